@@ -17,7 +17,7 @@ import type { CephStore } from "../../src/internal/ceph/CephStore.ts"
 import { HeadObject } from "../../src/internal/ceph/Head.ts"
 import { codes } from "../../src/internal/ceph/radosError.ts"
 import { textOf, value } from "../file/support.ts"
-import { countCells, flushOf, keyAt, openStore, readOf } from "./support.ts"
+import { countCells, flushOf, ignoreLease, keyAt, openStore, readOf } from "./support.ts"
 
 const processCount = 4
 const shardCells = 3
@@ -83,7 +83,7 @@ export class ShardStress {
   /** Runs a process that commits and reads, and another one whenever it has died. */
   private async live(commits: number, healthy: CephStore): Promise<void> {
     while (!this.isOver) {
-      const store = await openStore({ ...this.options, flushRows: this.random.pick([1, 1, 2, 3]) })
+      const store = ignoreLease(await openStore({ ...this.options, flushRows: this.random.pick([1, 1, 2, 3]) }))
       const process = {
         store,
         pausedCalls: 0,

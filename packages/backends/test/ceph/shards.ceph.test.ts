@@ -3,7 +3,7 @@ import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import type { Write } from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
-import { chooseSeed } from "@weft/domain/testing/Prng"
+import { chooseSeed, Prng } from "@weft/domain/testing/Prng"
 import { isFullScale } from "@weft/domain/testing/scale"
 import * as CephBackend from "../../src/CephBackend.ts"
 import type { CephStore } from "../../src/internal/ceph/CephStore.ts"
@@ -16,11 +16,11 @@ import { codes } from "../../src/internal/ceph/radosError.ts"
 import { encodeCell } from "../../src/internal/ceph/shardCodec.ts"
 import { ShardWriter } from "../../src/internal/ceph/ShardWriter.ts"
 import { LogWriter } from "../../src/internal/shared/logCodec.ts"
-import { until, untilTrue } from "../services/kit.ts"
+import { until } from "../services/kit.ts"
 import { onCeph } from "../services/onCeph.ts"
 import { client, textOf, value } from "../file/support.ts"
 import { ShardStress } from "./ShardStress.ts"
-import { countCells, flushOf, keyAt, objectsOf, readOf } from "./support.ts"
+import { clientOf, countCells, idle, ignoreLease, keyAt, objectsOf, pause, readOf, sets } from "./support.ts"
 
 const count = isFullScale ? 300_000 : 20_000
 const shardCells = isFullScale ? 100_000 : 4000
@@ -78,22 +78,9 @@ const emptied = Effect.fnUntraced(function* (options: CephBackend.Options) {
   assert.deepStrictEqual(ranges[0], [])
 })
 
-const clientOf = (store: CephStore) =>
-  client({
-    commit: (requests) =>
-      Effect.callback((resume) =>
-        store.committer.submit(requests, (replies) =>
-          resume(Array.isArray(replies) ? Effect.succeed(replies) : Effect.die(replies))
-        )
-      )
-  })
-
-const sets = (from: number, to: number, text = "1"): Array<Write> =>
-  Array.from({ length: to - from }, (_, i) => ({ _tag: "Set", key: keyAt(from + i), value: value(text) }))
-
 /** A process that flushes after each commit, and splits a shard of more than 10 cells. */
 const smallShards = Effect.fnUntraced(function* (options: CephBackend.Options) {
-  const store = yield* objectsOf({ ...options, flushRows: 1, shardCells: 10 })
+  const store = ignoreLease(yield* objectsOf({ ...options, flushRows: 1, shardCells: 10 }))
   const { commit, set } = clientOf(store)
   /** Commits writes of a key of the first shard, until the head is as wanted. */
   const commitUntil = (what: string, isDone: (head: Head) => boolean) =>
@@ -110,30 +97,6 @@ const smallShards = Effect.fnUntraced(function* (options: CephBackend.Options) {
   const hasShards = (count: number) => commitUntil(`${count} shards`, ({ shards }) => shards.length === count)
   return { store, commit, flushed, hasShards }
 })
-
-const idle = (store: CephStore) => Effect.promise(() => flushOf(store))
-
-/** Pauses the process before its first read or write of a shard for which `isDue` holds. */
-const pause = (store: CephStore, method: "read" | "write", isDue: (object: string) => boolean) => {
-  const resumed = Promise.withResolvers<void>()
-  const call = store.cluster[method].bind(store.cluster) as (...args: Array<unknown>) => Promise<never>
-  let isPaused = false
-  store.cluster[method] = async (object: string, ...rest: Array<unknown>) => {
-    if (!isPaused && object.startsWith("cells-") && isDue(object)) {
-      isPaused = true
-      await resumed.promise
-    }
-    return call(object, ...rest)
-  }
-  return Effect.as(
-    Effect.addFinalizer(() => Effect.sync(resumed.resolve)),
-    {
-      begun: untilTrue("the pause", () => isPaused),
-      /** Lets the process end what it was doing. */
-      end: Effect.andThen(Effect.sync(resumed.resolve), idle(store))
-    }
-  )
-}
 
 /** The keys from "k" on, as a new process finds them. */
 const keysIn = Effect.fnUntraced(function* (options: CephBackend.Options) {
@@ -380,6 +343,36 @@ onCeph("cells in several objects", ({ fresh }) => {
       yield* paused.end
       const { ranges } = yield* Effect.promise(() => reply)
       assert.deepStrictEqual(ranges[0]!.map(({ key }) => key).toReversed(), keysOf(sets(0, 12)))
+    })
+  )
+
+  it.live(`ranges of keys with any bytes are read from both ends (WEFT_SEED=${seed})`, () =>
+    Effect.gen(function* () {
+      const random = new Prng(seed)
+      const bytes = ["\0", "\u0001", "\u0002", "\u007f", "\u0080", "\xfe", "\xff"]
+      const anyKey = () => `k${Array.from({ length: random.below(6) }, () => random.pick(bytes)).join("")}`
+      const all = [...new Set(Array.from({ length: 3000 }, anyKey))].toSorted()
+      const options = { ...fresh(), flushRows: 1, shardCells: 500 }
+      const writer = yield* objectsOf(options)
+      yield* clientOf(writer).commit(all.map((key) => ({ _tag: "Set", key, value: value("") })))
+      yield* idle(writer)
+      for (const { object } of writer.localState.head.shards)
+        yield* Effect.promise(() => countCells(writer.cluster, object))
+      // This deletion stays in the log, and hides cells of the shards.
+      const reader = yield* objectsOf({ ...options, flushRows: 1000 })
+      yield* clientOf(reader).commit([{ _tag: "DeleteRange", start: all[300]!, end: all[600]! }])
+      const keys = all.toSpliced(300, 300)
+      for (let i = 0; i < 200; i++) {
+        const [start, end] = [anyKey(), anyKey()].toSorted() as [string, string]
+        const range = { start, end, reverse: random.chance(0.5), limit: random.pick([1, 10, 100, undefined]) }
+        reader.localState["known"].clear()
+        const { ranges } = yield* Effect.promise(() => readOf(reader, { keys: [], ranges: [range] }))
+        const within = keys.filter((key) => start <= key && key < end)
+        assert.deepStrictEqual(
+          ranges[0]!.map(({ key }) => key),
+          (range.reverse ? within.toReversed() : within).slice(0, range.limit)
+        )
+      }
     })
   )
 

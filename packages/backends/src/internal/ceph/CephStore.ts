@@ -6,9 +6,11 @@ import * as Version from "@weft/domain/core/commits/Version"
 import type { Limits } from "@weft/domain/core/commits/Limits"
 import { closed } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
+import { Backlog } from "./Backlog.ts"
 import { Cluster } from "./Cluster.ts"
 import { Committer } from "./Committer.ts"
 import { Flusher } from "./Flusher.ts"
+import { leaseMillis } from "./FlushLease.ts"
 import { LogReader } from "./LogReader.ts"
 import { HeadObject } from "./Head.ts"
 import { LocalState } from "./LocalState.ts"
@@ -51,6 +53,8 @@ interface Options extends Settings {
   readonly limits: Limits
 }
 
+const defaultReplySeconds = 3
+
 /** Size of the log at which its oldest rows are deleted, in bytes. Each process keeps them in memory. */
 const maxLogBytes = 32 * 1024 * 1024
 
@@ -60,6 +64,7 @@ const othersSeenMillis = 250
 export class CephStore {
   readonly cluster: Cluster
   readonly localState: LocalState
+  readonly backlog: Backlog
   readonly logReader: LogReader
   readonly shards: Shards
   readonly committer: Committer
@@ -78,6 +83,7 @@ export class CephStore {
       flushRows = 1000,
       limits,
       maxWriteBytes = 64 * 1024 * 1024,
+      replySeconds = defaultReplySeconds,
       retries = 10,
       shardCells = 100_000
     } = options
@@ -85,21 +91,27 @@ export class CephStore {
     this.turn = head.turn
     this.cluster = cluster
     this.localState = new LocalState({ limits, cacheBytes, recentBytes: 2 * maxLogBytes })
+    this.backlog = new Backlog(this.localState.unflushed, shardCells)
     this.logReader = new LogReader(cluster, head, this.localState, storeLabel)
     this.shards = new Shards(cluster, this.localState, this.logReader, storeLabel)
-    this.committer = new Committer({ head, ...this }, { storeLabel, retries, maxLogBytes, maxWriteBytes })
+    const maxStallMillis = leaseMillis + (retries + 1) * replySeconds * 1000
+    this.committer = new Committer(
+      { head, ...this },
+      { storeLabel, retries, maxLogBytes, maxStallMillis, maxWriteBytes }
+    )
     this.flusher = new Flusher(this, { flushRows, shardCells })
     this.committer.onCommit = () => {
       this.logReader.announce()
       this.flusher.flushIfDue()
     }
+    this.committer.onStall = () => this.flusher.flushIfDue()
     const message = `${storeLabel} is closed. Nothing was read or written. Open it again.`
     this.closed = closed(message)
   }
 
   /** Connects and reads the log. Rejects with a `StoreError`. */
   static async open(options: Options, mayCreate = true): Promise<CephStore> {
-    const { client = "admin", key, monitors, name = "default", pool, replySeconds = 3 } = options
+    const { client = "admin", key, monitors, name = "default", pool, replySeconds = defaultReplySeconds } = options
     const storeLabel = `the store "${name}" in the Ceph pool "${pool}"`
     const cluster = await Cluster.connect({
       storeLabel,

@@ -4,6 +4,8 @@
  * Requests are first checked against this process's copy of the store. The write takes effect only if that copy was
  * current. If another process was faster, or no response came, the new commits are read and the requests are checked
  * again. A request whose success was not reported is found by its id.
+ *
+ * If commits come faster than flushes copy them to the shards, they wait.
  */
 import { setTimeout as sleep } from "node:timers/promises"
 import * as Apply from "@weft/domain/core/commits/Apply"
@@ -13,11 +15,12 @@ import { sealRequest } from "@weft/domain/core/machine/Machine"
 import { commitUnknown, unavailable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { LogWriter } from "../shared/logCodec.ts"
+import { type Backlog, maxRowCells } from "./Backlog.ts"
 import type { Cluster } from "./Cluster.ts"
 import type { LogReader } from "./LogReader.ts"
 import type { HeadObject } from "./Head.ts"
 import { randomTag, type Head } from "./headCodec.ts"
-import { toStoreError, outcomeOf } from "./radosError.ts"
+import { notFlushed, toStoreError, outcomeOf } from "./radosError.ts"
 import { RangeMissing, type LocalState } from "./LocalState.ts"
 import type { Shards } from "./Shards.ts"
 
@@ -29,10 +32,15 @@ export interface Options {
   readonly maxWriteBytes: number
   /** Size of the log at which its oldest rows are deleted, in bytes. */
   readonly maxLogBytes: number
+  /** How long a commit waits for a flush while the shards don't change, in milliseconds. */
+  readonly maxStallMillis: number
 }
 
 /** After this many conflicts with other processes, a commit takes a turn, during which the others wait. */
 const lossesBeforeTurn = 2
+
+/** Longest backoff while a commit waits for a flush, in milliseconds. Random, so that no process is always first. */
+const stallBackoffMillis = 50
 
 /**
  * The shards after a flush or split. The next commit records it, unless the local state has another `shardState` by then.
@@ -56,6 +64,7 @@ interface Committed {
 
 /** The parts that a commit needs. */
 interface Parts {
+  readonly backlog: Backlog
   readonly cluster: Cluster
   readonly head: HeadObject
   readonly localState: LocalState
@@ -68,12 +77,16 @@ export class Committer {
   private readonly options: Options
   private readonly writer = new LogWriter()
   private queue: Array<QueuedBatch> = []
+  /** Callers of `commitLayout`. They are not in the queue, because a batch there may be waiting for their flush. */
+  private readonly layoutWaiters: Array<() => void> = []
   private isRunning = false
   private ended: StoreError | undefined
   /** The change of the shards that the next commit records. */
   nextLayout: Layout | undefined
   /** Called after each commit. */
   onCommit: () => void = () => {}
+  /** Called again and again while a commit waits for a flush. */
+  onStall: () => void = () => {}
 
   constructor(parts: Parts, options: Options) {
     this.parts = parts
@@ -83,14 +96,15 @@ export class Committer {
   submit(requests: ReadonlyArray<CommitRequest>, respond: Respond): void {
     if (this.ended !== undefined) return respond(this.ended)
     this.queue.push({ requests, respond })
-    if (this.isRunning) return
-    this.isRunning = true
     void this.run()
   }
 
   /** Commits `nextLayout`, unless it is outdated. */
   commitLayout(): Promise<void> {
-    return new Promise((resolve) => this.submit([], () => resolve()))
+    return new Promise((resolve) => {
+      this.layoutWaiters.push(resolve)
+      void this.run()
+    })
   }
 
   /** `nextLayout`, unless it is outdated. */
@@ -105,9 +119,13 @@ export class Committer {
   }
 
   private async run(): Promise<void> {
+    if (this.isRunning) return
+    this.isRunning = true
     // Commits of the same turn of the event loop share a write.
     await undefined
-    while (this.queue.length > 0) {
+    while (this.queue.length > 0 || this.layoutWaiters.length > 0) {
+      if (this.layoutWaiters.length > 0) await this.writeLayout()
+      if (this.queue.length === 0) continue
       const batches = this.queue.splice(0, joinableCount(this.queue, this.parts.localState.limits.batchRequests))
       try {
         const { makeVisible, replies } = await this.commitInParts(joinBatches(batches), 0)
@@ -122,16 +140,44 @@ export class Committer {
     this.isRunning = false
   }
 
+  private async writeLayout(): Promise<void> {
+    const waiters = this.layoutWaiters.splice(0)
+    // The waiters see in the local state whether it has worked.
+    await this.commit([])
+      .then(({ makeVisible }) => makeVisible())
+      .catch(() => {})
+    this.parts.head.revealRow()
+    for (const resolve of waiters) resolve()
+  }
+
+  /** Waits until the backlog admits a row of this size. */
+  private async waitForFlush(rowBytes: number): Promise<void> {
+    const { backlog, head, localState, logReader } = this.parts
+    const { maxStallMillis, storeLabel } = this.options
+    head.turn.endSoon()
+    let { shardState } = localState
+    let changedAt = performance.now()
+    while (!backlog.admits(rowBytes) && this.ended === undefined) {
+      if (performance.now() - changedAt > maxStallMillis) throw notFlushed(storeLabel, maxStallMillis)
+      this.onStall()
+      if (this.layoutWaiters.length > 0) await this.writeLayout()
+      await sleep(stallBackoffMillis * Math.random())
+      await logReader.catchUp()
+      if (localState.shardState !== shardState) changedAt = performance.now()
+      shardState = localState.shardState
+    }
+  }
+
   /**
    * Commits requests in as many writes as their size needs. The first `known` of them have their outcomes already, so
    * the store finds these by their ids, and their replies here don't count.
    */
   private async commitInParts(requests: ReadonlyArray<CommitRequest>, known: number): Promise<Committed> {
+    const last = requests.length - 1
     try {
-      return await this.commit(requests)
+      return await this.commit(requests, known < last ? maxRowCells : Infinity)
     } catch (error) {
       if (!(error instanceof TooLarge)) throw error
-      const last = requests.length - 1
       if (known === last) {
         // Nobody can send it again, and later requests of its batch see that it had no effect.
         const sealed = sealRequest(requests[last]!.id!, requests[last]!.base)
@@ -154,9 +200,9 @@ export class Committer {
     }
   }
 
-  private async commit(requests: ReadonlyArray<CommitRequest>): Promise<Committed> {
-    const { cluster, logReader, localState } = this.parts
-    const { retries, storeLabel } = this.options
+  private async commit(requests: ReadonlyArray<CommitRequest>, maxCells = Infinity): Promise<Committed> {
+    const { backlog, cluster, logReader, localState } = this.parts
+    const { maxWriteBytes, retries, storeLabel } = this.options
     const catchUp = () => logReader.catchUp()
     let isCurrent = false
     let unanswered = 0
@@ -181,7 +227,13 @@ export class Committer {
           this.parts.head.turn.endSoon()
           return { replies: rejectForgotten(replies, unanswered > 0, storeLabel), makeVisible: () => {} }
         }
-        const { code, makeVisible } = await this.write(validated)
+        const body = this.writer.encode([delta])
+        if (body.length > maxWriteBytes || delta.cells.size > maxCells) throw new TooLarge(body.length)
+        if (delta.commits.length > 0 && !backlog.admits(body.length)) {
+          await this.waitForFlush(body.length)
+          continue
+        }
+        const { code, makeVisible } = await this.write(validated, body)
         const outcome = outcomeOf(code)
         if (outcome === "done") return { replies: rejectForgotten(replies, unanswered > 0, storeLabel), makeVisible }
         if (outcome === "unknown" && ++unanswered === 1 && (await cluster.isFull().catch(() => false)))
@@ -220,11 +272,8 @@ export class Committer {
     }
   }
 
-  private async write({ delta, head, loadCount }: Awaited<ReturnType<Committer["validate"]>>) {
+  private async write({ delta, head, loadCount }: Awaited<ReturnType<Committer["validate"]>>, body: Uint8Array) {
     const { logReader, localState } = this.parts
-    const body = this.writer.encode([delta])
-    const bytes = body.length
-    if (bytes > this.options.maxWriteBytes) throw new TooLarge(bytes)
     const { flushedTo, shards } = this.validLayout ?? head
     const keep = localState.index.firstToKeep(localState.limits.recentCommits, this.options.maxLogBytes)
     // The cells of the first row must be in the shards.
@@ -245,7 +294,7 @@ export class Committer {
     const makeVisible = (): void => {
       // If everything was read again in the meantime, the row was among it.
       if (localState.loadCount === loadCount && localState.seq === head.seq) {
-        localState.applyOwnCommit(delta, next, bytes)
+        localState.applyOwnCommit(delta, next, body.length)
         logReader.wake()
       }
       this.onCommit()

@@ -2,14 +2,16 @@
  * Copies changed data from the log of a store in Ceph to its shards. A shard is an object with the cells (keys with
  * their values) of one key range. Also splits shards that have grown too large, and deletes empty ones.
  *
- * Any process may do this at any time beside the commits, even several at once. Shards may be newer than the log says,
- * because readers apply the changes of the log to what they find there. A flush takes effect when a commit has recorded
- * it.
+ * Any process may do this beside the commits. A lease chooses one, but several at once do no harm. Shards may be newer
+ * than the log says, because readers apply the changes of the log to what they find there. A flush takes effect when a
+ * commit has recorded it.
  */
 import { randomBytes, randomInt } from "node:crypto"
 import { type Key, successor } from "@weft/domain/core/keys/Key"
+import type { Backlog } from "./Backlog.ts"
 import { locking, type Cluster } from "./Cluster.ts"
 import type { Committer } from "./Committer.ts"
+import { FlushLease } from "./FlushLease.ts"
 import type { Head } from "./headCodec.ts"
 import type { LogReader } from "./LogReader.ts"
 import { beforeCell, cellName, keyOf } from "./omapKeys.ts"
@@ -26,8 +28,8 @@ export interface Options {
   readonly shardCells: number
 }
 
-/** Size of the rows at which cells are flushed, in bytes. */
-const flushBytes = 4 * 1024 * 1024
+/** After this many times `flushRows` without a flush, a process takes the lease from its holder. */
+const overduePeriods = 4
 
 /** Size of a shard at which it is split, in bytes. */
 const shardBytes = 256 * 1024 * 1024
@@ -36,6 +38,7 @@ const shardBytes = 256 * 1024 * 1024
 const pageNames = 1000
 
 interface Parts {
+  readonly backlog: Backlog
   readonly cluster: Cluster
   readonly localState: LocalState
   readonly logReader: LogReader
@@ -45,6 +48,7 @@ interface Parts {
 export class Flusher {
   private readonly parts: Parts
   private readonly options: Options
+  private readonly lease: FlushLease
   private running: Promise<void> | undefined
   /** Shards that may be too large or empty. Stay here until that is settled, since they may not be written again. */
   private readonly toResize = new Set<string>()
@@ -53,14 +57,20 @@ export class Flusher {
   constructor(parts: Parts, options: Options) {
     this.parts = parts
     this.options = options
+    this.lease = new FlushLease(parts.cluster)
   }
 
-  /** Starts a flush if it is time for one. Call it after each commit of this process. */
+  /** Starts a flush if it is time for one. Call it after each commit of this process, and while a commit waits. */
   flushIfDue(): void {
-    const { seq, unflushed } = this.parts.localState
+    const { backlog, localState } = this.parts
     if (this.running !== undefined || this.isClosed) return
-    if (seq % this.options.flushRows !== 0 && unflushed.bytes < flushBytes) return
-    this.running = this.run()
+    const { flushedTo, seq } = localState.head
+    const isPeriodic = seq % this.options.flushRows === 0
+    if (!isPeriodic && !backlog.isDue) return
+    // Short processes end before they can tell that the holder of the lease is dead.
+    const isOverdue = isPeriodic && seq - flushedTo > overduePeriods * this.options.flushRows
+    this.running = this.lease
+      .run(() => this.run(isPeriodic), isOverdue)
       // The cells stay in the log, and the next flush has them.
       .catch(() => {})
       .finally(() => (this.running = undefined))
@@ -74,32 +84,55 @@ export class Flusher {
     if (committer.validLayout !== undefined) await committer.commitLayout()
   }
 
-  private async run(): Promise<void> {
+  private async run(isPeriodic: boolean): Promise<void> {
+    const { backlog, committer, logReader } = this.parts
+    // The last holder of the lease may have flushed just now.
+    await logReader.catchUp()
+    if (!isPeriodic && !backlog.isDue) return
+    if (!(await this.flush())) return
+    // The next commit of this process may be far off, and other processes would wait or repeat the flush.
+    if (backlog.isDue) await committer.commitLayout()
+    for (const object of this.toResize) {
+      if (this.isClosed) return
+      if (await this.resize(object)) this.toResize.delete(object)
+      // With random keys, all shards are full at about the same time. Writers must not wait for all these splits.
+      if (backlog.isFull) return
+    }
+  }
+
+  /**
+   * Writes the backlog to the shards, and sets the next layout. Returns `false` if it has stopped halfway. `resized` are
+   * the shards that it has tried to split first.
+   */
+  private async flush(resized: ReadonlyArray<string> = []): Promise<boolean> {
     const { cluster, committer, logReader, localState } = this.parts
-    const { head, shardState } = localState
+    const { head, loadCount, shardState } = localState
     const { seq, shards } = head
-    if (localState.safeSeq < seq) return
     const parts = Map.groupBy(localState.unflushed.entries(), ({ key }) => shardOf(shards, key))
+    if (!(await logReader.isSafe(seq, loadCount))) return false
     for (const [i, part] of parts) {
       const { object } = shards[i]!
       const writer = await ShardWriter.open(cluster, object)
-      if (writer === undefined) return
+      if (writer === undefined) return false
       // A shard without a mark may have been dropped. A write would create it again, with only some of its cells.
       if (writer.mark.since > seq || writer.mark.writes === 0) await logReader.catchUp()
       // Another flush or a split was recorded meanwhile. These cells may have been moved and deleted since.
-      if (localState.shardState !== shardState) return
+      if (localState.shardState !== shardState) return false
+      // Splits are put off while writers wait, and short processes end before them. So this one comes first. It gets
+      // only one try, because it fails for as long as the backlog deletes the upper half.
+      if (this.wouldOverflow(writer, part) && !resized.includes(object)) {
+        await this.resize(object)
+        return !this.isClosed && this.flush([...resized, object])
+      }
       // If the log went back to an older copy, the shard does not have the rows that its mark names.
-      if (writer.mark.since > localState.seq || !(await writer.flush(part, seq))) return
+      if (writer.mark.since > localState.seq || !(await writer.flush(part, seq))) return false
       if (this.isLarge(writer) || (i > 0 && part.every(({ cell }) => cell === undefined))) this.toResize.add(object)
     }
     committer.nextLayout = { flushedTo: seq, shards, shardState }
     // A process may have ended before it could split or drop a shard. So each flush looks at one more.
     const other = randomInt(shards.length)
     if (!parts.has(other)) this.toResize.add(shards[other]!.object)
-    for (const object of this.toResize) {
-      if (this.isClosed) return
-      if (await this.resize(object)) this.toResize.delete(object)
-    }
+    return true
   }
 
   /** Splits a shard until it is small enough, or drops it if it is empty. Returns `false` if this must be tried again. */
@@ -147,6 +180,16 @@ export class Flusher {
 
   private isLarge({ mark }: ShardWriter): boolean {
     return mark.cells > this.options.shardCells || mark.bytes > shardBytes
+  }
+
+  /** Whether a shard waits for its split, and the changes could take it beyond twice its limit. */
+  private wouldOverflow(writer: ShardWriter, changes: ReadonlyArray<Readonly<CellChange>>): boolean {
+    const { bytes, cells } = writer.mark
+    return (
+      this.isLarge(writer) &&
+      (cells + changes.length > 2 * this.options.shardCells ||
+        bytes + this.parts.localState.unflushed.bytes > 2 * shardBytes)
+    )
   }
 
   /** Opens a shard, and removes the cells that a split has copied to another one. Returns `undefined` if that fails. */

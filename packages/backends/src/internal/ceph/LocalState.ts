@@ -271,7 +271,7 @@ export class LocalState implements Apply.View {
     this.recent.trim()
     this.known.trim()
     this.index.push({ seq, version, bytes })
-    if (seq > this.head.flushedTo) this.unflushed.bytes += bytes
+    if (seq > this.head.flushedTo) this.unflushed.addRow(seq, bytes)
   }
 
   private setHead(head: Head): void {
@@ -292,7 +292,6 @@ export class LocalState implements Apply.View {
       if (!this.known.has(key))
         this.addRead(key, successor(key), cell === undefined ? [] : [{ key, cell: detached(cell) }])
     }
-    this.unflushed.bytes = 0
   }
 
   private recentAfter(version: Version.Version): RecentCommits {

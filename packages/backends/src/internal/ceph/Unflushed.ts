@@ -21,8 +21,18 @@ export interface CellChange {
 export class Unflushed {
   private changes = new Map<Key, CellChange>()
   private order = new OrderedKeys<CellChange>()
+  private rows: Array<{ readonly seq: number; readonly bytes: number }> = []
   /** Size of the rows since the last flush, in bytes. */
   bytes = 0
+
+  get cells(): number {
+    return this.changes.size
+  }
+
+  addRow(seq: number, bytes: number): void {
+    this.rows.push({ seq, bytes })
+    this.bytes += bytes
+  }
 
   get(key: Key): CellChange | undefined {
     return this.changes.get(key)
@@ -55,6 +65,8 @@ export class Unflushed {
     this.changes = new Map(left.map((change) => [change.key, change]))
     this.order = new OrderedKeys()
     for (const change of left) this.order.insert(change.key, change)
+    this.rows = this.rows.filter((row) => row.seq > seq)
+    this.bytes = this.rows.reduce((sum, { bytes }) => sum + bytes, 0)
     return removed
   }
 

@@ -56,6 +56,12 @@ export const partlyRestored = (storeLabel: string): StoreError =>
     `Some data of ${storeLabel} is newer than its log, so its objects were not restored from one moment. Nothing was read or written. Restore the whole pool from a snapshot, or from a copy that was made while no process had the store open.`
   )
 
+/** The error if a commit has waited for a flush in vain. */
+export const notFlushed = (storeLabel: string, millis: number): StoreError =>
+  unavailable(
+    `The log of ${storeLabel} is full, and no process could copy it to the other objects within ${millis / 1000} seconds. Nothing was written. Check "ceph health", and try again.`
+  )
+
 /** Explains a failed call. `storeLabel` is how the message names the store. */
 export const toStoreError = (storeLabel: string, code: number): StoreError => {
   const notWritten = (message: string) => unavailable(`${message} Nothing was written.`)

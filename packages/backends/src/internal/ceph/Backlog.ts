@@ -1,0 +1,47 @@
+/**
+ * Says when the changes that are only in the log must be flushed, and when writers must wait for that. No I/O.
+ *
+ * With the default settings, a flush is due at 20,000 cells, and writers wait from 40,000 on. The write before may have
+ * added `maxRowCells`. So a flush has less than the 100,000 cells of a full shard, and no shard grows to twice that.
+ */
+import type { Unflushed } from "./Unflushed.ts"
+
+/** A batch that changes more cells takes several writes. */
+export const maxRowCells = 60_000
+
+/** Size of the rows at which cells are flushed, in bytes. */
+const flushBytes = 4 * 1024 * 1024
+
+/** Fewer cells are not worth a flush, however small the shards are. */
+const minFlushCells = 1000
+
+/** Size of a row that counts as small, in bytes. */
+const smallRowBytes = 4096
+
+export class Backlog {
+  private readonly unflushed: Unflushed
+  private readonly flushCells: number
+
+  constructor(unflushed: Unflushed, shardCells: number) {
+    this.unflushed = unflushed
+    this.flushCells = Math.max(shardCells / 5, minFlushCells)
+  }
+
+  get isDue(): boolean {
+    return this.flushes >= 1
+  }
+
+  get isFull(): boolean {
+    return this.flushes >= 2
+  }
+
+  /** Whether a row may be written now. Small ones have a reserve, so that an import doesn't stop other processes. */
+  admits(rowBytes: number): boolean {
+    return rowBytes <= smallRowBytes ? this.flushes < 4 : !this.isFull
+  }
+
+  /** The size of the backlog, as a multiple of that at which a flush is due. */
+  private get flushes(): number {
+    return Math.max(this.unflushed.bytes / flushBytes, this.unflushed.cells / this.flushCells)
+  }
+}

@@ -1,0 +1,71 @@
+/**
+ * Lets one process at a time flush a store in Ceph. Flushes that overlap stop each other: without the lease, four
+ * writers of a bulk import got none of 240 commits flushed. A `WriteTurn` would not do, because it stops all commits.
+ *
+ * The holder keeps changing an entry. If another process sees the same entry for `leaseMillis`, it takes over.
+ * Correctness does not depend on this, so a holder that was only paused may go on.
+ */
+import { randomBytes } from "node:crypto"
+import { type Cluster, locking } from "./Cluster.ts"
+import { codes, outcomeOf } from "./radosError.ts"
+
+/** Writers may wait this long for a dead holder, so it is well below the lease of a session. In milliseconds. */
+export const leaseMillis = 3000
+const renewMillis = 500
+
+const object = "flush"
+const entryName = "lease"
+const free = new Uint8Array()
+
+export class FlushLease {
+  private readonly cluster: Cluster
+  /** The entry as this process has read or written it last, and when it first read that. */
+  private entry: Uint8Array = free
+  private since = 0
+
+  constructor(cluster: Cluster) {
+    this.cluster = cluster
+  }
+
+  /** Runs `work` with the lease. Does nothing if another process has it, unless `takesOver` is set. */
+  async run(work: () => Promise<void>, takesOver: boolean): Promise<void> {
+    const mayTake = (await this.isFree()) || takesOver
+    if (!mayTake || !(await this.replace(randomBytes(8)))) return
+    let renewal: Promise<unknown> | undefined
+    const timer = setInterval(() => {
+      renewal ??= this.replace(randomBytes(8)).finally(() => (renewal = undefined))
+    }, renewMillis).unref()
+    try {
+      await work()
+    } finally {
+      clearInterval(timer)
+      await renewal
+      await this.replace(free)
+    }
+  }
+
+  private async isFree(): Promise<boolean> {
+    // A response may wait while this process is busy, and that time says nothing about the holder.
+    const askedAt = performance.now()
+    const found = await this.cluster.read(object, [{ names: [entryName] }], locking.wait)
+    if (typeof found === "number" && found !== codes.notFound) return false
+    const entry = typeof found === "number" ? free : (found[0]!.entries[0]?.[1] ?? free)
+    if (Buffer.compare(entry, this.entry) !== 0) {
+      this.entry = entry
+      this.since = performance.now()
+    }
+    return entry.length === 0 || askedAt - this.since >= leaseMillis
+  }
+
+  /** Returns `false` if another process has changed the entry, or the outcome is unknown. */
+  private async replace(next: Uint8Array): Promise<boolean> {
+    const code = await this.cluster.write(object, {
+      create: true,
+      expect: [[entryName, this.entry]],
+      put: [[entryName, next]]
+    })
+    if (outcomeOf(code) !== "done") return false
+    this.entry = next
+    return true
+  }
+}

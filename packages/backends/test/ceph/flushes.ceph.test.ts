@@ -1,0 +1,189 @@
+/**
+ * Flushes of the Ceph store keep up with its writers, or slow them down. `WEFT_SCALE=full`: imports of 1,000,000
+ * entries, with the default settings and on a disk.
+ */
+import { assert, it } from "@effect/vitest"
+import { Effect, Fiber, Layer, Schema } from "effect"
+import { DMap, Store } from "@weft/domain"
+import { countBytes } from "@weft/domain/testing/internal/readCostLaw"
+import { isFullScale } from "@weft/domain/testing/scale"
+import * as CephBackend from "../../src/CephBackend.ts"
+import { Cluster } from "../../src/internal/ceph/Cluster.ts"
+import { markName } from "../../src/internal/ceph/omapKeys.ts"
+import { codes } from "../../src/internal/ceph/radosError.ts"
+import { decodeMark } from "../../src/internal/ceph/shardCodec.ts"
+import { client } from "../file/support.ts"
+import { onCeph } from "../services/onCeph.ts"
+import { clientOf, idle, keyAt, objectsOf, pause, readOf, sets } from "./support.ts"
+
+const entries = isFullScale ? 1_000_000 : 30_000
+const perCommit = 1000
+
+/** A flush is due at 1,000 cells, and writers wait from 2,000 on. */
+const small = { shardCells: 5000 }
+
+const rows = DMap.make("rows", { key: Schema.Int, value: Schema.String })
+
+/** Watches each write of all stores, for the most cells that a shard ever has. */
+const watchShards = Effect.gen(function* () {
+  const largest = { cells: 0 }
+  // oxlint-disable-next-line unbound-method
+  const { write } = Cluster.prototype
+  yield* Effect.addFinalizer(() => Effect.sync(() => void (Cluster.prototype.write = write)))
+  Cluster.prototype.write = async function (object, operation) {
+    const code = await write.call(this, object, operation)
+    const { cells } = decodeMark(operation.put.find(([name]) => name === markName)?.[1])
+    if (code !== codes.canceled) largest.cells = Math.max(largest.cells, cells)
+    return code
+  }
+  return largest
+})
+
+/** Commits cells in a process that dies in their flush, while it has the lease. */
+const dieInFlush = Effect.fnUntraced(function* (options: CephBackend.Options, cells: number) {
+  const store = yield* objectsOf({ ...options, flushRows: 1 })
+  const paused = yield* pause(store, "write", () => true)
+  yield* clientOf(store).commit(sets(0, cells))
+  yield* paused.begun
+  store.cluster.write = async () => codes.denied
+})
+
+onCeph(
+  "flushes",
+  ({ fresh }) => {
+    it.live.each([
+      { order: "ascending", step: 1 },
+      { order: "scattered", step: 7919 }
+    ])(
+      `four writers import ${entries} entries in $order order: no shard has twice its limit, and the last ten cost 100 kB at most`,
+      ({ step }) =>
+        Effect.gen(function* () {
+          const options: CephBackend.Options = { ...fresh(), ...(isFullScale ? {} : small) }
+          const { shardCells = 100_000 } = options
+          const inNewProcess = Effect.provide(Layer.fresh(Store.layer(CephBackend.layer(options))))
+          const largest = yield* watchShards
+          let next = 0
+          const write = Effect.gen(function* () {
+            while (next < entries)
+              yield* rows.setMany(
+                Array.from({ length: perCommit }, () => [(next++ * step) % entries, "x".repeat(60)] as const)
+              )
+          })
+          yield* Effect.replicateEffect(inNewProcess(write), 4, { concurrency: 4 })
+          const { head, unflushed } = (yield* Effect.scoped(objectsOf(options))).localState
+          const lastTen = yield* inNewProcess(countBytes(rows.entries({ reverse: true, limit: 10 })))
+          console.log(
+            `${head.shards.length} shards of at most ${largest.cells} cells. Last ten: ${lastTen.bytes} bytes`
+          )
+          assert.isAtMost(unflushed.cells, shardCells)
+          assert.isAbove(largest.cells, shardCells)
+          assert.isAtMost(largest.cells, 2 * shardCells)
+          assert.isAtMost(lastTen.bytes, 100_000)
+          assert.deepStrictEqual(
+            lastTen.result.map(([key]) => entries - key),
+            [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]
+          )
+          const readAll = Effect.gen(function* () {
+            for (let from = 0; from < entries; from += perCommit)
+              assert.lengthOf(yield* rows.entries({ from, until: from + perCommit }), perCommit)
+          })
+          yield* inNewProcess(readAll)
+        }),
+      1_800_000
+    )
+
+    it.live("no shard has twice its limit, even if each process ends after one commit", () =>
+      Effect.gen(function* () {
+        const options = { ...fresh(), ...small }
+        const largest = yield* watchShards
+        for (let from = 0; from < 16_000; from += 2000)
+          yield* Effect.scoped(
+            Effect.flatMap(objectsOf(options), (store) => clientOf(store).commit(sets(from, from + 2000)))
+          )
+        assert.isAbove(largest.cells, small.shardCells)
+        assert.isAtMost(largest.cells, 2 * small.shardCells)
+      })
+    )
+
+    it.live("while a process flushes, others don't: their large commits wait for it, and small ones go on", () =>
+      Effect.gen(function* () {
+        const options = { ...fresh(), ...small }
+        const flusher = yield* objectsOf(options)
+        const paused = yield* pause(flusher, "write", () => true)
+        yield* clientOf(flusher).commit(sets(0, 2000))
+        yield* paused.begun
+        const other = yield* objectsOf(options)
+        yield* clientOf(other).set("a", "1")
+        yield* idle(other)
+        assert.strictEqual(other.localState.head.flushedTo, 0)
+        const stalled = new Promise<string>((resolve) => (other.committer.onStall = () => resolve("waits")))
+        const large = yield* Effect.forkChild(clientOf(other).commit(sets(2000, 3000)))
+        assert.strictEqual(
+          yield* Effect.race(
+            Effect.promise(() => stalled),
+            Fiber.join(large)
+          ),
+          "waits"
+        )
+        yield* paused.end
+        assert.strictEqual((yield* Fiber.join(large))._tag, "Committed")
+      })
+    )
+
+    it.live("if a process dies in a flush, a writer that waits for it takes over", () =>
+      Effect.gen(function* () {
+        const options = { ...fresh(), ...small }
+        yield* dieInFlush(options, 2000)
+        const other = yield* objectsOf(options)
+        assert.strictEqual((yield* clientOf(other).commit(sets(2000, 3000)))._tag, "Committed")
+        assert.isAbove(other.localState.head.flushedTo, 0)
+      })
+    )
+
+    it.live("if a process dies in a flush, short processes take over, too", () =>
+      Effect.gen(function* () {
+        const options = { ...fresh(), flushRows: 1 }
+        yield* dieInFlush(options, 1)
+        for (let i = 0; i < 6; i++)
+          yield* Effect.scoped(Effect.flatMap(objectsOf(options), (store) => clientOf(store).set("a", "1")))
+        assert.isAbove((yield* objectsOf(options)).localState.head.flushedTo, 0)
+      })
+    )
+
+    it.live("if no flush succeeds, a commit fails and writes nothing. The store goes on when the shards answer", () =>
+      Effect.gen(function* () {
+        const options = { ...fresh(), ...small }
+        const store = yield* objectsOf(options)
+        Object.assign(store.committer["options"], { maxStallMillis: 100 })
+        const write = store.cluster.write.bind(store.cluster)
+        store.cluster.write = async (object, operation) =>
+          object.startsWith("cells-") ? codes.timedOut : write(object, operation)
+        const { commit } = clientOf(store)
+        yield* commit(sets(0, 2000))
+        const error = yield* Effect.catchDefect(commit(sets(2000, 3000)), Effect.succeed)
+        assert.match(String(error), /The log of .* is full.*Nothing was written/)
+        const { cells } = yield* Effect.promise(() => readOf(store, { keys: [keyAt(2000)], ranges: [] }))
+        assert.deepStrictEqual(cells, [undefined])
+        assert.strictEqual((yield* clientOf(yield* objectsOf(options)).commit(sets(2000, 3000)))._tag, "Committed")
+      })
+    )
+
+    it.live("a batch with more cells than one request may write waits for a flush between its requests", () =>
+      Effect.gen(function* () {
+        const options = fresh()
+        const backend = yield* CephBackend.make(options)
+        const { request } = client(backend)
+        const batch = [sets(0, 45_000), sets(45_000, 61_000)].map((writes) => ({
+          ...request(writes),
+          resolvedBelow: 0
+        }))
+        assert.deepStrictEqual(
+          (yield* backend.commit(batch)).map(({ _tag }) => _tag),
+          ["Committed", "Committed"]
+        )
+        assert.strictEqual((yield* objectsOf(options)).localState.unflushed.cells, 16_000)
+      })
+    )
+  },
+  { store: isFullScale ? "bluestore" : "memstore" }
+)
