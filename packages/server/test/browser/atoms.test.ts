@@ -1,14 +1,18 @@
 /** The atoms of a page, on a real server. `test/billing/portal.browser.test.ts` has them with React in Chromium. */
+import { RegistryContext, useAtomSet } from "@effect/atom-react"
 import { assert, it } from "@effect/vitest"
 import { Cause, Context, Effect, Layer, Schema } from "effect"
 import { type AsyncResult, Atom, AtomRegistry } from "effect/reactivity"
 import { SocketServer } from "effect/socket"
+import { createElement } from "react"
+import { renderToString } from "react-dom/server"
 import { expectTypeOf } from "vitest"
 import { DCounter, DMap, Store, type StoreError, Tx } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { until } from "@weft/domain/testing/until"
 import * as Api from "../../src/Api.ts"
 import * as Atoms from "../../src/Atoms.ts"
+import { copyOf } from "../../src/atoms/copyOf.ts"
 import * as Login from "../../src/Login.ts"
 import * as Paging from "../../src/Paging.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
@@ -24,6 +28,7 @@ const api = {
   like: Api.fn("like", { payload: { by: Int }, success: Int, error: Negative }),
   feed: Api.query("feed", { payload: { reverse: Schema.Boolean, ...Paging.payload }, success: Paging.page(Int) }),
   post: Api.fn("post", { payload: { id: Int }, success: Schema.Void }),
+  keys: Api.query("keys", { payload: { of: Schema.Record(Schema.String, Int) }, success: Schema.String }),
   me: Api.query("me", { payload: {}, success: Schema.String })
 }
 
@@ -56,6 +61,7 @@ const served = Api.implement(api, {
       Effect.map(posts.page({ ...range, limit: 2 }), (page) => ({ ...page, entries: page.entries.map(([id]) => id) }))
   }),
   post: ServerFunction.make("post", { ...api.post.options, run: ({ id }) => posts.set(id, id) }),
+  keys: ServerQuery.make("keys", { ...api.keys.options, run: ({ of }) => Effect.succeed(Object.keys(of).join()) }),
   me: ServerQuery.make("me", { ...api.me.options, run: () => Effect.map(login.identity, ({ user }) => user) })
 })
 
@@ -145,6 +151,60 @@ it.live("each of the calls that overlap has its own outcome", () =>
     assert.strictEqual(yield* yield* Effect.promise(() => registry.get(like.promiseExit)({ by: 1 })), 3)
   })
 )
+
+it.live("the hooks' promises have the outcomes of their own calls, also at a change of the user", () =>
+  Effect.gen(function* () {
+    const { client, like, link, local, registry } = yield* start
+    let call: (payload: { readonly by: number }) => Promise<number>
+    const Button = () => void (call = useAtomSet(like, { mode: "promise" }))
+    renderToString(createElement(RegistryContext, { value: registry }, createElement(Button)))
+    const outcomeOf = (by: number) => call({ by }).catch((error) => (error.reason ?? error)._tag)
+    assert.deepStrictEqual(yield* Effect.promise(() => Promise.all([1, -1, 1].map(outcomeOf))), [1, "Negative", 2])
+    link.swallowAnswers()
+    const lost = outcomeOf(1)
+    yield* until(local(likes.get), (stored) => stored === 3)
+    registry.refresh(client.runtime)
+    assert.strictEqual(yield* Effect.promise(() => lost), "CommitUnknown")
+  })
+)
+
+it.live("a call that waits keeps the payload with which it was made", () =>
+  Effect.gen(function* () {
+    const { like, registry } = yield* start
+    const form = { by: 0 }
+    const calls = [1, 10].map((by) => registry.get(like.promise)(Object.assign(form, { by })))
+    form.by = 0
+    assert.deepStrictEqual(yield* Effect.promise(() => Promise.all(calls)), [1, 11])
+  })
+)
+
+it.live("payloads share an atom only if the server can't tell them apart", () =>
+  Effect.gen(function* () {
+    const { client, registry } = yield* start
+    const keys = (of: Record<string, number>) => client.query("keys", { of })
+    const reused = { a: 1 }
+    const atoms = [keys(reused), keys(Object.assign(reused, { b: 1 })), keys({ b: 1, a: 1 })]
+    const results = yield* Effect.forEach(atoms, (atom) => AtomRegistry.getResult(registry, atom))
+    assert.deepStrictEqual(results, ["a", "a,b", "b,a"])
+    assert.strictEqual(keys({ a: 1 }), atoms[0])
+  })
+)
+
+it("the copy of a payload shares only instances of classes with it", () => {
+  const make = () => {
+    const row = { at: new Date(1), bytes: Uint8Array.of(1), parents: [] as Array<unknown> }
+    row.parents.push(row)
+    return { row, byId: new Map([[1, row]]), chosen: new Set([row]) }
+  }
+  const form = make()
+  const copy = copyOf(new Proxy(form, {}))
+  form.row.at.setTime(2)
+  form.row.bytes.fill(2)
+  form.row.parents.pop()
+  assert.deepStrictEqual(copy, make())
+  const error = new Negative()
+  assert.strictEqual(copyOf({ error }).error, error)
+})
 
 it.live("a call that a listener makes comes after the call of which it has heard", () =>
   Effect.gen(function* () {
@@ -296,6 +356,19 @@ it.live("queries come back when the same user has logged in again", () =>
   })
 )
 
+it.live("a page that is denied shows no result", () =>
+  Effect.gen(function* () {
+    const { client, link, user, watch } = yield* start
+    const both = Atom.make((get) => `${get(client.connection)} ${textOf(get(client.query("me", {})))}`)
+    const page = watch(both, String)
+    yield* page.shows(`connected "ada"`)
+    user.token = ""
+    link.cut()
+    yield* page.shows("denied Unauthenticated")
+    assert.notInclude(page.texts, `denied "ada"`)
+  })
+)
+
 it.live("a page does not notice the renewal of its login", () =>
   Effect.gen(function* () {
     // A slow machine may miss the renewal, and then gets a longer login.
@@ -333,7 +406,7 @@ it("has the types of the declarations, and tells of a wrong address", () => {
   const client = Atoms.make(api, "weft://host")
   const count = client.query("likes", { times: 1 })
   expectTypeOf(count).toEqualTypeOf<Atom.Atom<AsyncResult.AsyncResult<number, Negative | StoreError>>>()
-  expectTypeOf<Parameters<typeof client.query>[0]>().toEqualTypeOf<"likes" | "me">()
+  expectTypeOf<Parameters<typeof client.query>[0]>().toEqualTypeOf<"keys" | "likes" | "me">()
   expectTypeOf<Parameters<typeof client.pages>[0]>().toEqualTypeOf<"feed">()
   expectTypeOf<Parameters<typeof client.mutation>[0]>().toEqualTypeOf<"like" | "post">()
   const registry = AtomRegistry.make()
