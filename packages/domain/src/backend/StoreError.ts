@@ -15,6 +15,7 @@ export class Unavailable extends Schema.TaggedError<Unavailable>()("Unavailable"
   message: Schema.String,
   /**
    * - `Restoring`: a restore of the store is not complete.
+   * - `Moved`: the store has moved to a place that this process can't open.
    * - `Resetting`: `Migrations.reset` has removed only a part of the collection so far.
    * - `Contended`: the store answers, but other writers have used up the tries of this call.
    * - `StoreMissing`: the tables of the store are gone from its database.
@@ -26,6 +27,7 @@ export class Unavailable extends Schema.TaggedError<Unavailable>()("Unavailable"
   code: Schema.optionalKey(
     Schema.Literals([
       "Restoring",
+      "Moved",
       "Resetting",
       "Contended",
       "StoreMissing",
@@ -151,8 +153,9 @@ export class InvalidInput extends Schema.TaggedError<InvalidInput>()("InvalidInp
   /**
    * - `IdempotencyKeyReused`: an earlier call had the same key and another payload.
    * - `NotEmpty`: a restore needs `replace`, because the store has data.
+   * - `NeedsForce`: a move is refused unless it is forced.
    */
-  code: Schema.optionalKey(Schema.Literals(["IdempotencyKeyReused", "NotEmpty"])),
+  code: Schema.optionalKey(Schema.Literals(["IdempotencyKeyReused", "NotEmpty", "NeedsForce"])),
   cause: Schema.optionalKey(Schema.Defect()),
   key: Schema.optionalKey(Schema.String)
 }) {
@@ -173,7 +176,7 @@ export class Undecodable extends Schema.TaggedError<Undecodable>()("Undecodable"
   key: Schema.String,
   /** The number of the newer schema that the value was written under, if that is the cause. */
   newerSchema: Schema.optionalKey(Schema.Int),
-  /** `ResultOfWrite`: a remote write has taken effect, and only its result is unreadable. */
+  /** `ResultOfWrite`: a write has taken effect, and only its result is unreadable or lost. */
   code: Schema.optionalKey(Schema.Literal("ResultOfWrite"))
 }) {
   get isRetryable(): boolean {
@@ -272,7 +275,7 @@ export class StoreError extends Schema.TaggedError<StoreError>()("StoreError", {
     return this.reason.isRetryable
   }
 
-  /** Whether the failed commit may have changed data: `CommitUnknown`, and `Undecodable` for the result of a remote write. */
+  /** Whether the failed commit may have changed data: `CommitUnknown`, and `Undecodable` for the result of a write. */
   get mayHaveTakenEffect(): boolean {
     return this.reason.mayHaveTakenEffect
   }
