@@ -18,6 +18,7 @@ const guarded = DRef.make("guarded", { value: Schema.Int, initial: 0 })
 const jobs = DJobs.make("jobs", { value: Schema.Int })
 const topic = DTopic.make("topic", { value: Schema.Int })
 
+const liveCount = Tx.live(made.get)
 const worker = jobs.worker((_, run) => Effect.delay(Tx.transact(Effect.andThen(done.add(1), run.complete())), 20))
 
 /** Jobs cost the most time, so only some transfers add one. */
@@ -138,7 +139,7 @@ class History {
     const seen = { live: 0, messages: [] as Array<number> }
     const background: ReadonlyArray<Effect.Effect<unknown, unknown>> = [
       near!(worker),
-      watcher!(Stream.runForEach(Tx.live(made.get), (n) => Effect.sync(() => (seen.live = n)))),
+      watcher!(Stream.runForEach(liveCount, (n) => Effect.sync(() => (seen.live = n)))),
       watcher!(
         Stream.runForEach(topic.messages({ from: "start" }), (m) => Effect.sync(() => seen.messages.push(m.value)))
       )
