@@ -10,9 +10,9 @@ import type * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import type * as Stream from "effect/Stream"
 import type {
+  AskedId,
   Change,
   ChangesRequest,
-  CommitId,
   CommitRecord,
   CommitRequest,
   Cell,
@@ -210,7 +210,7 @@ export class Backend extends Context.Service<
      * Returns the outcome of a commit. If the store has never seen the id, it rejects the id from then on. So every
      * result is final.
      */
-    readonly outcome: (id: CommitId) => Effect.Effect<Outcome, StoreError>
+    readonly outcome: (id: AskedId) => Effect.Effect<Outcome, StoreError>
     /**
      * Begins the epoch after that of `above`, unless the store is in a later one already. So it is idempotent. The cells
      * stay. Commits that are based on an older epoch are refused, and change streams report a `Gap`. Optional, but a

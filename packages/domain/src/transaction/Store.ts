@@ -99,7 +99,7 @@ export interface StoreStatics<Id> {
   readonly layerMemory: Layer.Layer<Id>
   /**
    * Returns the outcome of a commit that failed with `CommitUnknown`. The result is final: an id that the store has
-   * never seen is rejected from then on.
+   * never seen is rejected from then on. In a store that has moved, the id of another process may be `Forgotten`.
    *
    * - Conflicts: none.
    * - Cost: 1 round trip.

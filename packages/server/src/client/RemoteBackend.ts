@@ -23,7 +23,13 @@ import { RpcClientDefect, RpcClientError } from "effect/rpc/RpcClientError"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { Backend, type ChangesRequest } from "@weft/domain/Backend"
 import { type CacheRequest, checkFormat, ReadBatcher, ReadCache, StoreClock } from "@weft/domain/BackendKit"
-import type { Change, CommitRequest, ReadRequest, Reply } from "@weft/domain/core/commits/Commit"
+import {
+  type Change,
+  type CommitRequest,
+  type ReadRequest,
+  type Reply,
+  rejectsOnlyThisCopy
+} from "@weft/domain/core/commits/Commit"
 import { commitUnknown, limitExceeded, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { backendLogs, makeBackendLog } from "@weft/domain/internal/client"
@@ -136,7 +142,7 @@ const committer = <E>(
       return Effect.filterOrFail(
         ask(call, (sent) => send(requests, sent)),
         // A copy without a response may have taken effect and been forgotten.
-        (replies) => !wasLost || replies.every(({ _tag }) => _tag !== "TooOld"),
+        (replies) => !wasLost || !replies.some(rejectsOnlyThisCopy),
         () => unknownOutcome(requests, "the server has forgotten the first copy")
       )
     })

@@ -36,6 +36,7 @@ const StoredCell = wire<OnWire<Cell>>(Schema.Struct({ value: StoredValue, versio
 const EntryLists = Schema.Array(Schema.Array(Schema.Struct({ key: Key, cell: StoredCell })))
 const Bounds = { start: Key, end: Key }
 const Id = Schema.Struct({ client: Schema.String, sequence: Schema.Number })
+const AskedId = Schema.Struct({ ...Id.fields, minEpoch: Schema.optional(Schema.Number) })
 
 const Read = wire<ReadRequest>(
   Schema.Struct({
@@ -217,7 +218,7 @@ export class StoreRpcs extends RpcGroup.make(
     success: Schema.Struct({ ...cacheUpdate, nowMillis, replies: Schema.Array(CommitReply) }),
     error: StoreError
   }),
-  Rpc.make("Store.outcome", { payload: { id: Id }, success: FinalOutcome, error: StoreError }),
+  Rpc.make("Store.outcome", { payload: { id: AskedId }, success: FinalOutcome, error: StoreError }),
   Rpc.make("Store.raiseEpoch", { payload: { above: Version }, error: StoreError }),
   Rpc.make("Store.changes", { payload: { request: Changes }, success: AnyChange, error: StoreError, stream: true })
 ) {}

@@ -5,11 +5,11 @@ import { unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Write } from "../../core/commits/Commit.ts"
 import { epochOf, type Version } from "../../core/commits/Version.ts"
-import type { Key } from "../../core/keys/Key.ts"
 import * as Cells from "../../core/MoveCells.ts"
 import { jsonValue } from "../../core/values/JsonValue.ts"
 import { fromCounter } from "../../core/values/Value.ts"
 import type { DirectWriter } from "../../transaction/moves/DirectWriter.ts"
+import type { BackupRecord } from "../backup/backupFormat.ts"
 
 export const overtaken = (): StoreError =>
   unavailable(
@@ -57,11 +57,11 @@ export class Source {
     })
   }
 
-  /** Returns the keys of the arrivals of this move and of all earlier ones. */
-  get arrivals(): Effect.Effect<ReadonlyArray<Key>, StoreError> {
+  /** Returns the arrivals of this move and of all earlier ones. */
+  get arrivals(): Effect.Effect<ReadonlyArray<BackupRecord>, StoreError> {
     return Effect.map(this.backend.read({ keys: [Cells.fence], ranges: [Cells.arrivals] }), ({ ranges }) => [
-      ...ranges[0]!.map(({ key }) => key),
-      Cells.arrivalKey(this.fence!.mover)
+      ...ranges[0]!.map(({ cell, key }) => ({ key, value: cell.value })),
+      { key: Cells.arrivalKey(this.fence!.mover), value: fromCounter(epochOf(this.fenceVersion)) }
     ])
   }
 

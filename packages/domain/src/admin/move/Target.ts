@@ -8,11 +8,9 @@ import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range, Write } from "../../core/commits/Commit.ts"
 import { epochOf, type Version } from "../../core/commits/Version.ts"
-import type { Key } from "../../core/keys/Key.ts"
 import * as Cells from "../../core/MoveCells.ts"
 import { restoreMarker } from "../../core/SystemKeys.ts"
 import { jsonValue } from "../../core/values/JsonValue.ts"
-import { fromCounter } from "../../core/values/Value.ts"
 import { type DirectWriter, withRetries } from "../../transaction/moves/DirectWriter.ts"
 import type { BackupRecord } from "../backup/backupFormat.ts"
 import { forEachPage } from "../backup/copyStore.ts"
@@ -107,11 +105,11 @@ export class Target {
   }
 
   /** Lets processes in, in an epoch above that of the copy and that of `above`. So all copied sessions are outdated. */
-  open(arrivals: ReadonlyArray<Key>, above: Version): Effect.Effect<void, StoreError> {
+  open(arrivals: ReadonlyArray<BackupRecord>, above: Version): Effect.Effect<void, StoreError> {
     return Effect.andThen(
       this.#raiseEpoch(Math.max(above, this.#markerVersion)),
       this.#commit([
-        ...arrivals.map((key) => ({ key, value: fromCounter(1) })),
+        ...arrivals,
         ...[restoreMarker, Cells.fence, Cells.sqlFence].map((key) => ({ key, value: undefined }))
       ])
     )

@@ -67,6 +67,12 @@ export interface CommitId {
   readonly sequence: number
 }
 
+/** An id whose outcome is asked for. */
+export interface AskedId extends CommitId {
+  /** An epoch that the client had seen before it first sent the commit. So no move before that epoch matters. */
+  readonly minEpoch?: number | undefined
+}
+
 /**
  * A key that was read, and the condition for the commit. One of:
  * - `after` is undefined: the cell must have version `version` (0: absent).
@@ -265,6 +271,12 @@ export interface Refused {
   /** Only with `LimitExceeded`: the name of the limit, the most that it allows, and what the request has. */
   readonly exceeded?: { readonly limit: string; readonly max: number; readonly actual: number } | undefined
 }
+
+/**
+ * Whether a reply says nothing about an earlier copy of its request. The store may have forgotten that copy, or have
+ * moved to a place with smaller limits.
+ */
+export const rejectsOnlyThisCopy = ({ _tag }: Reply): boolean => _tag === "TooOld" || _tag === "Refused"
 
 /** The outcome of a commit. `Forgotten`: too old, so the store no longer knows whether it took effect. */
 export type Outcome =

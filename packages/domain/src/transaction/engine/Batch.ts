@@ -8,7 +8,7 @@ import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
-import type { CommitRequest, Reply } from "../../core/commits/Commit.ts"
+import { type CommitRequest, type Reply, rejectsOnlyThisCopy } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { BatchFootprint } from "./BatchFootprint.ts"
 import {
@@ -82,7 +82,7 @@ export class Batch {
   }
 
   /**
-   * For a batch that was sent more than once, `TooOld` rejects only this copy of a request, and the first copy may have
+   * For a batch that was sent more than once, a reply may reject only this copy of a request, and the first copy may have
    * taken effect. So this asks the store for the outcome of each such request. That is usual after a failover, when a call
    * may well fail again. So it repeats the question while there is time.
    */
@@ -92,7 +92,7 @@ export class Batch {
     isInTime: () => boolean
   ): Effect.Effect<ReadonlyArray<Answer>> {
     const ask = (pending: PendingCommit, reply: Reply, backoffMillis: number): Effect.Effect<Answer> => {
-      const asked = engine.backend.outcome({ client: engine.clientId, sequence: pending.sequence })
+      const asked = engine.askOutcome({ client: engine.clientId, sequence: pending.sequence })
       return Effect.flatMap(Effect.exit(asked), (exit): Effect.Effect<Answer> => {
         if (Exit.isSuccess(exit) && exit.value._tag === "Committed") return Effect.succeed(exit.value)
         if (Exit.isSuccess(exit) && exit.value._tag === "Rejected") return Effect.succeed(reply)
@@ -102,7 +102,7 @@ export class Batch {
     }
     return Effect.forEach(this.commits, (pending, i): Effect.Effect<Answer> => {
       const reply = replies[i]!
-      return reply._tag === "TooOld" && pending.sequence >= 0
+      return rejectsOnlyThisCopy(reply) && pending.sequence >= 0
         ? ask(pending, reply, firstResendMillis)
         : Effect.succeed(reply)
     })

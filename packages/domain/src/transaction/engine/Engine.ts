@@ -7,7 +7,7 @@ import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import * as Deferred from "effect/Deferred"
 import type { Backend } from "../../backend/Backend.ts"
-import type { CommitId, Outcome } from "../../core/commits/Commit.ts"
+import type { AskedId, Outcome } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { SessionNames } from "./SessionNames.ts"
 import { unavailable, unknownEffect } from "../../backend/errors.ts"
@@ -81,8 +81,8 @@ export class Engine extends StoreClient {
   }
 
   /** Asks the store for the outcome of a commit. */
-  outcome(id: CommitId): Effect.Effect<Outcome, StoreError> {
-    return Effect.map(this.backend.outcome(id), (outcome) => {
+  outcome(id: AskedId): Effect.Effect<Outcome, StoreError> {
+    return Effect.map(this.askOutcome(id), (outcome) => {
       // The reply to this commit was lost, so the read cache may lack its writes. The caller may look for them next.
       // Raising `changedVersion` keeps transactions from using a cache that is older than the commit.
       if (outcome._tag === "Committed") this.changedVersion = Math.max(this.changedVersion, outcome.version)

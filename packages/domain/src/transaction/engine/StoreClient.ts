@@ -12,6 +12,7 @@ import * as Fiber from "effect/Fiber"
 import * as Scope from "effect/Scope"
 import type { Backend, SyncLane } from "../../backend/Backend.ts"
 import { askForTime, storeMillis } from "../../backend/storeTime.ts"
+import type { AskedId, Outcome } from "../../core/commits/Commit.ts"
 import type { Limits } from "../../core/commits/Limits.ts"
 import { epochOf, type Version } from "../../core/commits/Version.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -121,6 +122,8 @@ export class StoreClient {
   opened: WeakSet<object> = new WeakSet()
   /** The highest epoch that the store has reported, or -1. */
   epoch = -1
+  /** Each value that `epoch` has had, with the last sequence before it. */
+  private readonly epochs: Array<readonly [epoch: number, sequence: number]> = []
   /** Completed and replaced when `epoch` rises. */
   private epochRisen: Deferred.Deferred<void> = Deferred.makeUnsafe()
   /** Called when another engine has committed. */
@@ -217,6 +220,7 @@ export class StoreClient {
     if (epoch <= this.epoch) return
     if (this.epoch >= 0) this.forgetOpened()
     this.epoch = epoch
+    this.epochs.push([epoch, this.sequence])
     const risen = this.epochRisen
     this.epochRisen = Deferred.makeUnsafe()
     Deferred.doneUnsafe(risen, Effect.void)
@@ -232,6 +236,12 @@ export class StoreClient {
         ? Effect.yieldNow
         : Effect.flatMap(Deferred.await(this.epochRisen), () => this.awaitEpochAfter(epoch))
     )
+  }
+
+  /** Asks the backend for the outcome of a commit, and tells it how old a commit of this engine is at most. */
+  askOutcome({ client, minEpoch, sequence }: AskedId): Effect.Effect<Outcome, StoreError> {
+    if (client === this.clientId) minEpoch = this.epochs.findLast(([, last]) => last < sequence)?.[0]
+    return this.backend.outcome({ client, sequence, minEpoch })
   }
 
   /** Makes every collection open again before its next operation. */

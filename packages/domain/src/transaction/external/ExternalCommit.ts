@@ -13,7 +13,7 @@ import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
 import type { StoreError } from "../../backend/StoreError.ts"
-import type { CommitId, CommitRequest, Outcome, Reply } from "../../core/commits/Commit.ts"
+import type { AskedId, CommitId, CommitRequest, Outcome, Reply } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { refusedError } from "../engine/commitSync.ts"
 import type { Engine } from "../engine/Engine.ts"
@@ -165,10 +165,11 @@ export class ExternalCommit {
   /** Accepts the reply. If none arrives, asks the store for the outcome. */
   private settle<E>(id: CommitId | undefined, sent: Effect.Effect<Reply, E>): Effect.Effect<void, E | StoreError> {
     return Effect.gen({ self: this }, function* () {
+      const minEpoch = this.engine.epoch
       const exit = yield* this.awaitResponse(sent)
       if (Exit.isSuccess(exit)) return yield* this.accept(exit.value)
       if (id === undefined) return yield* Effect.failCause(exit.cause)
-      const outcome = yield* this.outcomeOf(id)
+      const outcome = yield* this.outcomeOf({ ...id, minEpoch })
       if (outcome._tag === "Committed") return this.committed(outcome.version)
       if (outcome._tag === "Rejected") return yield* Effect.failCause(exit.cause)
       this.failure = unknownCommit(id.client, id.sequence, { cause: Cause.squash(exit.cause) })
@@ -192,7 +193,7 @@ export class ExternalCommit {
     })
   }
 
-  private outcomeOf(id: CommitId): Effect.Effect<Outcome> {
+  private outcomeOf(id: AskedId): Effect.Effect<Outcome> {
     const asked = Effect.orDie(Effect.retry(this.engine.outcome(id), outcomeBackoffs))
     return Effect.map(
       Effect.timeoutOption(asked, this.engine.options.commitGraceMillis),

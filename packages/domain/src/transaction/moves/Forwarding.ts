@@ -14,9 +14,10 @@ import * as Stream from "effect/Stream"
 import type { Backend, Capabilities, ReadCache } from "../../backend/Backend.ts"
 import { descriptionsOf } from "../../backend/copies.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import type { Change, CommitId, CommitRequest, Outcome, ReadRequest, Reply } from "../../core/commits/Commit.ts"
+import type { AskedId, Change, CommitRequest, Outcome, ReadRequest, Reply } from "../../core/commits/Commit.ts"
 import type { Key } from "../../core/keys/Key.ts"
-import { fence } from "../../core/MoveCells.ts"
+import { arrivalKey, arrivals, fence } from "../../core/MoveCells.ts"
+import { toCounter } from "../../core/values/Value.ts"
 import { type Place, Whereabouts } from "./Whereabouts.ts"
 
 type Service = Backend["Service"]
@@ -45,15 +46,12 @@ const membersOf = ({ capabilities, external, hasTurn, inbox }: Service, first: S
 class Forwarding {
   readonly backend: Service
   readonly #where: Whereabouts
-  /** After a move: for each client, a sequence from which on no earlier place has committed its requests. */
-  readonly #firstSequences = new Map<string, number>()
   /** Clients of this process that a move has stopped. Their ids are in no place that this process has not been to. */
   readonly #ownClients = new Set<string>()
 
   constructor(first: Service, scope: Scope.Scope, context: Context.Context<never>) {
     const where = (this.#where = new Whereabouts(first, scope, context, () => {
       Object.assign(this.backend, membersOf(where.place.backend, first))
-      this.#firstSequences.clear()
     }))
     this.backend = {
       ...first,
@@ -88,7 +86,6 @@ class Forwarding {
     sender: { readonly commit: (requests: Requests) => Effect.Effect<Replies, E> }
   ): Effect.Effect<Replies, E | StoreError> {
     const { place } = this.#where
-    if (place.origin !== undefined) this.#noteIds(requests, place.origin.arrivedAt)
     const checked = requests.map((request) =>
       request.id === undefined || isOfMover(request) ? request : { ...request, reads: [...request.reads, place.check] }
     )
@@ -103,13 +100,11 @@ class Forwarding {
    */
   #afterRejection(place: Place, requests: Requests, replies: Replies): Effect.Effect<Replies, StoreError> {
     const isDueToMove = replies.map((reply, i) => {
-      if (reply._tag === "Committed" || isOfMover(requests[i]!)) return false
-      // An earlier place with higher limits may have committed the first copy of this request.
-      if (reply._tag === "Refused") return requests[i]!.base < (place.origin?.arrivedAt ?? 0)
+      if (reply._tag === "Committed" || reply._tag === "Refused" || isOfMover(requests[i]!)) return false
       return !place.isReadable(reply.version) || (reply._tag === "Conflict" && reply.keys.some(isFence))
     })
     const last = replies[isDueToMove.lastIndexOf(true)]
-    if (last === undefined) return Effect.succeed(replies)
+    if (last === undefined || last._tag === "Refused") return Effect.succeed(replies)
     for (const { id, isRelayed } of requests) if (id !== undefined && !isRelayed) this.#ownClients.add(id.client)
     const where = this.#where
     const answers = Effect.sync(() => {
@@ -117,34 +112,35 @@ class Forwarding {
       return replies.map((reply, i) => (isDueToMove[i] ? tooOld : reply))
     })
     // An error would say that nothing was applied. The next attempts wait instead.
-    if (replies.some(isCommitted) || last._tag === "Refused") return answers
+    if (replies.some(isCommitted)) return answers
     return Effect.andThen(
       where.lookUntil((found) => found === "open" && where.place.readableAt >= last.version),
       answers
     )
   }
 
-  /** A client that has seen a version of this place makes all further requests after the fence of the last one. */
-  #noteIds(requests: Requests, arrivedAt: number): void {
-    const sequences = this.#firstSequences
-    if (sequences.size > this.backend.capabilities.limits.clients) sequences.clear()
-    for (const { base, id } of requests)
-      if (id !== undefined && base >= arrivedAt && !sequences.has(id.client)) sequences.set(id.client, id.sequence)
-  }
-
-  /** Ids stay in the place that has got them. A place alone would answer `Rejected` for what another has committed. */
-  #outcome(id: CommitId, place: Place): Effect.Effect<Outcome, StoreError> {
+  /**
+   * Ids stay in the place that has got them, and a place answers `Rejected` for what another has committed. So this asks
+   * each place in which the store was since the id was made. If this process has not been to one, it can't tell.
+   */
+  #outcome(id: AskedId, place: Place): Effect.Effect<Outcome, StoreError> {
     return Effect.gen({ self: this }, function* () {
-      const isOnlyHere = id.sequence >= (this.#firstSequences.get(id.client) ?? Infinity)
-      let outcome = yield* place.backend.outcome(id)
-      for (let at = place.origin; at !== undefined && !isOnlyHere && !isCommitted(outcome); at = at.place.origin) {
-        const earlier = yield* at.place.backend.outcome(id)
+      const { minEpoch = 0 } = id
+      const followed = new Set<Key>()
+      // A place may be a server, which need not answer for the time before the store came there.
+      const ask = (at: Place) => at.backend.outcome({ ...id, minEpoch: Math.max(minEpoch, at.firstEpoch) })
+      let outcome = yield* ask(place)
+      for (let at = place; at.origin && minEpoch < at.firstEpoch && !isCommitted(outcome); at = at.origin.place) {
+        const earlier = yield* ask(at.origin.place)
         if (earlier._tag !== "Rejected") outcome = earlier
+        followed.add(arrivalKey(at.origin.mover))
       }
       if (isCommitted(outcome) || this.#ownClients.has(id.client)) return outcome
       // The id may be that of another process, which has followed a move that this one has not noticed.
-      yield* this.#read({ keys: [], ranges: [] })
-      return this.#where.place === place ? outcome : yield* this.#outcome(id, this.#where.place)
+      const { ranges } = yield* this.#read({ keys: [], ranges: [arrivals] })
+      if (this.#where.place !== place) return yield* this.#outcome(id, this.#where.place)
+      const hasAskedAll = ranges[0]!.every(({ cell, key }) => followed.has(key) || toCounter(cell.value)! < minEpoch)
+      return hasAskedAll ? outcome : { _tag: "Forgotten" }
     })
   }
 

@@ -38,8 +38,8 @@ const withdrawMillis = 1_000
 /** One backend in which the store is or was. */
 export class Place {
   readonly backend: Backend["Service"]
-  /** From where this process came, and the version at which the store arrived here. */
-  readonly origin: { readonly place: Place; readonly arrivedAt: Version } | undefined
+  /** From where this process came, and which mover has brought the store here at which version. */
+  readonly origin: { readonly place: Place; readonly mover: string; readonly arrivedAt: Version } | undefined
   /**
    * The last version at which the store was seen to be here. A mover raises the epoch before it opens the next place, so
    * all reads in the epoch of this version are current.
@@ -51,6 +51,10 @@ export class Place {
   constructor(backend: Backend["Service"], origin?: Place["origin"]) {
     this.backend = backend
     this.origin = origin
+  }
+
+  get firstEpoch(): number {
+    return epochOf(this.origin?.arrivedAt ?? 0)
   }
 
   /** An earlier epoch does not count, because the store may have been away then, and have come back. */
@@ -134,7 +138,7 @@ export class Whereabouts {
       const { arrival, backend } = yield* this.#reach(fence)
       if (arrival === undefined) return "moved"
       this.#target = undefined
-      this.place = new Place(backend, { place: this.place, arrivedAt: arrival.version })
+      this.place = new Place(backend, { place: this.place, mover: fence.mover, arrivedAt: arrival.version })
       this.#onMove()
       yield* Effect.logInfo(`The store has moved to "${fence.name}", and this process has followed it`)
       return yield* this.#look

@@ -260,3 +260,46 @@ test("a backup has nothing of a move, and a restore breaks none", function* (wor
   yield* Effect.andThen(wake, inB(Backup.restore(backup, { replace: true })))
   expect(yield* run(visits.get)).toBe(1)
 })
+
+test("the new address does not call a commit from before the move rejected", function* (world, run) {
+  const lastIdOf = (of: Run) =>
+    Effect.map(of(Store), ({ engine }) => ({ client: engine.clientId, sequence: engine.sequence }))
+  const inA = yield* lastIdOf(run)
+  yield* world.move("a", "b")
+  const late = yield* world.start("late", { first: "b" })
+  expect((yield* late(Store.outcome(inA)))._tag).toBe("Forgotten")
+  yield* late(visits.add(1))
+  const inB = yield* lastIdOf(late)
+  expect((yield* late(Store.outcome({ ...inB, sequence: 99 })))._tag).toBe("Rejected")
+  // This process sleeps while the store is away.
+  yield* world.move("b", "a")
+  expect((yield* run(Store.outcome(inB)))._tag).toBe("Forgotten")
+  expect((yield* run(Store.outcome(inA)))._tag).toBe("Committed")
+})
+
+for (const requestWrites of [1_000, 20]) {
+  test(`a server that restarts at a place for ${requestWrites} writes does not deny a lost commit`, function* (world) {
+    world.places["b"] = makePlace({ limits: { requestWrites } })
+    let server = yield* forwarding(world.places["a"]!)
+    const restarted = yield* forwarding(world.places["b"])
+    let afterCommit: Effect.Effect<unknown, any> = Effect.void
+    world.places["remote"] = {
+      ...server,
+      readCache: undefined,
+      read: (request) => server.read(request),
+      outcome: (id) => server.outcome(id),
+      commit: (requests) =>
+        Effect.tap(server.commit(requests.map((each) => ({ ...each, isRelayed: true }))), afterCommit)
+    }
+    const client = yield* world.start("client", { first: "remote" })
+    yield* client(notes.set(0, "first"))
+    afterCommit = Effect.flatMap(world.move("a", "b"), () => {
+      server = restarted
+      afterCommit = Effect.void
+      return Effect.fail(commitUnknown("lost", { client: "", sequence: 0 }))
+    })
+    const write = notes.setMany(Array.from({ length: 30 }, (_, i) => [i, "new"]))
+    expect((yield* Effect.flip(client(write))).reason._tag).toBe("CommitUnknown")
+    expect(yield* client(notes.get(0))).toEqual(Option.some("new"))
+  })
+}

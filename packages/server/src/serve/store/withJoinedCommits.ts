@@ -15,7 +15,7 @@ import type * as Fiber from "effect/Fiber"
 import * as FiberSet from "effect/FiberSet"
 import type * as Scope from "effect/Scope"
 import type { Backend } from "@weft/domain/Backend"
-import type { CommitRequest, Reply } from "@weft/domain/core/commits/Commit"
+import { type CommitRequest, type Reply, rejectsOnlyThisCopy } from "@weft/domain/core/commits/Commit"
 import { canFollowOthers, joinableCount, joinBatches, splitReplies } from "@weft/domain/core/commits/joinBatches"
 import { deservesCall, maxBatchesInFlight } from "@weft/domain/internal"
 import { commitUnknown } from "@weft/domain/internal/errors"
@@ -136,7 +136,7 @@ const sendAlone = (store: Store, requests: Requests, cause: Cause.Cause<StoreErr
   const sent = Effect.suspend(() => store.commit(requests))
   if (cause.reasons.every((reason) => Cause.isFailReason(reason) && !reason.error.mayHaveTakenEffect)) return sent
   return sent.pipe(
-    Effect.filterOrFail((replies) => replies.every(({ _tag }) => _tag !== "TooOld")),
+    Effect.filterOrFail((replies) => !replies.some(rejectsOnlyThisCopy)),
     Effect.mapError(() =>
       commitUnknown(
         "The store of the server did not confirm a commit. It took effect whole, or not at all. Send it again under the same id, or ask Store.outcome",
