@@ -159,6 +159,7 @@ const handOver = Effect.fnUntraced(
   function* ({ begin, source, target }: Mover) {
     yield* begin("handOver")
     const last = yield* raiseEpoch(source.backend, source.fenceVersion)
+    yield* source.confirmFence
     yield* target.open(yield* source.arrivals, last)
     yield* target.tellSql
   },

@@ -3,9 +3,10 @@ import * as Effect from "effect/Effect"
 import type { Backend } from "../../backend/Backend.ts"
 import { unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import type { Write } from "../../core/commits/Commit.ts"
+import type { ReadCheck, Write } from "../../core/commits/Commit.ts"
 import { epochOf, type Version } from "../../core/commits/Version.ts"
 import * as Cells from "../../core/MoveCells.ts"
+import { restoreMarker } from "../../core/SystemKeys.ts"
 import { jsonValue } from "../../core/values/JsonValue.ts"
 import { fromCounter } from "../../core/values/Value.ts"
 import type { DirectWriter } from "../../transaction/moves/DirectWriter.ts"
@@ -13,7 +14,7 @@ import type { BackupRecord } from "../backup/backupFormat.ts"
 
 export const overtaken = (): StoreError =>
   unavailable(
-    "The move has stopped, because another mover has taken it over or cancelled it, or a store has begun a new epoch. " +
+    "The move has stopped, because another mover has taken it over or cancelled it, or a store has begun a restore or a new epoch. " +
       "No data is lost. If no other mover runs, run the move again"
   )
 
@@ -57,6 +58,13 @@ export class Source {
     })
   }
 
+  /** Fails if a failover has lost the fence. The old place then takes writes again, so the target must stay closed. */
+  get confirmFence(): Effect.Effect<void, StoreError> {
+    return Effect.flatMap(this.#read, ({ cells: [cell] }) =>
+      cell?.version === this.fenceVersion ? Effect.void : Effect.fail(overtaken())
+    )
+  }
+
   /** Returns the arrivals of this move and of all earlier ones. */
   get arrivals(): Effect.Effect<ReadonlyArray<BackupRecord>, StoreError> {
     return Effect.map(this.backend.read({ keys: [Cells.fence], ranges: [Cells.arrivals] }), ({ ranges }) => [
@@ -77,8 +85,9 @@ export class Source {
     return this.backend.external?.awaitOpen ?? Effect.void
   }
 
+  /** Fails once a restore has begun, which would go on in the target without its marker. */
   enter(state: Exclude<Cells.Fence["state"], "idle">): Effect.Effect<void, StoreError> {
-    return this.#set({ ...this.fence!, state }, [])
+    return this.#set({ ...this.fence!, state }, [], [{ key: restoreMarker, version: 0 }])
   }
 
   get closeInbox(): Effect.Effect<void, StoreError> {
@@ -90,18 +99,24 @@ export class Source {
     return this.#commit([{ _tag: "Delete", key: Cells.fence }])
   }
 
-  #set(fence: Cells.Fence, others: ReadonlyArray<Write>): Effect.Effect<void, StoreError> {
+  #set(
+    fence: Cells.Fence,
+    others: ReadonlyArray<Write>,
+    checks?: ReadonlyArray<ReadCheck>
+  ): Effect.Effect<void, StoreError> {
     const set: Write = { _tag: "Set", key: Cells.fence, value: jsonValue(fence) }
-    return Effect.map(this.#commit([set, { _tag: "DeleteRange", ...Cells.objections }, ...others]), () => {
+    return Effect.map(this.#commit([set, { _tag: "DeleteRange", ...Cells.objections }, ...others], checks), () => {
       this.fence = fence
       this.fenceVersion = this.version
     })
   }
 
-  #commit(writes: ReadonlyArray<Write>): Effect.Effect<void, StoreError> {
+  #commit(writes: ReadonlyArray<Write>, checks: ReadonlyArray<ReadCheck> = []): Effect.Effect<void, StoreError> {
     return Effect.gen({ self: this }, function* () {
       const reads = [{ key: Cells.fence, version: this.fenceVersion }]
-      this.version = (yield* this.#writer.commit({ base: this.version, reads, writes })) ?? (yield* overtaken())
+      this.version =
+        (yield* this.#writer.commit({ base: this.version, reads: [...reads, ...checks], writes })) ??
+        (yield* overtaken())
     })
   }
 }

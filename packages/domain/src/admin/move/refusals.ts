@@ -5,6 +5,7 @@ import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import * as Cells from "../../core/MoveCells.ts"
 import * as SessionCells from "../../core/sessions/SessionCells.ts"
+import { restoreMarker } from "../../core/SystemKeys.ts"
 import { isInMemory } from "../../transaction/moves/Forwarding.ts"
 import { allKeys, forEachPage } from "../backup/copyStore.ts"
 import { checkLimits } from "../backup/Restorer.ts"
@@ -42,6 +43,8 @@ export const refuseUnfit = Effect.fnUntraced(function* (from: Service, to: Servi
     if (isInMemory(backend)) return yield* refusal(`${store} is in memory`, "Use a backup and a restore")
     if (backend.raiseEpoch === undefined) return yield* refusal(`${store} has no \`raiseEpoch\``, "Use an export")
   }
+  if ((yield* from.read({ keys: [restoreMarker], ranges: [] })).cells[0] !== undefined)
+    return yield* refusal("The source has only a part of a backup, or of another move", "Finish that first")
   if (to.capabilities.rules < from.capabilities.rules)
     return yield* refusal("The target implements an older contract than the store", "Upgrade it")
   if (from.capabilities.hasInbox === true && from.external === undefined)

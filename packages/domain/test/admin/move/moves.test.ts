@@ -6,9 +6,10 @@ import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import type { Write } from "../../../src/core/commits/Commit.ts"
 import { encode } from "../../../src/core/keys/KeyCodec.ts"
 import { prefixEnd } from "../../../src/core/keys/Key.ts"
-import { claimOf } from "../../../src/core/MoveCells.ts"
+import { claimOf, fence, fenceOf } from "../../../src/core/MoveCells.ts"
 import { restoreMarker } from "../../../src/core/SystemKeys.ts"
 import { jsonValue } from "../../../src/core/values/JsonValue.ts"
+import { fromCounter } from "../../../src/core/values/Value.ts"
 import { Backend, Backup, DCounter, DMap, Lock, type Move, Store } from "../../../src/index.ts"
 import * as Sessions from "../../../src/sessions/Sessions.ts"
 import { DirectWriter } from "../../../src/transaction/moves/DirectWriter.ts"
@@ -179,7 +180,7 @@ test("of two movers with different targets, the later one wins", function* (worl
   expect(yield* run(visits.get)).toBe(1)
 })
 
-for (let call = 1; call <= 8; call++) {
+for (let call = 1; call <= 9; call++) {
   test(`a mover that wakes up at its call ${call} leaves the copy of its successor alone`, function* (world, run) {
     const link = new Link()
     link.onCall = () => void (link.calls === call && link.gate.closeUnsafe())
@@ -303,3 +304,27 @@ for (const requestWrites of [1_000, 20]) {
     expect(yield* client(notes.get(0))).toEqual(Option.some("new"))
   })
 }
+
+test("the target stays closed if the old place loses its fence before the handover", function* (world, run) {
+  const { wake } = yield* world.stopAt("handOver")
+  const { cells } = yield* world.places["a"]!.read({ keys: [fence], ranges: [] })
+  const value = jsonValue({ ...fenceOf(cells[0]), state: "copying" })
+  yield* tamper(world.places["a"]!, { _tag: "Set", key: fence, value })
+  yield* run(visits.add(1))
+  expect(yield* refusalOf(wake)).toContain("not complete")
+  yield* world.move("a", "b")
+  expect(yield* (yield* world.start("new", { first: "b" }))(visits.get)).toBe(2)
+})
+
+test("a place that has only a part of a store does not move", function* (world, run) {
+  const { wake } = yield* world.stopAt("copy")
+  expect(yield* refusalOf(world.move("b", "c"))).toContain("only a part")
+  yield* wake
+  expect(yield* run(visits.get)).toBe(1)
+})
+
+test("a restore that begins during a move stops it", function* (world) {
+  const { wake } = yield* world.stopAt("follow")
+  yield* tamper(world.places["a"]!, { _tag: "Set", key: restoreMarker, value: fromCounter(1) })
+  expect(yield* refusalOf(wake)).toContain("has stopped")
+})
