@@ -6,7 +6,13 @@ import { Backends, PostgresTx } from "@weft/backends"
 import { DJobs, Move, Store } from "@weft/domain"
 import { until } from "@weft/domain/testing/until"
 import { session, workerOf } from "../../packages/backends/test/postgres/inboxTools.ts"
-import { clientLayer, makeTable, names, placeAt } from "../../packages/backends/test/postgres/withSql/support.ts"
+import {
+  clientLayer,
+  makeTable,
+  names,
+  placeAt,
+  startProxy
+} from "../../packages/backends/test/postgres/withSql/support.ts"
 import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
 import { directory } from "../../packages/server/test/support/serveProcess.ts"
 import { move, on, tryMove } from "./bank.ts"
@@ -59,6 +65,31 @@ onPostgres("a store that shares transactions with SQL", ({ fresh, url }) => {
       for (const statement of ["begin isolation level serializable", add(1), add(2), "commit"])
         yield* Effect.andThen(sql(statement), other(statement))
       expect(yield* on(from)(mails.counts)).toMatchObject({ waiting: 5 })
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("finds the lost commit of a transaction with only SQL, during which the store has moved", () =>
+    Effect.gen(function* () {
+      const { file, from } = yield* setUp
+      const proxy = yield* startProxy(url())
+      const to = Backends.layer(file)
+      const store = Layer.provide(
+        Store.layer(Backends.layer(from)),
+        Layer.succeed(Move.Places, () => to)
+      )
+      yield* Effect.gen(function* () {
+        const { rows, sql, table } = yield* makeTable(placeAt(url()))
+        const [fenced, begun] = [yield* Deferred.make<void>(), yield* Deferred.make<void>()]
+        const onProgress = ({ phase }: Move.Progress) =>
+          phase === "fence" ? Effect.andThen(Deferred.succeed(fenced, undefined), Deferred.await(begun)) : Effect.void
+        const moved = Move.run({ from: Backends.layer(from), to, name: "next", onProgress })
+        const followed = yield* Effect.forkScoped(Effect.andThen(moved, names.set("ada", 1)))
+        yield* Deferred.await(fenced)
+        proxy.faults.push("unanswered")
+        const insert = sql`insert into ${table} values ('during')`
+        yield* PostgresTx.transact(Effect.all([insert, Deferred.succeed(begun, undefined), Fiber.join(followed)]))
+        expect([yield* rows, proxy.faults]).toEqual([["during"], []])
+      }).pipe(Effect.provide([store, clientLayer(proxy.url)]))
     }).pipe(Effect.scoped)
   )
 

@@ -140,7 +140,7 @@ export class ExternalCommit {
       this.attempt.transaction.roundTrips++
       const request = { id, resolvedBelow, base: this.base(), atMillis, ...this.prepared! }
       const sent = sendFenced(this.engine.backend, request, send)
-      return Effect.onExit(this.settle(id, sent), () =>
+      return Effect.onExit(this.settle({ ...id, minEpoch: this.engine.epoch }, sent), () =>
         Effect.sync(() => this.failure === undefined && this.ids.resolve(id))
       )
     })
@@ -150,7 +150,7 @@ export class ExternalCommit {
    * As `commit`, but `sent` commits only the external transaction. The store must tell its outcome by `id`. Without an id,
    * the transaction has written nothing.
    */
-  commitAlone<E>(id: CommitId | undefined, sent: Effect.Effect<unknown, E>): Effect.Effect<void, E | StoreError> {
+  commitAlone<E>(id: AskedId | undefined, sent: Effect.Effect<unknown, E>): Effect.Effect<void, E | StoreError> {
     return this.settle(
       id,
       Effect.map(sent, (): Reply => ({ _tag: "Committed", version: this.base() }))
@@ -163,13 +163,12 @@ export class ExternalCommit {
   }
 
   /** Accepts the reply. If none arrives, asks the store for the outcome. */
-  private settle<E>(id: CommitId | undefined, sent: Effect.Effect<Reply, E>): Effect.Effect<void, E | StoreError> {
+  private settle<E>(id: AskedId | undefined, sent: Effect.Effect<Reply, E>): Effect.Effect<void, E | StoreError> {
     return Effect.gen({ self: this }, function* () {
-      const minEpoch = this.engine.epoch
       const exit = yield* this.awaitResponse(sent)
       if (Exit.isSuccess(exit)) return yield* this.accept(exit.value)
       if (id === undefined) return yield* Effect.failCause(exit.cause)
-      const outcome = yield* this.outcomeOf({ ...id, minEpoch })
+      const outcome = yield* this.outcomeOf(id)
       if (outcome._tag === "Committed") return this.committed(outcome.version)
       if (outcome._tag === "Rejected") return yield* Effect.failCause(exit.cause)
       this.failure = unknownCommit(id.client, id.sequence, { cause: Cause.squash(exit.cause) })

@@ -1,6 +1,6 @@
 /** What a PostgreSQL store offers to the user's own transactions: it commits with them, or refuses to write inside. */
 import type { Backend, ExternalTransactions } from "@weft/domain/Backend"
-import type { CommitId, CommitRequest, Reply } from "@weft/domain/core/commits/Commit"
+import type { AskedId, CommitRequest, Reply } from "@weft/domain/core/commits/Commit"
 import type { StoreError } from "@weft/domain/StoreError"
 import type * as Effect from "effect/Effect"
 import type { SqlError } from "effect/sql/SqlError"
@@ -20,7 +20,7 @@ export interface StoreInDatabase extends ExternalTransactions {
   /** Returns an id for the outcome of the SQL transaction itself, unless that has written nothing. */
   readonly sqlIdOn: (
     ask: (sql: string) => Effect.Effect<SqlIdRow, SqlError>
-  ) => Effect.Effect<CommitId | undefined, SqlError | StoreError>
+  ) => Effect.Effect<AskedId | undefined, SqlError | StoreError>
 }
 
 const isInDatabase = (external: ExternalTransactions): external is StoreInDatabase => "commitOn" in external

@@ -1,6 +1,7 @@
 /** Sends the request of a transaction together with its `COMMIT`, on the user's connection, in one round trip. */
 import type { CommitRequest, Reply } from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
+import { epochOf } from "@weft/domain/core/commits/Version"
 import { denied, invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Effect from "effect/Effect"
@@ -47,7 +48,9 @@ export const makeStoreInDatabase = (options: Options): StoreInDatabase => {
     // Another server would tell the outcome of another transaction.
     if (database !== databaseIds.get(server) && database !== (yield* askDatabaseId(options)))
       return yield* otherDatabase(options.label)
-    return sequence === null ? undefined : { client, sequence: Number(sequence) }
+    // No fence stops this commit, so the engine may already be in the epoch of another place.
+    const minEpoch = epochOf(store.cache.version())
+    return sequence === null ? undefined : { client, sequence: Number(sequence), minEpoch }
   })
   return {
     ...makeFence(options),
