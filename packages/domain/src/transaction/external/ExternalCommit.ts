@@ -13,7 +13,7 @@ import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
 import type { StoreError } from "../../backend/StoreError.ts"
-import type { CommitId, CommitRequest, Outcome, Reply } from "../../core/commits/Commit.ts"
+import type { AskedId, CommitId, CommitRequest, Outcome, Reply } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { refusedError } from "../engine/commitSync.ts"
 import type { Engine } from "../engine/Engine.ts"
@@ -140,7 +140,7 @@ export class ExternalCommit {
       this.attempt.transaction.roundTrips++
       const request = { id, resolvedBelow, base: this.base(), atMillis, ...this.prepared! }
       const sent = sendFenced(this.engine.backend, request, send)
-      return Effect.onExit(this.settle(id, sent), () =>
+      return Effect.onExit(this.settle({ ...id, minEpoch: this.engine.epoch }, sent), () =>
         Effect.sync(() => this.failure === undefined && this.ids.resolve(id))
       )
     })
@@ -150,7 +150,7 @@ export class ExternalCommit {
    * As `commit`, but `sent` commits only the external transaction. The store must tell its outcome by `id`. Without an id,
    * the transaction has written nothing.
    */
-  commitAlone<E>(id: CommitId | undefined, sent: Effect.Effect<unknown, E>): Effect.Effect<void, E | StoreError> {
+  commitAlone<E>(id: AskedId | undefined, sent: Effect.Effect<unknown, E>): Effect.Effect<void, E | StoreError> {
     return this.settle(
       id,
       Effect.map(sent, (): Reply => ({ _tag: "Committed", version: this.base() }))
@@ -163,7 +163,7 @@ export class ExternalCommit {
   }
 
   /** Accepts the reply. If none arrives, asks the store for the outcome. */
-  private settle<E>(id: CommitId | undefined, sent: Effect.Effect<Reply, E>): Effect.Effect<void, E | StoreError> {
+  private settle<E>(id: AskedId | undefined, sent: Effect.Effect<Reply, E>): Effect.Effect<void, E | StoreError> {
     return Effect.gen({ self: this }, function* () {
       const exit = yield* this.awaitResponse(sent)
       if (Exit.isSuccess(exit)) return yield* this.accept(exit.value)
@@ -192,7 +192,7 @@ export class ExternalCommit {
     })
   }
 
-  private outcomeOf(id: CommitId): Effect.Effect<Outcome> {
+  private outcomeOf(id: AskedId): Effect.Effect<Outcome> {
     const asked = Effect.orDie(Effect.retry(this.engine.outcome(id), outcomeBackoffs))
     return Effect.map(
       Effect.timeoutOption(asked, this.engine.options.commitGraceMillis),
