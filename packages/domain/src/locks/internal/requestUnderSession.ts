@@ -15,7 +15,7 @@ import { LockError } from "../LockTree.ts"
 import { OfClient } from "../../sessions/sessionContext.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import { invalidInput } from "../../backend/errors.ts"
-import type { StoreError } from "../../backend/StoreError.ts"
+import { StoreError } from "../../backend/StoreError.ts"
 import type { Engine } from "../../transaction/engine/Engine.ts"
 import { releaseInBackground, outsideLocks } from "../../transaction/run/eventually.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
@@ -138,11 +138,13 @@ export const requestUnderSession = <A, E, Id>(
       const attempt = restore(isPatient && engine.sync === undefined ? asPatient(steps) : steps)
       // A client makes its next request itself.
       const mustQueueAgain = () => patience === "always" && client === undefined && session.isLost()
-      // If the store closes, the next request says so.
+      // If the store closes, the next request says so. A request whose commit was in flight then ends with its session.
       const hasLostPosition = (error: E) =>
-        LockError.is(error) &&
-        error.reason._tag === "LockLost" &&
-        (session.isOutdated() || engine.isClosing || mustQueueAgain())
+        StoreError.is(error)
+          ? error.mayHaveTakenEffect && engine.isClosed && client === undefined
+          : LockError.is(error) &&
+            error.reason._tag === "LockLost" &&
+            (session.isOutdated() || engine.isClosing || mustQueueAgain())
       return Effect.flatMap(
         Effect.onExit(attempt, (exit) =>
           exit._tag === "Success" || client !== undefined ? Effect.void : undo(exit)
