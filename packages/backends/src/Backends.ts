@@ -55,7 +55,9 @@ const places = Effect.gen(function* () {
   const open = Effect.fnUntraced(function* (name: string) {
     const address = yield* Effect.provideService(addressOfPlace(name), ConfigProvider.ConfigProvider, provider)
     if (address === undefined)
-      return yield* invalidInput("Its address is neither in WEFT_NEXT_STORE nor in the file WEFT_NEXT_STORE_FILE")
+      return yield* invalidInput(
+        "Its address is neither in WEFT_NEXT_STORE nor in the file WEFT_NEXT_STORE_FILE. Host and port must be spelled as in that name"
+      )
     return Layer.provide(registry.layer(address), Layer.succeed(MayCreate, false))
   })
   return (yield* Places) ?? ((name: string) => Layer.unwrap(open(name)))

@@ -1,7 +1,8 @@
 /** The name that a moved store keeps of its new place, and the address that a process finds for it. */
+import { resolve } from "node:path"
 import { ConfigProvider, Effect } from "effect"
 import { expect, it } from "vitest"
-import { addressOfPlace, placeName } from "../src/internal/shared/places.ts"
+import { addressOfPlace, completeAddress, placeName } from "../src/internal/shared/places.ts"
 
 it.each([
   ["postgresql://ada:se/c@ret@db/shop?sslmode=require&namespace=a", "postgres://db/shop?namespace=a"],
@@ -12,13 +13,14 @@ it.each([
   ],
   ["ceph://admin:secret@monitor/pool?key=secret&name=shop", "ceph://monitor/pool?name=shop"],
   ["wefts://secret@host:7411", "wefts://host:7411"],
-  ["file:/data/a@b.weft?cacheBytes=1", "file:/data/a@b.weft"]
+  ["file:/data/a@b.weft?cacheBytes=1", `file:${resolve("/data/a@b.weft")}`]
 ])("the name of %s has no secret", (address, name) => expect(placeName(address)).toBe(name))
 
 const environment = {
   WEFT_STORE: "postgres://ada:1@db/shop?sslmode=require",
   WEFT_NEXT_STORE: "redis://:2@one redis://:3@one?namespace=own\nredis://:4@two?namespace=a file:my shop.weft"
 }
+const settings = ConfigProvider.layer(ConfigProvider.fromEnvRecord(environment))
 
 it.each([
   ["redis://one", "redis://:2@one"],
@@ -26,10 +28,23 @@ it.each([
   ["redis://one?namespace=b", "redis://:2@one?namespace=b"],
   ["postgres://db/shop?namespace=b", "postgres://ada:1@db/shop?sslmode=require&namespace=b"],
   ["file:my shop.weft", "file:my shop.weft"],
+  ["file:./my shop.weft", "file:my shop.weft"],
+  [`file:${resolve("my shop.weft")}`, "file:my shop.weft"],
+  ["file:../my shop.weft", undefined],
   ["redis://two?namespace=b", undefined],
   ["redis://three", undefined],
   ["postgres://db/shop?host=elsewhere", undefined]
 ])("a process finds for %s the address %s", async (name, address) => {
-  const settings = ConfigProvider.layer(ConfigProvider.fromEnvRecord(environment))
   expect(await Effect.runPromise(Effect.provide(addressOfPlace(name), settings))).toBe(address)
+})
+
+it.each([
+  ["postgresql://db/shop", environment.WEFT_STORE],
+  ["postgres://ada@db/shop", environment.WEFT_STORE],
+  ["postgres://admin@db/shop", undefined],
+  ["postgres://ada:2@db/shop", undefined],
+  ["postgres://db/shop?sslmode=disable", undefined],
+  ["redis://three", undefined]
+])("the mover completes %s to %s", async (given, address) => {
+  expect(await Effect.runPromise(Effect.provide(completeAddress(given), settings))).toBe(address ?? given)
 })

@@ -5,7 +5,7 @@ import * as Option from "effect/Option"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
-import { addressOfPlace, placeName } from "@weft/backends/internal"
+import { completeAddress, placeName } from "@weft/backends/internal"
 import { hasCode } from "@weft/domain/internal/errors"
 import * as Move from "@weft/domain/Move"
 import { backendOf, credentials, refuse, refuseUnusedTls, showStoreError, type Target } from "./common.ts"
@@ -39,8 +39,7 @@ const showProgress = Effect.map(Effect.context<Effect.Services<ReturnType<typeof
 const open = Effect.fnUntraced(function* (target: Target) {
   if (target.store.startsWith("raft:"))
     return yield* refuse("A command can't be a node of Raft. Nothing was changed. Name the servers: weft://HOST,HOST.")
-  const configured = target.store === placeName(target.store) ? yield* addressOfPlace(target.store) : undefined
-  return yield* backendOf({ ...target, store: configured ?? target.store })
+  return yield* backendOf({ ...target, store: yield* completeAddress(target.store) })
 })
 
 const notComplete = "The move is not complete, and writes may wait for it. Run the command again, or add --cancel."

@@ -4,6 +4,7 @@
  * credentials elsewhere.
  */
 import { readFile } from "node:fs/promises"
+import { resolve } from "node:path"
 import * as Config from "effect/Config"
 import * as Effect from "effect/Effect"
 import { invalidInput } from "@weft/domain/internal/errors"
@@ -14,11 +15,15 @@ const locating = /^(?:host|port|sentinel|weftSchema|keyPrefix|name|namespace)=/
 
 const isNamespace = (setting: string): boolean => setting.startsWith("namespace=")
 
+const settingsOf = (address: string) => splitAddress(address).query?.split("&") ?? []
+
 const partsOf = (address: string) => ({
   server: withoutPassword(address)
     .split("?")[0]!
-    .replace(/^postgresql:/, "postgres:"),
-  settings: (splitAddress(address).query?.split("&") ?? []).filter((setting) => locating.test(setting))
+    .replace(/^postgresql:/, "postgres:")
+    // The mover and the processes may work in different folders.
+    .replace(/(?<=^file:).+/s, (path) => resolve(path)),
+  settings: settingsOf(address).filter((setting) => locating.test(setting))
 })
 
 const withSettings = (address: string, settings: ReadonlyArray<string>): string =>
@@ -61,4 +66,12 @@ export const addressOfPlace = Effect.fnUntraced(function* (name: string) {
   return [...addresses, ...addresses.map((address) => withSettings(address, namespace))].find(
     (address) => placeName(address) === placeName(name)
   )
+})
+
+/** Returns the configured address of the same place and user, unless this address has a password or tuning of its own. */
+export const completeAddress = Effect.fnUntraced(function* (address: string) {
+  const user = address.startsWith("file:") ? undefined : splitAddress(address).credentials
+  if (user?.includes(":") || !settingsOf(address).every((setting) => locating.test(setting))) return address
+  const found = (yield* addressOfPlace(address)) ?? address
+  return user === undefined || splitAddress(found).credentials?.startsWith(`${user}:`) ? found : address
 })
