@@ -65,6 +65,9 @@ onPostgres("weft serve", ({ address }) =>
       const { get, url } = yield* serveStoreHere(from, environment)
       const client = yield* busyClient("visits", { url })
       expect(yield* tryMove(from, to)).toMatchObject({ exitCode: 1, errors: expect.stringContaining("follow") })
+      const mistyped = yield* tryMove(from, `file:${here}/typo`, "--cancel")
+      expect(mistyped).toMatchObject({ exitCode: 1, errors: expect.stringContaining(Backends.withoutPassword(to)) })
+      expect(readdirSync(here)).not.toContain("typo")
       yield* client.goesOn
 
       writeFileSync(secrets, to)

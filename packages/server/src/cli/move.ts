@@ -70,7 +70,7 @@ export const move = Command.make(
       }
       const name = placeName(Option.getOrElse(knownAs, () => to))
       const names = { from: placeName(from), to: name }
-      if (cancel) return yield* printRows(json, [{ ...names, cancelled: yield* Move.cancel(places) }])
+      if (cancel) return yield* printRows(json, [{ ...names, cancelled: yield* Move.cancel({ ...places, name }) }])
       const summary = yield* showProgress.pipe(
         Effect.flatMap((onProgress) => Move.run({ ...places, name, force, onProgress })),
         Effect.scoped,

@@ -189,14 +189,16 @@ const resume = Effect.fnUntraced(function* (mover: Mover) {
  * Cancels a move, whether its mover runs or not, and leaves the store as it was. With `to`, it also deletes the copy.
  * Returns `false` if no move has begun.
  *
- * - Errors: `InvalidInput` if the move has reached `handOver`. `Unavailable` or `Denied` if a store does not answer or
- *   refuses. Also those of the Layers.
+ * - Errors: `InvalidInput` if the move has reached `handOver`, or has another `name`. `Unavailable` or `Denied` if a
+ *   store does not answer or refuses. Also those of the Layers.
  * - Conflicts: the next commit of each process runs again. Sessions go on.
  * - Cost: 2 commits, and it deletes each copied cell.
  */
 export const cancel = <E, R>(options: {
   readonly from: Layer.Layer<Backend, E, R>
   readonly to?: Layer.Layer<Backend, E, R> | undefined
+  /** Cancels only a move to this name. After a cancel with a wrong `to`, no later one can delete the copy. */
+  readonly name?: string | undefined
 }): Effect.Effect<boolean, StoreError | E, R> =>
   Effect.gen(function* () {
     const source = new Source(...(yield* open(options.from)))
@@ -205,6 +207,10 @@ export const cancel = <E, R>(options: {
     if (fence.state === "moved")
       return yield* invalidInput(
         `The store has moved to "${fence.name}", so it is too late to cancel. Nothing was changed. If the mover was stopped, run it again. You can then move the store back`
+      )
+    if (options.name !== undefined && options.name !== fence.name)
+      return yield* invalidInput(
+        `The store is being moved to "${fence.name}", and not to "${options.name}". Nothing was changed. Cancel with the arguments of that move`
       )
     yield* source.takeOver(fence.name)
     const target = options.to && new Target(...(yield* open(options.to)))
