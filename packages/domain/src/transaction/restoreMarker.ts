@@ -10,8 +10,8 @@ import { restoreMarker } from "../core/SystemKeys.ts"
 import type { Item, TxView } from "./run/TxView.ts"
 
 const notComplete =
-  "The store is being restored from a backup, so it has only a part of its data. Nothing was read or written. " +
-  "Try again when the restore has ended. If it was stopped, run it again"
+  "The store is being restored or moved here, so it has only a part of its data. Nothing was read or written. " +
+  "Try again when that has ended. If it was stopped, run it again"
 
 export const restoreNotComplete = (): StoreError => unavailable(notComplete, { code: "Restoring" })
 

@@ -44,6 +44,15 @@ const open = Effect.fnUntraced(function* (target: Target) {
 
 const notComplete = "The move is not complete, and writes may wait for it. Run the command again, or add --cancel."
 
+const reportOf = (name: string, { cells, pauseMillis }: Move.Summary): string =>
+  [
+    `The store has moved to ${name}`,
+    cells === 0 && pauseMillis === 0
+      ? "An earlier run has copied it."
+      : `Copied and compared ${cells.toLocaleString("en-US")} cells. Writes paused for ${pauseMillis} ms.`,
+    "Give your processes and backups the new address. Keep the old place until none has the old one."
+  ].join("\n")
+
 export const move = Command.make(
   "move",
   {
@@ -80,7 +89,7 @@ export const move = Command.make(
           ({ reason }) => refuse(`${reason.message} (--force).`)
         )
       )
-      yield* printRows(json, [{ ...names, ...summary }])
+      yield* json ? printRows(json, [{ ...names, ...summary }]) : Console.log(reportOf(name, summary))
     },
     (self) => showStoreError(self)
   )

@@ -26,7 +26,8 @@ export const progress = (
     if (!(yield* stderrIsTerminal)) return () => Effect.void
     let done = 0
     let shownAt = 0
-    const show = (text: string) => Effect.sync(() => void process.stderr.write(`\r\x1b[2K${text}`))
+    // The cursor goes back to the start, so that a logged line replaces this one.
+    const show = (text: string) => Effect.sync(() => void process.stderr.write(`\r\x1b[2K${text}\r`))
     yield* Effect.addFinalizer(() => show(""))
     return (count: number) =>
       Effect.flatMap(Clock.currentTimeMillis, (now) => {

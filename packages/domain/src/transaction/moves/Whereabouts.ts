@@ -66,10 +66,13 @@ export class Place {
 /** What a look at the fence has found. `moved`: the mover has not opened the next place yet. */
 type Found = "open" | "fenced" | "moved"
 
-const cantFollow = ({ name }: Cells.Fence, why: string): StoreError =>
+/** Before the handover, calls still succeed, and the new place would refuse a process that restarts there. */
+const cantFollow = ({ name, state }: Cells.Fence, why: string): StoreError =>
   unavailable(
-    `The store moves or has moved to "${name}", and this process can't follow. Nothing was read or written. ` +
-      `Add that place to the configuration of the process, or restart it with the new address. ${why}`,
+    state !== "moved"
+      ? `The store is about to move to "${name}", and this process could not follow. Add that place to its configuration. ${why}`
+      : `The store has moved to "${name}", and this process can't follow. Nothing was read or written. ` +
+          `Add that place to the configuration of the process, or restart it with the new address. ${why}`,
     { code: "Moved" }
   )
 
@@ -161,7 +164,7 @@ export class Whereabouts {
   #openTarget(fence: Cells.Fence): Effect.Effect<void, StoreError> {
     return Effect.gen({ self: this }, function* () {
       const layerOf = yield* Places
-      if (layerOf === undefined) return yield* cantFollow(fence, "Its Layer has no `Move.Places`.")
+      if (layerOf === undefined) return yield* cantFollow(fence, "It needs `Backends.layer` or `Move.Places`.")
       const scope = yield* Scope.fork(this.#scope)
       const layer = Layer.fresh(Layer.suspend(() => layerOf(fence.name)))
       const built = yield* Layer.buildWithScope(layer, scope).pipe(
