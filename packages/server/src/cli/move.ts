@@ -5,7 +5,7 @@ import * as Option from "effect/Option"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
-import { addressOfPlace, placeName } from "@weft/backends/internal"
+import { completeAddress, placeName } from "@weft/backends/internal"
 import { hasCode } from "@weft/domain/internal/errors"
 import * as Move from "@weft/domain/Move"
 import { backendOf, credentials, refuse, refuseUnusedTls, showStoreError, type Target } from "./common.ts"
@@ -39,11 +39,19 @@ const showProgress = Effect.map(Effect.context<Effect.Services<ReturnType<typeof
 const open = Effect.fnUntraced(function* (target: Target) {
   if (target.store.startsWith("raft:"))
     return yield* refuse("A command can't be a node of Raft. Nothing was changed. Name the servers: weft://HOST,HOST.")
-  const configured = target.store === placeName(target.store) ? yield* addressOfPlace(target.store) : undefined
-  return yield* backendOf({ ...target, store: configured ?? target.store })
+  return yield* backendOf({ ...target, store: yield* completeAddress(target.store) })
 })
 
 const notComplete = "The move is not complete, and writes may wait for it. Run the command again, or add --cancel."
+
+const reportOf = (name: string, { cells, pauseMillis }: Move.Summary): string =>
+  [
+    `The store has moved to ${name}`,
+    cells === 0 && pauseMillis === 0
+      ? "An earlier run has copied it."
+      : `Copied and compared ${cells.toLocaleString("en-US")} cells. Writes paused for ${pauseMillis} ms.`,
+    "Give your processes and backups the new address. Keep the old place until none has the old one."
+  ].join("\n")
 
 export const move = Command.make(
   "move",
@@ -71,7 +79,7 @@ export const move = Command.make(
       }
       const name = placeName(Option.getOrElse(knownAs, () => to))
       const names = { from: placeName(from), to: name }
-      if (cancel) return yield* printRows(json, [{ ...names, cancelled: yield* Move.cancel(places) }])
+      if (cancel) return yield* printRows(json, [{ ...names, cancelled: yield* Move.cancel({ ...places, name }) }])
       const summary = yield* showProgress.pipe(
         Effect.flatMap((onProgress) => Move.run({ ...places, name, force, onProgress })),
         Effect.scoped,
@@ -81,7 +89,7 @@ export const move = Command.make(
           ({ reason }) => refuse(`${reason.message} (--force).`)
         )
       )
-      yield* printRows(json, [{ ...names, ...summary }])
+      yield* json ? printRows(json, [{ ...names, ...summary }]) : Console.log(reportOf(name, summary))
     },
     (self) => showStoreError(self)
   )
