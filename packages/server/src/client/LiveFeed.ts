@@ -42,7 +42,18 @@ export interface Entry {
   /** What the server's next patch applies to. */
   text: string
   shown: Shown | undefined
+  /** Its result in the last frame that the page has held back. */
+  heldExit?: Shown["exit"] | undefined
 }
+
+/**
+ * The result of a frame that was held back may lack mutations that have ended since, and would undo them on the page. So
+ * unless a later frame confirms that result, the page keeps the one before, on which it still shows their updates.
+ */
+const withoutHeld = ({ heldExit, shown }: Entry, before: Shown | undefined): Shown | undefined =>
+  shown?.isCurrent === false && shown.exit === heldExit && Exit.isSuccess(heldExit) && before?.exit._tag === "Success"
+    ? { ...shown, exit: before.exit }
+    : shown
 
 /** A write, or any other moment with which the snapshot must catch up. */
 export class OwnCall {
@@ -109,7 +120,8 @@ export class LiveFeed {
   addResults(results: Map<string, Shown>, earlier: ReadonlyMap<string, Shown>): void {
     const { isKnown } = this.#mutations
     for (const [key, entry] of this.entries) {
-      const shown = isKnown === "soon" ? earlier.get(key) : entry.shown
+      if (isKnown === "soon") entry.heldExit = entry.shown?.exit
+      const shown = isKnown === "soon" ? earlier.get(key) : withoutHeld(entry, earlier.get(key))
       if (shown !== undefined) results.set(key, isKnown === "no" ? { ...shown, isCurrent: false } : shown)
     }
   }

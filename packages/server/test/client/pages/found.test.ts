@@ -54,3 +54,15 @@ test(
     1700: mutate("rename", "d")
   }
 )
+
+test(
+  "a result that the page has held back does not undo a later edit",
+  { seed: 2116 },
+  {
+    0: show("mine"),
+    838: { kind: "load more", team: "blue" },
+    842: mutate("put", "a"),
+    862: mutate("put", "b"),
+    881: fault("slow query", 343, 19)
+  }
+)
