@@ -147,7 +147,9 @@ export class Restorer {
     const marker = tx.get(restoreMarker)
     const isUnfinished = marker !== undefined
     // The target of a move may be the only place to which its store can still go.
-    if (!replace && claimOf(marker && { value: marker }) !== undefined) throw notEmpty()
+    const claim = claimOf(marker && { value: marker })
+    if (claim?.isComplete === true) throw awaitsHandOver()
+    if (!replace && claim !== undefined) throw notEmpty()
     if (!replace && !isUnfinished && isUsed) throw notEmpty()
     return isUnfinished
   }
@@ -231,6 +233,9 @@ const notEmpty = (): StoreError =>
     "The store is not empty. Nothing was changed. To replace all that it has by the backup, add `replace: true`",
     { code: "NotEmpty" }
   )
+
+const awaitsHandOver = (): StoreError =>
+  invalidInput("Another store is about to move here. Nothing was changed. Finish or cancel that move first")
 
 export const withoutEpochs = (): StoreError =>
   invalidInput(

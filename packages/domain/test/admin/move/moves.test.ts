@@ -328,3 +328,12 @@ test("a restore that begins during a move stops it", function* (world) {
   yield* tamper(world.places["a"]!, { _tag: "Set", key: restoreMarker, value: fromCounter(1) })
   expect(yield* refusalOf(wake)).toContain("has stopped")
 })
+
+test("no restore replaces the only place to which a store can still go", function* (world, run) {
+  const backup = Stream.fromIterable(yield* run(Stream.runCollect(Backup.stream())))
+  const { wake } = yield* world.stopAt("handOver")
+  const inB = yield* world.start("b", { first: "b" })
+  expect(yield* refusalOf(inB(Backup.restore(backup, { replace: true })))).toContain("about to move here")
+  yield* wake
+  expect(yield* run(visits.get)).toBe(1)
+})
