@@ -16,7 +16,7 @@ import * as Redacted from "effect/Redacted"
 import * as Schema from "effect/Schema"
 import * as Struct from "effect/Struct"
 import { Backend, type Limits } from "@weft/domain/Backend"
-import { checkFormat, ReadBatcher, StoreClock } from "@weft/domain/BackendKit"
+import { checkFormat, ReadBatcher, ReadCache, StoreClock } from "@weft/domain/BackendKit"
 import { rules } from "@weft/domain/core/commits/Apply"
 import * as MachineLimits from "@weft/domain/core/commits/Limits"
 import * as InboxCells from "@weft/domain/core/InboxCells"
@@ -196,8 +196,12 @@ export const make = Effect.fnUntraced(function* (given: Options) {
   const own = { namespace, label, limits, recentBytes, restartEpochs, fastPath: (yield* MakeCircuitBreaker)() }
   const clock = yield* StoreClock.make(`the server of ${place}`)
   yield* checkEffectKeys
-  const store = new PostgresStore({ server, announce, schema, clock, background: yield* FiberHandle.make(), ...own })
-  const { cache, commit } = store
+  const cache = yield* ReadCache.make
+  const store = new PostgresStore(
+    { server, announce, schema, clock, background: yield* FiberHandle.make(), ...own },
+    cache
+  )
+  const { commit } = store
   const maxWaitMillis = Math.max(options.patienceMillis, options.replyMillis)
   const inboxFronts = new InboxFronts(server, store.schema, namespace)
   const send: typeof store.read = (request, wanted) => inboxFronts.read(request, (parts) => store.read(parts, wanted))

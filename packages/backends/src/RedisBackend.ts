@@ -117,7 +117,7 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
     options.recentBytes ?? Math.min(defaultRecentBytes, Math.floor((settings.maxMemoryBytes ?? Infinity) / 8))
   const script = commitScript({ limits, recentBytes, database: connection.database, isCluster: connection.isCluster })
   const emptyBatch: Call = { script, write: (to) => writeBatch(to, [], []) }
-  const cache = new ReadCache()
+  const cache = yield* ReadCache.make
   const clock = yield* StoreClock.make(`the server of ${storeLabel}`)
   const server = new Server(
     connection,

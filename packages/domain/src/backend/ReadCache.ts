@@ -8,6 +8,8 @@
  *
  * The cache sends nothing by itself: it falls behind while the process is idle, and the engine validates what it reads here.
  */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
 import type {
   Cell,
   CommitRequest,
@@ -75,7 +77,17 @@ const cachedRange = (range: Range, entries: ReadonlyArray<Entry>, version: Versi
 const bytesOf = (entries: ReadonlyArray<Entry>): number =>
   entries.reduce((sum, { cell, key }) => sum + entryBytes + key.length + cell.value.size, 0)
 
+const defaultBytes = 40 * 1024 * 1024
+
+/** The `maxBytes` of the caches that `ReadCache.make` makes. */
+export const ReadCacheBytes = Context.Reference<number>("@weft/domain/ReadCacheBytes", {
+  defaultValue: () => defaultBytes
+})
+
 export class ReadCache implements Backend.ReadCache {
+  /** Makes a cache of the size that the opener of the store needs. */
+  static readonly make: Effect.Effect<ReadCache> = Effect.map(ReadCacheBytes, (maxBytes) => new ReadCache(maxBytes))
+
   private readonly cells: CellCache<CachedCell>
   private readonly interest = new CacheInterest()
   private readonly ranges = new Map<string, CachedRange>()
@@ -89,7 +101,7 @@ export class ReadCache implements Backend.ReadCache {
   private readonly maxRangeBytes: number
 
   /** `maxBytes`: memory for everything, 40 MiB by default. Three quarters of it are for cells. */
-  constructor(maxBytes = 40 * 1024 * 1024) {
+  constructor(maxBytes = defaultBytes) {
     this.cells = new CellCache(maxBytes * 0.75)
     this.log = new KeyLog(maxBytes * 0.05)
     this.maxValueBytes = maxBytes / 32

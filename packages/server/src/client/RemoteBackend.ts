@@ -80,7 +80,7 @@ export const layer = (options: Options = {}): Layer.Layer<Backend, StoreError, R
 export const make = Effect.fnUntraced(function* (options: Options = {}) {
   yield* checkFormat
   yield* checkFailover(options.failoverMillis)
-  const cache = new ReadCache()
+  const cache = yield* ReadCache.make
   let identity: string | undefined = undefined
   const connection = yield* Effect.updateService(
     connect(StoreRpcs, { ...options, waits: new Set(["Store.changes"]), identityOf: () => identity }),

@@ -2,7 +2,13 @@
 import * as Effect from "effect/Effect"
 import * as FiberHandle from "effect/FiberHandle"
 import { memoize } from "effect/Function"
-import { type CacheRequest, type CacheUpdate, epochAfter, ReadCache, type StoreClock } from "@weft/domain/BackendKit"
+import {
+  type CacheRequest,
+  type CacheUpdate,
+  epochAfter,
+  type ReadCache,
+  type StoreClock
+} from "@weft/domain/BackendKit"
 import type * as Commit from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
 import { epochOf, make as makeVersion, maxNumber, type Version } from "@weft/domain/core/commits/Version"
@@ -117,15 +123,15 @@ export interface EncodedBatch {
 
 export class PostgresStore {
   readonly namespace: string
-  readonly cache = new ReadCache()
+  readonly cache: ReadCache
   /** Called when a call has changed cells, or has found a higher version than any before. `own` has the changed channels. */
   onNewVersion: ((own: ReadonlySet<Channel> | "all") => void) | undefined = undefined
   isClosed = false
   private readonly options: Options
   private readonly settings: string
   private readonly statements = new Map<Routine, string>()
-  private readonly fronts = new Fronts(this.cache)
-  private readonly knowledge: Knowledge = { cache: this.cache, frontOf: this.fronts.of }
+  private readonly fronts: Fronts
+  private readonly knowledge: Knowledge
   private readonly fastPath: CircuitBreaker
   /** The last client of each kind of commit. The fast path would fail for one that the server does not know. */
   private readonly knownClient: { ofBatches?: string | undefined; withSql?: string | undefined } = {}
@@ -134,10 +140,13 @@ export class PostgresStore {
   /** When the server has last reported `seen`, by its own clock. */
   private seenSeconds = 0
 
-  constructor(options: Options) {
+  constructor(options: Options, cache: ReadCache) {
     const { limits, recentBytes, restartEpochs } = options
     const settings = { ...limits, recentBytes, restartEpochs }
     this.options = options
+    this.cache = cache
+    this.fronts = new Fronts(cache)
+    this.knowledge = { cache, frontOf: this.fronts.of }
     this.fastPath = options.fastPath
     this.namespace = options.namespace
     this.settings = arrayText(settingFields.map((name) => settings[name]))

@@ -9,6 +9,7 @@ import * as Layer from "effect/Layer"
 import * as Clock from "effect/Clock"
 import { Backend } from "../../backend/Backend.ts"
 import { invalidInput, unavailable } from "../../backend/errors.ts"
+import { ReadCacheBytes } from "../../backend/ReadCache.ts"
 import { monotonicMillis } from "../../backend/StoreClock.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { DirectWriter, withRetries } from "../../transaction/moves/DirectWriter.ts"
@@ -57,8 +58,11 @@ const maxFencedMillis = 10_000
 /** How long a mover that fails or is interrupted tries to lift its fence, in milliseconds. */
 const liftMillis = 5_000
 
+/** A mover reads nothing from a cache, and V8 lets the heap grow to four times what a process keeps. In bytes. */
+const cacheBytes = 256 * 1024
+
 const open = Effect.fnUntraced(function* <E, R>(layer: Layer.Layer<Backend, E, R>) {
-  const given = Context.get(yield* Layer.build(layer), Backend)
+  const given = Context.get(yield* Effect.provideService(Layer.build(layer), ReadCacheBytes, cacheBytes), Backend)
   const backend: Backend["Service"] = { ...given, read: (request) => withRetries(() => given.read(request)) }
   return [backend, yield* DirectWriter.make(backend)] as const
 })

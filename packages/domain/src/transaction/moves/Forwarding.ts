@@ -14,7 +14,15 @@ import * as Stream from "effect/Stream"
 import type { Backend, Capabilities, ReadCache } from "../../backend/Backend.ts"
 import { descriptionsOf } from "../../backend/copies.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import type { AskedId, Change, CommitRequest, Outcome, ReadRequest, Reply } from "../../core/commits/Commit.ts"
+import type {
+  AskedId,
+  Change,
+  CommitRequest,
+  Outcome,
+  ReadCheck,
+  ReadRequest,
+  Reply
+} from "../../core/commits/Commit.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { arrivalKey, arrivals, fence } from "../../core/MoveCells.ts"
 import { toCounter } from "../../core/values/Value.ts"
@@ -42,6 +50,15 @@ const membersOf = ({ capabilities, external, hasTurn, inbox }: Service, first: S
   hasTurn,
   inbox
 })
+
+/** Names each field, because a spread costs a lone commit a further 1 %. The type notices a missing field. */
+const withCheck = (request: CommitRequest, check: ReadCheck): CommitRequest => {
+  if (request.id === undefined || isOfMover(request)) return request
+  const { atMillis, base, durability, id, isRelayed, ranges, resolvedBelow, seal, writes } = request
+  const reads = request.reads.length === 0 ? [check] : [...request.reads, check]
+  const checked = { id, resolvedBelow, base, atMillis, reads, ranges, writes, durability, isRelayed, seal }
+  return checked satisfies Record<keyof CommitRequest, unknown>
+}
 
 class Forwarding {
   readonly backend: Service
@@ -86,9 +103,7 @@ class Forwarding {
     sender: { readonly commit: (requests: Requests) => Effect.Effect<Replies, E> }
   ): Effect.Effect<Replies, E | StoreError> {
     const { place } = this.#where
-    const checked = requests.map((request) =>
-      request.id === undefined || isOfMover(request) ? request : { ...request, reads: [...request.reads, place.check] }
-    )
+    const checked = requests.map((request) => withCheck(request, place.check))
     return Effect.flatMap(sender.commit(checked), (replies) =>
       replies.every(isCommitted) ? Effect.succeed(replies) : this.#afterRejection(place, requests, replies)
     )

@@ -269,7 +269,7 @@ export class LeasedHandlers<H extends LeasedItem> {
       }
       if (session.isOutdated()) {
         yield* Effect.logWarning(
-          `${this.#provider.label}: the store began a new epoch while the handler of ${label} ran, as after a restore or a loss of commits. What the handler did is not acknowledged, and ${label} will be delivered again if the store still has it`
+          `${this.#provider.label}: the store began a new epoch while the handler of ${label} ran, as after a move, a restore or a loss of commits. What the handler did is not acknowledged, and ${label} will be delivered again if the store still has it`
         )
         return false
       }
