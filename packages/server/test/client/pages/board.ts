@@ -48,7 +48,7 @@ export const login = Login.make({
   authenticate: Effect.fnUntraced(function* ({ cookies }) {
     yield* delay("login")
     const { isLoginDown, loginMillis } = yield* Conditions
-    if (isLoginDown) yield* Effect.tryPromise(() => Promise.reject(new TypeError("fetch failed")))
+    if (isLoginDown) return yield* Effect.tryPromise(() => Promise.reject(new TypeError("fetch failed")))
     return { user: cookies["user"]!, expiresAtMillis: (yield* Clock.currentTimeMillis) + loginMillis }
   }),
   rights: { nobody: {}, default: { functions: [...Model.functionNames, ...Model.queryNames, "longRead", "longWrite"] } }

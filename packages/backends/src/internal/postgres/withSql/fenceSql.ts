@@ -10,7 +10,6 @@ import type { ExternalTransactions } from "@weft/domain/Backend"
 import { hasFenceSql } from "../inboxSql.ts"
 import { requireReadCommitted, requireSync, takeLock } from "../openSql.ts"
 import { toStoreError } from "../postgresError.ts"
-import type { PostgresStore } from "../PostgresStore.ts"
 import type { Server } from "../Server.ts"
 
 export const fenceSql = (schema: string): string => `
@@ -50,7 +49,7 @@ const pollMillis = 50
 const pollsPerWarning = 200
 
 export const makeFence = (options: {
-  readonly store: PostgresStore
+  readonly store: { readonly schema: string; readonly namespace: string }
   readonly server: Server
   readonly label: string
 }): Pick<ExternalTransactions, "awaitOpen" | "isInUse"> => {
