@@ -20,6 +20,9 @@ interface OpenPage<A> {
 
 const isInvalidInput = (error: unknown): boolean => StoreError.is(error) && error.reason._tag === "InvalidInput"
 
+const isOutage = (error: unknown): boolean =>
+  StoreError.is(error) && error.reason._tag === "Unavailable" && error.isRetryable
+
 class Pager<A> {
   #list: Paging.List<A> = Paging.initial
   /** What the user sees. */
@@ -62,7 +65,9 @@ class Pager<A> {
     let isBlocked = false
     for (const [span, page] of this.#pages) {
       const exit = snapshot.get(page.query)
-      if (exit === undefined) isBlocked ||= page.hasLoaded
+      // In a long outage, a query without a result fails until the server is back. That must not blank the loaded pages.
+      const isLate = exit && this.#shown !== undefined && Option.exists(Exit.findErrorOption(exit), isOutage)
+      if (exit === undefined || isLate) isBlocked ||= page.hasLoaded
       else if (exit._tag === "Success") {
         results.set(span, exit.value)
         page.hasLoaded = true

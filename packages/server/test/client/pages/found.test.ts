@@ -66,3 +66,9 @@ test(
     881: fault("slow query", 343, 19)
   }
 )
+
+test(
+  "a list keeps its rows in a long outage, while it waits for a further page",
+  {},
+  { 0: { kind: "load more", team: "red" }, 2000: fault("offline", 90_000), 2500: { kind: "load more", team: "red" } }
+)
