@@ -8,7 +8,7 @@ import { rmSync } from "node:fs"
 import * as path from "node:path"
 import { DatabaseSync } from "node:sqlite"
 import { assert, it } from "@effect/vitest"
-import { Effect, Layer, Option, Schedule } from "effect"
+import { Effect, Fiber, Layer, Option, Schedule } from "effect"
 import { SqlClient } from "effect/sql"
 import { DurableDeferred } from "effect/workflow"
 import { Sessions, Store, Tx } from "@weft/domain"
@@ -87,14 +87,17 @@ const underFaults = Effect.fnUntraced(function* (running: Workers, outage: Effec
   const faults: Array<Effect.Effect<unknown>> = upTo(kills).map(() => kill)
   for (const fault of [...upTo(pauses).map(() => pause), ...upTo(outages).map(() => outage)])
     faults.splice(random.below(faults.length + 1), 0, fault)
+  const customers = []
   for (const [i, fault] of faults.entries()) {
     yield* running.ready
     const placed = upTo(orders).filter((order) => order % faults.length === i)
-    for (const order of placed) yield* Effect.forkScoped(serve(order, random))
+    for (const order of placed) customers.push(yield* Effect.forkScoped(serve(order, random)))
     const first = [random.pick(placed), "book"] as const
     yield* Tx.transact(Effect.flatMap(commits.has(first), Tx.check)).pipe(Effect.retry(Schedule.spaced(500)))
     yield* Effect.andThen(Effect.sleep(random.below(200)), fault)
   }
+  // A second approval that came after the expiry of its order would wait for a new one.
+  yield* Fiber.joinAll(customers)
 })
 
 const checkOrders = Effect.gen(function* () {
@@ -130,14 +133,15 @@ const timeToGoOn = Effect.fnUntraced(function* (running: Workers) {
   return Math.round(performance.now() - killed)
 })
 
+/** Without the reports, whose number depends on the time. */
 const allKeys = Effect.flatMap(Store, ({ engine }) =>
   Effect.map(engine.backend.read({ keys: [], ranges: [{ start: "", end: "\xff", limit: 1_000 }] }), ({ ranges }) =>
-    ranges[0]!.map(({ key }) => key.replaceAll(/[^ -~]+/g, " "))
+    ranges[0]!.map(({ key }) => key.replaceAll(/[^ -~]+/g, " ")).filter((key) => !/^ +report /.test(key))
   )
 )
 
-/** A store that has had workflows keeps their Schemas and counters, and this process has a session and two idle workers. */
-const maxKeysLeft = 32
+/** A store that has had workflows keeps their Schemas, counters and reminders, and this process has a session and two idle workers. */
+const maxKeysLeft = 37
 
 const scenario = (address: string, outage: Effect.Effect<unknown>) =>
   Effect.gen(function* () {

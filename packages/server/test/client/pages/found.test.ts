@@ -69,6 +69,11 @@ test(
 
 test(
   "a list keeps its rows in a long outage, while it waits for a further page",
-  {},
-  { 0: { kind: "load more", team: "red" }, 2000: fault("offline", 90_000), 2500: { kind: "load more", team: "red" } }
+  { seed: 5033, pages: [{ user: "bob", release: "new", isBalanced: true, aheadMillis: 0, latencyMillis: 150 }] },
+  {
+    0: show("first"),
+    309: mutate("put", "a"),
+    1262: { kind: "load more", team: "red" },
+    2093: fault("offline", 90_000, 44)
+  }
 )
