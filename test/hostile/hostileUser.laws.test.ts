@@ -91,6 +91,8 @@ const ofVictims = (cells: ReadonlyArray<Entry>): ReadonlyArray<string> =>
       ({ key }) =>
         !["weft.calls", "weft.pipelines"].some((name) => key.includes(`${name}\0\b`) || key.includes(`${name}\0\x02`))
     )
+    // The server sets a reminder for the outcomes that it keeps, whoever has called.
+    .filter(({ key }) => !/^\(null, "due", \d+, "weft\.(calls|pipelines)"\)$/.test(format(key)))
     .filter(({ key }) => !key.includes(" waiters\0"))
     .map(({ cell, key }) => `${format(key)} ${key.startsWith(Cells.prefixes.heartbeat) ? "" : cell.version}`)
 
