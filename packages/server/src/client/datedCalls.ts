@@ -7,7 +7,7 @@
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
-import { type CallId, maxLeadMillis, toHeaders } from "../protocol/callId.ts"
+import { type CallId, longAgoMillis, maxLeadMillis, toHeaders } from "../protocol/callId.ts"
 import { mutationExpiryMillis } from "../protocol/mutations.ts"
 import { isClockSkew } from "../protocol/protocolError.ts"
 
@@ -30,14 +30,17 @@ export const datedCalls = Effect.map(Clock.Clock, (clock) => {
     let atMillis = 0
     let isFrozen = false
     let wasCorrected = false
+    const isExpired = () => isFrozen && clock.currentTimeMillisUnsafe() - sinceMillis > mutationExpiryMillis
     return {
       headers: () => {
         if (!isFrozen && isMutation) sinceMillis = clock.currentTimeMillisUnsafe()
         if (!isFrozen) atMillis = Math.round(sinceMillis + offsetMillis)
+        // The page no longer shows an expired mutation. If its clock is ahead, the server would still run it.
+        else if (isMutation && isExpired()) atMillis = longAgoMillis
         return toHeaders({ series, sequence, atMillis })
       },
       freeze: () => void (isFrozen = true),
-      isExpired: () => isFrozen && clock.currentTimeMillisUnsafe() - sinceMillis > mutationExpiryMillis,
+      isExpired,
       corrects: (error) => {
         if (!isClockSkew(error)) return false
         // No copy has run whose time is still in the future, and the queue would refuse a late one.

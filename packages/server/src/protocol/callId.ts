@@ -33,6 +33,9 @@ export const deduplicationMillis = 3_600_000
 export const maxAgeMillis = 2_400_000
 export const maxLeadMillis = 600_000
 
+/** A time that each server refuses as too old. */
+export const longAgoMillis = 1
+
 const header = "weft-call"
 
 export const toHeaders = ({ atMillis, sequence, series }: CallId): Record<string, string> => ({
@@ -71,7 +74,8 @@ export const late = (id: CallId): Effect.Effect<never, StoreError> =>
 /** The refusal of a copy whose time is out of bounds. It tells the client the server's time. */
 export const clockSkew = (atMillis: number, nowMillis: number): ClockSkew => {
   const minutes = Math.round(Math.abs(nowMillis - atMillis) / 60_000)
-  const when = atMillis < nowMillis ? `${minutes} minutes ago` : `${minutes} minutes in the future`
+  const ago = atMillis === longAgoMillis ? "too long ago" : `${minutes} minutes ago`
+  const when = atMillis < nowMillis ? ago : `${minutes} minutes in the future`
   return new ClockSkew({
     message: `By the server's clock the call began ${when}, so the server can't tell whether it has run before`,
     serverMillis: Math.floor(nowMillis)

@@ -77,3 +77,18 @@ test(
     2093: fault("offline", 90_000, 44)
   }
 )
+
+test(
+  "an edit that has expired on a page whose clock is ahead does not run",
+  {
+    seed: 8099,
+    loginMillis: 28_800_000,
+    pages: [{ user: "ada", release: "new", isBalanced: true, aheadMillis: 108_000_000, latencyMillis: 20 }]
+  },
+  {
+    0: show("first"),
+    619: fault("login in another tab", 1554),
+    620: mutate("put", "a"),
+    636: fault("laptop closed", 387, 26)
+  }
+)
