@@ -30,7 +30,8 @@ if (process.argv[1] === import.meta.filename) {
   const diary = fs.openSync(diaryPath, "a+")
   const note = (line: string): void => void fs.writeSync(diary, `${line}\n`)
   const past = fs.readFileSync(diaryPath, "utf8").split("\n")
-  const prng = new Prng(Number(seed) + past.filter((line) => line.startsWith("killed")).length * 7919)
+  const kills = past.filter((line) => line.startsWith("killed")).length
+  const prng = new Prng(Number(seed) + kills * 7919)
   let callsLeft = prng.between(...lifeCalls)
 
   const die = (when: string): void => {
@@ -53,7 +54,8 @@ if (process.argv[1] === import.meta.filename) {
             note(`sent ${item} ${request.id.client} ${request.id.sequence}`)
         }
         const isLast = --callsLeft === 0
-        if (isLast && prng.chance(0.35)) die("before")
+        // The first kill always loses a response, so that each seed tests that.
+        if (isLast && kills > 0 && prng.chance(0.35)) die("before")
         return Effect.tap(backend.commit(requests), () => Effect.sync(() => isLast && die("after")))
       })
   })
