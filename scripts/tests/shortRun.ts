@@ -97,7 +97,6 @@ export const leftOut: ReadonlyArray<string> = [
   "packages/server/test/collections/storedTuples.processes.test.ts",
   "packages/server/test/locks/suites.processes.test.ts",
   "packages/server/test/sampleStore.processes.test.ts",
-  "packages/server/test/serve/crowds.processes.test.ts",
   "packages/server/test/serve/longMessages.simulation.test.ts",
   "packages/server/test/serve/storeServer.processes.test.ts",
   "packages/tuplespace/test/TupleModels.simulation.test.ts",
