@@ -75,7 +75,10 @@ export class Target {
   claim(source: Source): Effect.Effect<void, StoreError> {
     return Effect.gen({ self: this }, function* () {
       yield* source.confirm
+      const wasFree = this.#markerVersion === 0
       yield* this.#mark(source.fence!, false)
+      // A cancel that came just before the marker has not seen it, and no later move could use this target.
+      if (wasFree) yield* Effect.tapError(source.confirm, () => Effect.ignore(this.release))
       // Each copied cell gets a version above all of the source. Otherwise a saved version could match a newer value.
       yield* this.#raiseEpoch(Math.max(source.version, this.#version))
       for (const range of deletedRanges) yield* this.#clear(range)

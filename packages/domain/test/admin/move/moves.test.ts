@@ -337,3 +337,12 @@ test("no restore replaces the only place to which a store can still go", functio
   yield* wake
   expect(yield* run(visits.get)).toBe(1)
 })
+
+test("a mover that marks the target after a cancel leaves it free", function* (world, run) {
+  const b = world.places["b"]!
+  const cancel = yield* Effect.cached(Effect.orDie(world.cancel("a", "b")))
+  world.places["late"] = { ...b, commit: (requests) => Effect.flatMap(cancel, () => b.commit(requests)) }
+  expect(yield* refusalOf(world.move("a", "late"))).toContain("has stopped")
+  yield* world.move("a", "b")
+  expect(yield* run(visits.get)).toBe(1)
+})
