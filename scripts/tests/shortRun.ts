@@ -9,7 +9,7 @@ import { murmur3 } from "@weft/domain/core/keys/murmur3"
 
 export const isShortRun = process.env["WEFT_SHORT_RUN"] === "1"
 
-/** Suites of laws that run whole on another store, or repeat their laws for each driver. A short run has one in `oneIn` of their tests. */
+/** Suites of laws that run whole on another store, or repeat their laws for each driver or fault. A short run has one in `oneIn` of their tests. */
 export const sampled: ReadonlyArray<string> = [
   "packages/backends/test/ceph/store.ceph.test.ts",
   "packages/backends/test/file/collections.laws.test.ts",
@@ -24,6 +24,7 @@ export const sampled: ReadonlyArray<string> = [
   "packages/domain/test/collections/models.laws.test.ts",
   "packages/server/test/collections/models.laws.test.ts",
   "test/effect/suites.laws.test.ts",
+  "test/outages/law.simulation.test.ts",
   "test/remoteStore.laws.test.ts",
   "test/tuples/file.laws.test.ts",
   "test/tuples/raft.laws.test.ts",
