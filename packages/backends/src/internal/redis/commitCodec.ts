@@ -199,12 +199,13 @@ export const readReplies = (
 
 const readTaken = (from: Reader): Commit.Committed => {
   const version = from.number()
-  const taken = Array.from({ length: from.array() }, () => {
+  const taken: Array<Array<Commit.Entry>> = []
+  for (let takes = from.array(); takes > 0; takes--) {
     const moved: Array<Commit.Entry> = []
     for (let left = from.array(); left > 0; left -= 2)
       moved.push({ key: from.text(), cell: { value: new Value(from.bytes(versionBytes)!), version } })
-    return moved
-  })
+    taken.push(moved)
+  }
   return { _tag: "Committed", version, taken }
 }
 

@@ -3,26 +3,43 @@
  * never decoded again, and its bytes are made only when needed.
  */
 import { type LateEncoder, maxLateBytes, Value } from "./Value.ts"
-import { codecBytes, decodeString, encodeString, headerBytes, isAscii } from "./ValueCodec.ts"
+import {
+  codecBytes,
+  decodeString,
+  encodeString,
+  headerBytes,
+  isAscii,
+  writeText,
+  writeTextHeader
+} from "./ValueCodec.ts"
 
 /** The record of a lock is measured, written and assumed in a row, and each `stringify` takes 10,000 instructions. */
-let last: { readonly record: unknown; readonly text: string } | undefined
+let last: { readonly record: unknown; readonly text: string; readonly value: Value } | undefined
 
-const textOf = (record: unknown): string => {
-  if (last === undefined || last.record !== record) last = { record, text: JSON.stringify(record) }
-  return last.text
+const textOf = (record: unknown): string =>
+  last !== undefined && last.record === record ? last.text : JSON.stringify(record)
+
+const jsonCodec: LateEncoder = {
+  bytesOf: (record) => encodeString(textOf(record), 0, codecBytes.json),
+  writeTo: (record, schema, target, at) => {
+    const text = textOf(record)
+    writeTextHeader(target, at, schema, codecBytes.json)
+    writeText(target, at + headerBytes, text, text.length)
+  }
 }
-
-const jsonCodec: LateEncoder = { bytesOf: (record) => encodeString(textOf(record), 0, codecBytes.json) }
 
 /** Makes the value of a record, which must not change afterwards. */
 export const jsonValue = (record: object): Value => {
-  const text = textOf(record)
+  if (last?.record === record) return last.value
+  const text = JSON.stringify(record)
   const size = headerBytes + text.length
   // In ASCII a character is one byte, so the size is known without encoding.
-  return isAscii(text) && size <= maxLateBytes
-    ? new Value(undefined, jsonCodec, record, 0, size)
-    : new Value(encodeString(text, 0, codecBytes.json), jsonCodec, record)
+  const value =
+    isAscii(text) && size <= maxLateBytes
+      ? new Value(undefined, jsonCodec, record, 0, size)
+      : new Value(encodeString(text, 0, codecBytes.json), jsonCodec, record)
+  last = { record, text, value }
+  return value
 }
 
 /** Returns the record of a value. Throws `RangeError` or `SyntaxError` for other bytes. */

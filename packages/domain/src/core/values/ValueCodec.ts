@@ -43,8 +43,13 @@ export const withSchemaNumber = (bytes: Uint8Array, schema: number): Uint8Array 
   header(new Uint8Array(bytes), bytes[0]!, schema)
 
 /** Writes the header of a string at `at`. Its characters follow (`Value.ascii`). */
-export const writeTextHeader = (bytes: Uint8Array, at: number, schema: number): void => {
-  bytes[at] = codecBytes.string
+export const writeTextHeader = (
+  bytes: Uint8Array,
+  at: number,
+  schema: number,
+  codec: number = codecBytes.string
+): void => {
+  bytes[at] = codec
   bytes[at + 1] = schema >> 8
   bytes[at + 2] = schema & 255
 }
@@ -73,12 +78,17 @@ export const isAscii = (s: string): boolean => !beyondAscii.test(s)
 /** Up to so many characters, a loop copies faster than `TextEncoder`. */
 const maxLoopLength = 96
 
+/** Writes a string at `at`. `size` is the number of its bytes in UTF-8. */
+export const writeText = (target: Uint8Array, at: number, s: string, size: number): void => {
+  if (size > maxLoopLength || size !== s.length) utf8Encoder.encodeInto(s, target.subarray(at))
+  else for (let i = 0; i < size; i++) target[at + i] = s.charCodeAt(i)
+}
+
 /** Throws `RangeError` for a lone surrogate. Encoding it would change the value. */
 export const encodeString = (s: string, schema: number, codec: number = codecBytes.string): Uint8Array => {
   if (!isAscii(s)) return encodeText(s, schema, codec)
   const bytes = header(new Uint8Array(headerBytes + s.length), codec, schema)
-  if (s.length > maxLoopLength) utf8Encoder.encodeInto(s, bytes.subarray(headerBytes))
-  else for (let i = 0; i < s.length; i++) bytes[headerBytes + i] = s.charCodeAt(i)
+  writeText(bytes, headerBytes, s, s.length)
   return bytes
 }
 

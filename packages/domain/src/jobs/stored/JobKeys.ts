@@ -15,7 +15,7 @@ import type { Value } from "../../core/values/Value.ts"
 import type { Item } from "../../transaction/run/TxView.ts"
 import * as JobSchemas from "../types/JobSchemas.ts"
 import { idSuffix, idWithout, type Position } from "./generatedIds.ts"
-import { decodeJob, encodeJob, type JobRecord, type ListPosition } from "./JobValue.ts"
+import { decodeJob, encodeJob, type JobRecord, type ListPosition, plainRecord } from "./JobValue.ts"
 
 /** A job with its id. `value` is `undefined` if it has a cell of its own (`JobCells.getValue`), and in a `used` record. */
 export interface StoredJob {
@@ -36,6 +36,9 @@ export type Place =
   | readonly [TimedState, millis: number]
 
 const lists = [...JobSchemas.states, "used"] as const
+
+const keysOfLists = (prefix: Key) =>
+  Object.fromEntries(lists.map((list) => [list, prefix + encodePart(list)])) as Record<List, Key>
 
 /** Bytes of a number in a key. */
 const numberLength = 9
@@ -71,11 +74,20 @@ export const placeOf = (at: ListPosition): Place => {
   return [state, state === "delayed" ? ready : state === "used" ? usedUntil(at) : finished!]
 }
 
+/** The fields of a waiting or active job that the key of its entry has. */
+const isInKey = (field: string, { added, ready }: JobRecord): boolean =>
+  field === "added" ? added === Math.floor(ready) : keyFields.has(field)
+
+const keyFields = new Set(["state", "priority", "ready", "session", "started"])
+
 /** Returns the value of a job's entry. */
 export const entryOf = ({ record, value }: StoredJob): Value => {
   if (!isTaken(record.state)) return encodeJob({ record, value })
-  const { added, priority: _1, ready, session: _2, started: _3, state: _4, ...rest } = record
-  return encodeJob({ record: added === Math.floor(ready) ? rest : { added, ...rest }, value })
+  // A rest pattern would cost six times as much.
+  let rest: Record<string, unknown> | undefined
+  let field: keyof JobRecord
+  for (field in record) if (record[field] !== undefined && !isInKey(field, record)) (rest ??= {})[field] = record[field]
+  return encodeJob({ record: rest ?? plainRecord, value })
 }
 
 const takenPart = (id: string, position: Position): Key => {
@@ -123,13 +135,14 @@ export class JobKeys {
   readonly schedules: Key
   /** `(name, null, "schedule set", set)`: the declared sets of schedules. */
   readonly scheduleSets: Key
-  readonly #others: Key
+  readonly #counters: Readonly<Record<List, Key>>
 
   constructor(name: string) {
     this.name = name
-    const others = (this.#others = encode([name, null]))
+    const others = encode([name, null])
     this.entries = encode([name, false])
-    this.lists = Object.fromEntries(lists.map((list) => [list, this.entries + encodePart(list)])) as typeof this.lists
+    this.lists = keysOfLists(this.entries)
+    this.#counters = keysOfLists(others)
     this.jobs = encode([name, true])
     this.next = others + encodePart("next")
     this.values = others + encodePart("value")
@@ -149,7 +162,7 @@ export class JobKeys {
    * jobs share one.
    */
   counterKey(state: List): Key {
-    return this.#others + encodePart(state === "active" ? "waiting" : state)
+    return this.#counters[state === "active" ? "waiting" : state]
   }
 
   /** Returns the key of a job in the index of priorities. Most jobs have the default priority, and don't pay for it. */

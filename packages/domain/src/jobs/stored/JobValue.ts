@@ -12,7 +12,7 @@
  */
 import type * as Schema from "effect/Schema"
 import { Value } from "../../core/values/Value.ts"
-import { codecBytes, headerBytes, isAscii } from "../../core/values/ValueCodec.ts"
+import { codecBytes, headerBytes, isAscii, writeText } from "../../core/values/ValueCodec.ts"
 import type * as JobSchemas from "../types/JobSchemas.ts"
 import type { FinishedState, JobRef, State } from "../types/JobTypes.ts"
 import type { Output } from "./outputCodec.ts"
@@ -145,6 +145,9 @@ export interface JobContent {
   readonly value: Value | undefined
 }
 
+/** The stored record of a waiting job without options. */
+export const plainRecord: JobContent["record"] = Object.freeze({})
+
 const lengthBytes = 4
 const encoder = new TextEncoder()
 const decoder = new TextDecoder()
@@ -167,8 +170,9 @@ class JobValue extends Value {
     super(undefined, jobTag, 0, 0)
     this.decoded = content
     this.content = content
-    this.text = JSON.stringify(content.record)
-    this.textBytes = isAscii(this.text) ? this.text.length : encoder.encode(this.text).length
+    const isPlain = content.record === plainRecord
+    this.text = isPlain ? "{}" : JSON.stringify(content.record)
+    this.textBytes = isPlain || isAscii(this.text) ? this.text.length : encoder.encode(this.text).length
   }
 
   override get size(): number {
@@ -187,7 +191,7 @@ class JobValue extends Value {
     target[at] = codecBytes.job
     for (let i = 1; i < headerBytes; i++) target[at + i] = content.value === undefined ? 0 : target[end + i]!
     for (let i = 1; i <= lengthBytes; i++) target[start - i] = textBytes >>> (8 * i - 8)
-    encoder.encodeInto(text, target.subarray(start, end))
+    writeText(target, start, text, textBytes)
   }
 }
 
@@ -204,8 +208,8 @@ export const decodeJob = (stored: Value): JobContent => {
   for (let i = headerBytes; i < start; i++) length = length * 256 + bytes[i]!
   const end = start + length
   if (!(end <= bytes.length)) throw new RangeError(`a job of ${bytes.length} bytes ends within its record`)
-  // The record of a plain job is `{}`.
-  const record: JobContent["record"] = length === 2 ? {} : JSON.parse(decoder.decode(bytes.subarray(start, end)))
+  const record: JobContent["record"] =
+    length === 2 ? plainRecord : JSON.parse(decoder.decode(bytes.subarray(start, end)))
   // The job's value gets a copy of its bytes. A view would keep the whole response of the store in memory.
   const content = { record, value: end === bytes.length ? undefined : new Value(new Uint8Array(bytes.subarray(end))) }
   stored.codec = jobTag

@@ -20,13 +20,23 @@ const [highDigits, lowDigits] = [6, 5]
 const lowSteps = 36 ** lowDigits
 const timeLength = 1 + highDigits + lowDigits
 
+/** A new job needs the text of its time twice in a row: for its id, and for its key. */
+let last = { steps: -1, text: "" }
+
+const timeText = (steps: number): string => {
+  if (steps === last.steps) return last.text
+  const low = steps % lowSteps
+  const high = (steps - low) / lowSteps
+  const text = `.${high.toString(36).padStart(highDigits, "0")}${low.toString(36).padStart(lowDigits, "0")}`
+  last = { steps, text }
+  return text
+}
+
 /** Returns the end of an id that has this position. A time before 1970 or in the far future has none. */
 export const idSuffix = ({ priority, ready }: Position): string | undefined => {
   const steps = ready * stepsPerMilli
   if (!Number.isSafeInteger(steps) || steps < 0) return undefined
-  const low = steps % lowSteps
-  const high = (steps - low) / lowSteps
-  const time = `.${high.toString(36).padStart(highDigits, "0")}${low.toString(36).padStart(lowDigits, "0")}`
+  const time = timeText(steps)
   return priority === 0 ? time : `${time}_${priority}`
 }
 
