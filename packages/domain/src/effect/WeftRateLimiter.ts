@@ -12,8 +12,10 @@
  *
  * Tokens that are taken inside `Tx.transact` remain taken if the transaction fails. `Tx.explain` takes none.
  */
+import * as Context from "effect/Context"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
+import { memoize } from "effect/Function"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as RateLimiter from "effect/persistence/RateLimiter"
@@ -24,7 +26,8 @@ import type { StoreError } from "../backend/StoreError.ts"
 import * as Tx from "../transaction/Tx.ts"
 import * as Rules from "../core/effect/rateLimits.ts"
 import * as Operation from "../transaction/run/Operation.ts"
-import { withoutCommit, withOwnCommits } from "../transaction/run/ownCommits.ts"
+import { outsideContext } from "../transaction/run/outsideTransactions.ts"
+import { isExplained, withoutCommit } from "../transaction/run/ownCommits.ts"
 import { FixedWindows } from "./internal/FixedWindows.ts"
 import { shortKey } from "./internal/shortKey.ts"
 
@@ -83,6 +86,9 @@ const updateState = <S, A>(
     )
   )
 
+const limiterError = (cause: StoreError) =>
+  new RateLimiter.RateLimiterError({ reason: new RateLimiter.RateLimitStoreError({ message: cause.message, cause }) })
+
 /**
  * Provides the `RateLimiterStore` that `RateLimiter.layer` needs. States are deleted when they don't matter any more.
  */
@@ -98,19 +104,20 @@ export const layerStore = ({ name = "effect/rate-limits" }: Options = {}): Layer
     RateLimiter.RateLimiterStore,
     Effect.map(Store, (store) => {
       const windows = new FixedWindows(`${name}/windows`)
+      // What a transaction has done outside the store remains if it fails. So do the tokens that it took.
+      const ownContext = memoize((context: Context.Context<never>) =>
+        Context.add(outsideContext(context), Store, store)
+      )
       /** `joining` does the same as `self`, but can run inside a transaction. */
-      const run = <A>(self: Effect.Effect<A, StoreError, Store>, joining = () => self) => {
-        // What a transaction has done outside the store remains if it fails. So do the tokens that it took.
-        const taken = withOwnCommits("A rate limiter", self, () => withoutCommit(joining(), Store))
-        return Effect.mapError(Effect.provideService(taken, Store, store), (cause) => {
-          const reason = new RateLimiter.RateLimitStoreError({ message: cause.message, cause })
-          return new RateLimiter.RateLimiterError({ reason })
+      const run = <A>(self: Effect.Effect<A, StoreError, Store>, joining = () => self) =>
+        Effect.withFiber((fiber): Effect.Effect<A, RateLimiter.RateLimiterError> => {
+          const taken: typeof self = isExplained(fiber) ? withoutCommit(joining(), Store) : self
+          return Effect.updateContext(Effect.mapError(taken, limiterError), ownContext)
         })
-      }
       return RateLimiter.RateLimiterStore.of({
         fixedWindow: ({ key, limit, refillRate, tokens }) => {
           const request = { tokens, limit, refillMillis: Duration.toMillis(refillRate) }
-          return Effect.flatMap(shortKey(key), (short) =>
+          return Effect.flatMapEager(shortKey(key), (short) =>
             run(windows.take(short, request), () => windows.takeByReading(short, request))
           )
         },

@@ -16,7 +16,7 @@ import { isOpen, type Step, takeFromWindow, type Window, type WindowRequest } fr
 import { fromCounter, type Value } from "../../core/values/Value.ts"
 import { KeyOf } from "../../schema/Key.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
-import { versioned } from "../../transaction/run/withVersion.ts"
+import { withVersion } from "../../transaction/run/withVersion.ts"
 import { Store } from "../../transaction/Store.ts"
 
 interface StoredWindow extends Period {
@@ -62,8 +62,10 @@ export class FixedWindows {
   /** Answers as `takeFromWindow` does. Call it outside transactions. */
   take(name: string, request: WindowRequest): Effect.Effect<Answer, StoreError, Store> {
     const step = (tx: TxView) => this.#step(tx, this.#limitOf(name), request)
-    return Effect.flatMap(
-      versioned(Store, "take", step, { opening: this.#base.opening }),
+    return withVersion(
+      Store,
+      "take",
+      step,
       ({ sums, value, version }) => {
         if ("answer" in value) {
           const { answer, limit, written } = value
@@ -81,7 +83,8 @@ export class FixedWindows {
         return Effect.flatMap(presentSum, (tokens) =>
           tokens === undefined ? this.take(name, request) : this.#admitOrRefund(value, tokens, request)
         )
-      }
+      },
+      { opening: this.#base.opening }
     )
   }
 

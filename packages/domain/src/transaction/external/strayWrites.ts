@@ -16,7 +16,11 @@ import { CurrentSqlTransaction } from "./CurrentSqlTransaction.ts"
  * their rollback. One that the effect begins itself is seen as usual.
  */
 export const hideForeignTransactions = <R>(context: Context.Context<R>): Context.Context<R> =>
-  Context.add(withoutEffectTx(context), CurrentSqlTransaction, undefined)
+  withoutEffectTx(
+    Context.getOrUndefined(context, CurrentSqlTransaction) === undefined
+      ? context
+      : Context.add(context, CurrentSqlTransaction, undefined)
+  )
 
 /**
  * Lets an effect write inside a SQL transaction. For bookkeeping that should stay after a rollback, such as the

@@ -21,6 +21,8 @@ export const withoutTransaction = <R>(context: Context.Context<R>): Context.Cont
  * such as an opening. To change the user's data, use `withOwnCommits`.
  */
 export const outsideTransactions = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
-  Effect.updateContext(self, (context: Context.Context<R>) =>
-    Context.add(hideForeignTransactions(withoutTransaction(context)), IsOutside, true)
-  )
+  Effect.updateContext(self, outsideContext<R>)
+
+/** Returns the context in which `outsideTransactions` runs its effect. */
+export const outsideContext = <R>(context: Context.Context<R>): Context.Context<R> =>
+  Context.add(hideForeignTransactions(withoutTransaction(context)), IsOutside, true)

@@ -1,9 +1,14 @@
 /** Runs what changes the user's data although it joins no transaction. `Tx.explain` must keep that from committing, too. */
 import * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import { outsideTransactions } from "./outsideTransactions.ts"
 import { attemptOf, transact } from "./runTransaction.ts"
+
+/** Whether a fiber runs in the body of `Tx.explain`. */
+export const isExplained = (fiber: Fiber.Fiber<unknown, unknown>): boolean =>
+  attemptOf(fiber)?.engine.standsIn !== undefined
 
 /**
  * Runs `self` in transactions of its own. In the body of `Tx.explain`, `instead` runs in its place, and must commit nothing.
@@ -15,7 +20,7 @@ export const withOwnCommits = <A, E, R>(
   instead?: () => Effect.Effect<A, E, R>
 ): Effect.Effect<A, E, R> =>
   Effect.withFiber((fiber) => {
-    if (attemptOf(fiber)?.engine.standsIn === undefined) return outsideTransactions(self)
+    if (!isExplained(fiber)) return outsideTransactions(self)
     if (instead !== undefined) return outsideTransactions(instead())
     return Effect.die(new Error(`${what} commits on its own, so Tx.explain can't run it. Nothing was changed.`))
   })

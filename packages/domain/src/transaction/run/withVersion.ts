@@ -49,8 +49,17 @@ export const versioned = <Id, A>(
   store: StoreKey<Id>,
   label: string,
   run: (tx: TxView) => A,
+  options?: Options<Id, A>
+): Effect.Effect<Versioned<A>, StoreError, Id> => withVersion(store, label, run, Effect.succeed, options)
+
+/** Like `versioned`, and goes on with `next`. That takes fewer steps than a `flatMap`. */
+export const withVersion = <Id, A, B, E, R>(
+  store: StoreKey<Id>,
+  label: string,
+  run: (tx: TxView) => A,
+  next: (result: Versioned<A>) => Effect.Effect<B, E, R>,
   { isFinal, opening }: Options<Id, A> = {}
-): Effect.Effect<Versioned<A>, StoreError, Id> => {
+): Effect.Effect<B, E | StoreError, R | Id> => {
   const body = (tx: TxView): BodyResult<A> => {
     const value = run(tx)
     // The cast is right, because the engine calls an operation with its attempt.
@@ -67,7 +76,7 @@ export const versioned = <Id, A>(
     const ended: typeof operation = isTraced(fiber)
       ? transact(operation, store, { label: labelOf({ label, opening }), isOwn: true })
       : operation
-    return Effect.flatMap(ended, addVersion)
+    return Effect.flatMap(ended, (result) => addVersion(result, next))
   })
 }
 
@@ -88,17 +97,20 @@ export const versionedOf = <Id, A, E, R>(
     )
     // `transact` has no types, because operations of all stores run through it.
     const ended = transact(body, store, { label, isOwn: options.label === undefined, ...options }) as typeof body
-    return Effect.flatMap(ended, addVersion)
+    return Effect.flatMap(ended, (result) => addVersion(result, Effect.succeed))
   })
 
 const insideTransaction = (label: string): Effect.Effect<never> =>
   Effect.die(new Error(`${label} can't run inside a transaction. Call it outside.`))
 
-const addVersion = <A>({ snapshot, transaction, value }: BodyResult<A>): Effect.Effect<Versioned<A>, StoreError> => {
+const addVersion = <A, B, E, R>(
+  { snapshot, transaction, value }: BodyResult<A>,
+  next: (result: Versioned<A>) => Effect.Effect<B, E, R>
+): Effect.Effect<B, E | StoreError, R> => {
   const { committedAt, engine, reply } = transaction
-  const at = (version: Version) => ({ value, version, snapshot, taken: reply?.taken, sums: reply?.sums })
+  const at = (version: Version) => next({ value, version, snapshot, taken: reply?.taken, sums: reply?.sums })
   // `committedAt` is set if the transaction wrote, or if a commit has checked its speculative reads. Any other
   // transaction has read at its snapshot's version, or has read nothing.
   const version = committedAt >= 0 ? committedAt : snapshot
-  return version >= 0 ? Effect.succeed(at(version)) : Effect.map(startOf(engine.backend, undefined), at)
+  return version >= 0 ? at(version) : Effect.flatMap(startOf(engine.backend, undefined), at)
 }
