@@ -10,7 +10,6 @@
  * deletes.
  */
 import * as Clock from "effect/Clock"
-import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import * as Semaphore from "effect/Semaphore"
@@ -29,10 +28,11 @@ import { ownerOf } from "../sessions/SessionEnd.ts"
 import { enqueue, type Requester, requestUnderSession, waitingOf } from "./internal/requestUnderSession.ts"
 import { outsideLocks } from "../transaction/run/eventually.ts"
 import { wholeOption } from "../transaction/run/numbers.ts"
-import { heldLocksOf, holdInScope, type Restore } from "./internal/heldLocks.ts"
+import { type Caller, heldLocksOf, holdInScope, type Restore } from "./internal/heldLocks.ts"
 import * as lockErrors from "./internal/lockErrors.ts"
 import * as lockOps from "./internal/lockOps.ts"
 import * as Operation from "../transaction/run/Operation.ts"
+import type { Engine } from "../transaction/engine/Engine.ts"
 import type { StoreKey, StoreShape } from "../transaction/engine/StoreKey.ts"
 import type { TxView } from "../transaction/run/TxView.ts"
 import * as Lock from "./LockTree.ts"
@@ -91,12 +91,6 @@ export const names = <Id = Store>(options: { readonly store?: StoreKey<Id> | und
     Operation.make(options.store ?? (Store as StoreKey<any>), "lock.names", (tx) => lockOps.names(tx))
   ) as Effect.Effect<ReadonlyArray<string>, StoreError.StoreError, Id>
 
-/** The nodes of a request, and the ranges in which conflicting tickets would be. */
-interface NodesToLock {
-  readonly nodes: ReadonlyArray<NodeMode>
-  readonly conflictRanges: ReadonlyArray<Range>
-}
-
 interface LockRequest extends Lock.RequestOptions {
   readonly restore: Restore
   readonly ifFree?: true
@@ -141,83 +135,82 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
 
   readonly request = (claims: Lock.Claims<P>, options: Lock.RequestOptions = {}): Lock.Lock<P, Id> => {
     // Computed once, since a lock may be used many times.
-    let known: NodesToLock | undefined
-    const wanted = (nodes: ReadonlyArray<NodeMode>) =>
-      (known ??= { nodes, conflictRanges: lockOps.conflictRanges(this.prefix, nodes) })
+    let known: ReadonlyArray<NodeMode> | StoreError.StoreError | undefined
+    const wanted = () => (known ??= this.nodesOf(claims))
+    const { owner, timeout } = options
     const take = (restore: Restore) =>
-      this.withNodes(
-        claims,
-        (nodes) => this.acquire(wanted(nodes), { ...options, restore }),
-        () => known?.nodes
-      )
+      withNodes(wanted, (nodes, fiber) => this.acquire(nodes, { owner, timeout, restore }, fiber))
     const takeIfFree = (restore: Restore) =>
-      this.withNodes(
-        claims,
-        (nodes) => this.acquireIfFree(wanted(nodes), { ...options, restore, ifFree: true }),
-        () => known?.nodes
-      )
+      withNodes(wanted, (nodes) => this.acquireIfFree(nodes, { owner, timeout, restore, ifFree: true }))
     let name: string | undefined
-    const nameOf = () => (name ??= known && lockName(this.name, decode(known.nodes.at(-1)!.node)))
-    return {
-      ...countedLock(this.store, nameOf, {
-        withLock: (self) =>
-          Effect.uninterruptibleMask((restore) => Effect.flatMap(take(restore), (held) => held.run(self, restore))),
-        withLockIfFree: (self) =>
-          Effect.uninterruptibleMask((restore) =>
-            Effect.flatMap(takeIfFree(restore), (held) =>
-              held === undefined ? Effect.succeedNone : Effect.asSome(held.run(self, restore))
-            )
+    const nameOf = () => (name ??= Array.isArray(known) ? lockName(this.name, decode(known.at(-1).node)) : undefined)
+    const { withLock, withLockIfFree } = countedLock(this.store, nameOf, {
+      withLock: (self) =>
+        Effect.uninterruptibleMask((restore) => Effect.flatMap(take(restore), (held) => held.run(self, restore))),
+      withLockIfFree: (self) =>
+        Effect.uninterruptibleMask((restore) =>
+          Effect.flatMap(takeIfFree(restore), (held) =>
+            held === undefined ? Effect.succeedNone : Effect.asSome(held.run(self, restore))
           )
-      }),
-      scoped: Effect.map(
-        holdInScope(take, (held) => held.release),
-        (held): Lock.Held<P, Id> => {
-          const turn = Semaphore.makeUnsafe(1)
-          return {
-            get token() {
-              return held.token
-            },
-            guard: (self) => held.guard(self),
-            upgrade: (more) => turn.withPermit(this.withNodes(more, (nodes) => held.upgrade(nodes))),
-            downgrade: (less) => turn.withPermit(this.withNodes(less, (nodes) => held.downgrade(nodes)))
-          }
-        }
-      )
-    }
+        )
+    })
+    return { withLock, withLockIfFree, scoped: Effect.suspend(() => this.hold(take)) }
   }
 
-  /** Expands claims to nodes. Fails with `InvalidInput` for an invalid path, or if there is none. */
-  private withNodes<A, E>(
-    claims: Lock.Claims<P>,
-    use: (nodes: ReadonlyArray<NodeMode>) => Effect.Effect<A, E, Id>,
-    known?: () => ReadonlyArray<NodeMode> | undefined
-  ): Effect.Effect<A, E | StoreError.StoreError, Id> {
-    return Effect.suspend((): Effect.Effect<A, E | StoreError.StoreError, Id> => {
-      const before = known?.()
-      if (before !== undefined) return use(before)
-      const chains = mapClaims(this.name, claims, (path) => Lock.chain(this.encode(path)))
-      return StoreError.StoreError.is(chains) ? Effect.fail(chains) : use(Rules.expand(chains.read, chains.write))
-    })
+  private hold(take: (restore: Restore) => Effect.Effect<HeldLock<Id>, Failure, Id>): Lock.Lock<P, Id>["scoped"] {
+    return Effect.map(
+      holdInScope(take, (held) => held.release),
+      (held): Lock.Held<P, Id> => {
+        const turn = Semaphore.makeUnsafe(1)
+        const change = (how: "upgrade" | "downgrade") => (claims: Lock.Claims<P>) =>
+          turn.withPermit(
+            withNodes(
+              () => this.nodesOf(claims),
+              (nodes) => held[how](nodes)
+            )
+          )
+        return {
+          get token() {
+            return held.token
+          },
+          guard: (self) => held.guard(self),
+          upgrade: change("upgrade"),
+          downgrade: change("downgrade")
+        }
+      }
+    )
+  }
+
+  /** Expands claims to nodes. Returns `InvalidInput` for an invalid path, or if there is none. */
+  private nodesOf(claims: Lock.Claims<P>): ReadonlyArray<NodeMode> | StoreError.StoreError {
+    const chains = mapClaims(this.name, claims, (path) => Lock.chain(this.encode(path)))
+    return StoreError.StoreError.is(chains) ? chains : Rules.expand(chains.read, chains.write)
   }
 
   /** Makes a request and waits for its grant. If the caller is interrupted, the request is removed. */
-  private acquire(wanted: NodesToLock, options: LockRequest): Effect.Effect<HeldLock<Id>, Failure, Id> {
-    return Effect.withFiber((fiber) => {
-      const holding = heldLocksOf(fiber)
-      if (holding.length === 0) return this.queueRequest(wanted, options)
-      return Effect.flatMap(this.store, ({ engine }: StoreShape) => {
-        const conflict = ownConflict(treeLocksOf(engine, holding), this.prefix, wanted.nodes)
-        return conflict === undefined ? this.queueRequest(wanted, options) : Effect.fail(conflict)
-      })
+  private acquire(
+    nodes: ReadonlyArray<NodeMode>,
+    options: LockRequest,
+    caller: Caller
+  ): Effect.Effect<HeldLock<Id>, Failure, Id> {
+    const holding = heldLocksOf(caller)
+    if (holding.length === 0) return this.queueRequest(nodes, options, holding)
+    return Effect.flatMap(this.store, ({ engine }: StoreShape) => {
+      const conflict = ownConflict(treeLocksOf(engine, holding), this.prefix, nodes)
+      return conflict === undefined ? this.queueRequest(nodes, options, holding) : Effect.fail(conflict)
     })
   }
 
   private queueRequest(
-    { conflictRanges, nodes }: NodesToLock,
-    options: LockRequest
+    nodes: ReadonlyArray<NodeMode>,
+    options: LockRequest,
+    holding: ReadonlyArray<object>
   ): Effect.Effect<HeldLock<Id>, Failure, Id> {
-    return this.makeRequest(nodes, options, (target, requester, cleanup, waiting) => {
-      const { store, tree } = target
+    const conflictRanges = lockOps.conflictRanges(this.prefix, nodes)
+    return this.makeRequest(nodes, options, (target, requester, cleanup) => {
+      const { engine, store, tree } = target
+      // Only while it waits, a request also stores the locks of its scope or its client, because these may be many.
+      const waiting = holding.length === 0 ? cleanup : { ...cleanup, holding: stampsOf(engine, holding) }
       // Only the first attempt looks for conflicting tickets. A retry after a conflict just queues, so many
       // simultaneous requests can't starve each other.
       let first: TxView | undefined
@@ -261,9 +254,10 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
   }
 
   private acquireIfFree(
-    { conflictRanges, nodes }: NodesToLock,
+    nodes: ReadonlyArray<NodeMode>,
     options: LockRequest
   ): Effect.Effect<HeldLock<Id> | undefined, Failure, Id> {
+    const conflictRanges = lockOps.conflictRanges(this.prefix, nodes)
     let holders: ReadonlyArray<string> = []
     const request = this.makeRequest(nodes, options, (target, requester, cleanup) => {
       const { session } = requester
@@ -308,37 +302,39 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
   private makeRequest<A>(
     nodes: ReadonlyArray<NodeMode>,
     options: LockRequest,
-    ask: (
-      target: LockTarget<Id>,
-      requester: Requester,
-      cleanup: Unlock,
-      waiting: Unlock
-    ) => Effect.Effect<A | undefined, Failure, Id>
+    ask: (target: LockTarget<Id>, requester: Requester, cleanup: Unlock) => Effect.Effect<A | undefined, Failure, Id>
   ): Effect.Effect<A, Failure, Id> {
     const { name, prefix, store } = this
-    return Effect.withFiber((fiber) =>
-      requestUnderSession(
-        store,
-        `lock.${name}`,
-        waitingOf(options),
-        (requester) => {
-          const { engine, nonce, session } = requester
-          const stampsOf = (held: ReadonlyArray<object>) => treeLocksOf(engine, held).map(({ stamp }) => stamp)
-          const holding = requester.client === undefined ? stampsOf(Context.get(fiber.context, Lock.Holding)) : []
-          const owner = options.owner ?? ownerOf(session, fiber)
-          const since = engine.nowMillis(fiber.getRef(Clock.Clock))
-          const cleanup: Unlock = { kind: "unlock", tree: prefix, nodes, holding, owner, since, nonce }
-          // Only while it waits, a request also stores the locks of its scope or its client, because these may be many.
-          const waiting: Unlock = { ...cleanup, holding: stampsOf(heldLocksOf(fiber)) }
-          return ask({ tree: name, prefix, store, engine }, requester, cleanup, waiting)
-        },
-        (tx, { nonce, session, stamp }) => {
-          if (stamp === undefined) lockOps.releaseByNonce(tx, session.id, nonce)
-          else lockOps.release(tx, Cells.recordPrefix(session.id) + stamp)
-        }
-      )
+    return requestUnderSession(
+      store,
+      `lock.${name}`,
+      waitingOf(options),
+      (requester, fiber) => {
+        const { engine, nonce, session } = requester
+        const holding = requester.client === undefined ? stampsOf(engine, fiber.getRef(Lock.Holding)) : []
+        const owner = options.owner ?? ownerOf(session, fiber)
+        const since = engine.nowMillis(fiber.getRef(Clock.Clock))
+        const cleanup: Unlock = { kind: "unlock", tree: prefix, nodes, holding, owner, since, nonce }
+        return ask({ tree: name, prefix, store, engine }, requester, cleanup)
+      },
+      (tx, { nonce, session, stamp }) => {
+        if (stamp === undefined) lockOps.releaseByNonce(tx, session.id, nonce)
+        else lockOps.release(tx, Cells.recordPrefix(session.id) + stamp)
+      }
     )
   }
 }
+
+const withNodes = <A, R>(
+  nodesOf: () => ReadonlyArray<NodeMode> | StoreError.StoreError,
+  use: (nodes: ReadonlyArray<NodeMode>, caller: Caller) => Effect.Effect<A, Failure, R>
+): Effect.Effect<A, Failure, R> =>
+  Effect.withFiber((fiber) => {
+    const nodes = nodesOf()
+    return StoreError.StoreError.is(nodes) ? Effect.fail(nodes) : use(nodes, fiber)
+  })
+
+const stampsOf = (engine: Engine, holding: ReadonlyArray<object>): ReadonlyArray<Key> =>
+  treeLocksOf(engine, holding).map(({ stamp }) => stamp)
 
 const pathText = (path: ReadonlyArray<Part>): string => path.map(String).join("/")

@@ -241,21 +241,27 @@ const shared = sharedByCopies("sessions", () => new WeakMap<Engine, SharedSessio
  * after a loss, and closed with the store. In a server's handler of a call with a session, returns that of the client.
  */
 export const current = <Id>(store: StoreKey<Id>): Effect.Effect<Session, StoreError, Id> =>
-  Effect.withFiber(({ context }) => {
-    const ofClient = Context.get(context, OfClient)
-    if (ofClient?.store.key === store.key) return ofClient.session
-    const { engine } = Context.getUnsafe(context, store)
-    if (engine.weftVersion !== weftVersion) return Effect.fail(otherVersion("the store", engine.weftVersion))
-    let sharedSession = shared.get(engine)
-    if (sharedSession === undefined) {
-      sharedSession = { session: undefined, close: undefined, opening: undefined }
-      shared.set(engine, sharedSession)
-    }
-    if (sharedSession.session !== undefined && !sharedSession.session.isLost())
-      return Effect.succeed(sharedSession.session)
-    if (engine.isClosing) return Effect.fail(engine.closedError())
-    return (sharedSession.opening ??= openShared(engine, store, sharedSession, context))
-  })
+  Effect.withFiber(({ context }) => currentIn(context, store))
+
+/** Like `current`, for a caller whose context is at hand. Returns an `Exit` if there is nothing to wait for. */
+export const currentIn = <Id>(
+  context: Context.Context<never>,
+  store: StoreKey<Id>
+): Effect.Effect<Session, StoreError, Id> => {
+  const ofClient = Context.get(context, OfClient)
+  if (ofClient?.store.key === store.key) return ofClient.session
+  const { engine } = Context.getUnsafe(context, store)
+  if (engine.weftVersion !== weftVersion) return Effect.fail(otherVersion("the store", engine.weftVersion))
+  let sharedSession = shared.get(engine)
+  if (sharedSession === undefined) {
+    sharedSession = { session: undefined, close: undefined, opening: undefined }
+    shared.set(engine, sharedSession)
+  }
+  if (sharedSession.session !== undefined && !sharedSession.session.isLost())
+    return Effect.succeed(sharedSession.session)
+  if (engine.isClosing) return Effect.fail(engine.closedError())
+  return (sharedSession.opening ??= openShared(engine, store, sharedSession, context))
+}
 
 /**
  * Opens the shared session in a fiber of the engine, not in that of the first caller. That caller may be interrupted

@@ -143,7 +143,10 @@ export class Turns {
 
 const hostLoop: EventLoop = {
   nowMillis: () => performance.now(),
-  afterTurn: (task) => new Scheduler.MixedScheduler().makeDispatcher().scheduleTask(task, 0),
+  afterTurn: (task) =>
+    typeof setImmediate === "function"
+      ? setImmediate(task)
+      : new Scheduler.MixedScheduler().makeDispatcher().scheduleTask(task, 0),
   after: (millis, task) => {
     const timer = setTimeout(task, millis)
     return () => clearTimeout(timer)

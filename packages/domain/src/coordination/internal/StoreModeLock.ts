@@ -244,29 +244,27 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
     const { owner, weight = 1 } = options
     const refused = lockErrors.invalidModeRequest(queue.label, queue.modes, mode, weight)
     if (refused !== undefined) return Effect.fail(refused)
-    return Effect.withFiber((fiber) =>
-      requestUnderSession(
-        store,
-        queue.label,
-        waitingOf(options),
-        (requester) => {
-          const holding =
-            requester.client?.holding ??
-            heldLocksOf(fiber).flatMap((held) =>
-              HeldModeRequest.is(held) && held.engine === requester.engine && held.queue.prefix === queue.prefix
-                ? [held.stamp]
-                : []
-            )
-          const named = owner ?? ownerOf(requester.session, fiber)
-          const since = requester.engine.nowMillis(fiber.getRef(Clock.Clock))
-          return ask(requester, { mode, weight, owner: named, since, holding })
-        },
-        (tx, { nonce, session, stamp }) => {
-          const records = Cells.modesRecordPrefix(session.id)
-          if (stamp === undefined) modeOps.releaseByNonce(tx, records, nonce)
-          else modeOps.release(tx, records + stamp)
-        }
-      )
+    return requestUnderSession(
+      store,
+      queue.label,
+      waitingOf(options),
+      (requester, fiber) => {
+        const holding =
+          requester.client?.holding ??
+          heldLocksOf(fiber).flatMap((held) =>
+            HeldModeRequest.is(held) && held.engine === requester.engine && held.queue.prefix === queue.prefix
+              ? [held.stamp]
+              : []
+          )
+        const named = owner ?? ownerOf(requester.session, fiber)
+        const since = requester.engine.nowMillis(fiber.getRef(Clock.Clock))
+        return ask(requester, { mode, weight, owner: named, since, holding })
+      },
+      (tx, { nonce, session, stamp }) => {
+        const records = Cells.modesRecordPrefix(session.id)
+        if (stamp === undefined) modeOps.releaseByNonce(tx, records, nonce)
+        else modeOps.release(tx, records + stamp)
+      }
     )
   }
 }

@@ -11,11 +11,12 @@
  * Every transaction under the lock reads the record, so it can't commit once the lock is gone.
  * The record is also a cleanup action (`SessionCells.ts`): the lock is released when its session ends.
  */
+import type { Range } from "../commits/Commit.ts"
 import type { Version } from "../commits/Version.ts"
-import type { Key } from "../keys/Key.ts"
+import { type Key, prefixEnd } from "../keys/Key.ts"
 import { encodePart, stampLength } from "../keys/KeyCodec.ts"
 import { decodePart } from "../keys/KeyDecode.ts"
-import { type Mode, modes, type NodeMode } from "./LockRules.ts"
+import { conflictingModeRuns, type Mode, modes, type NodeMode } from "./LockRules.ts"
 import { cleanupPrefix, type Unlock } from "../sessions/SessionCells.ts"
 import * as SystemKeys from "../SystemKeys.ts"
 
@@ -32,6 +33,35 @@ export const treePrefix = (tree: string): Key => root + encodePart(tree)
 export const ticketPrefix = (tree: Key, node: Key, mode: Mode): Key => tree + encodePart(node) + modeParts[mode]!
 
 const modeParts: ReadonlyArray<Key> = modes.map((mode) => encodePart(mode))
+const modeEnds = modeParts.map(prefixEnd)
+
+/** Where a request has its ticket at one node, and where the conflicting tickets are. Any one of these is enough. */
+interface TicketPlace {
+  readonly tree: Key
+  readonly prefix: Key
+  readonly conflictRanges: ReadonlyArray<Range>
+}
+
+/** By mode and node. A lock needs each place three times, and most locks have the same ancestors as the last ones. */
+const recentPlaces = modes.map(() => new Map<Key, TicketPlace>())
+const maxRecentPlaces = 128
+const maxRecentBytes = 512
+
+export const placeOf = (tree: Key, { mode, node }: NodeMode): TicketPlace => {
+  const recent = recentPlaces[mode]!
+  const known = recent.get(node)
+  if (known?.tree === tree) return known
+  const at = tree + encodePart(node)
+  const conflictRanges = conflictingModeRuns[mode]!.map((run) => ({
+    start: at + modeParts[run[0]]!,
+    end: at + modeEnds[run[1]]!,
+    limit: 1
+  }))
+  const place = { tree, prefix: at + modeParts[mode]!, conflictRanges }
+  if (recent.size >= maxRecentPlaces) recent.clear()
+  if (at.length <= maxRecentBytes) recent.set(node, place)
+  return place
+}
 
 /** As `ticketPrefix`, for many look-ups. Encodes each node once. */
 export const ticketPrefixes = (tree: Key): ((node: Key, mode: Mode) => Key) => {
@@ -50,8 +80,13 @@ export const ticketOf = (key: Key, tree: Key): { readonly node: Key; readonly mo
   return { node: node.part as Key, mode: mode.part as Mode, stamp: key.slice(mode.next) }
 }
 
-/** Key of a record without its stamp. */
-export const recordPrefix = (sid: string): Key => cleanupPrefix(sid) + encodePart("lock")
+let lastSession: { readonly sid: string; readonly prefix: Key } | undefined
+
+/** Key of a record without its stamp. A process mostly asks for that of its own session. */
+export const recordPrefix = (sid: string): Key => {
+  if (lastSession?.sid !== sid) lastSession = { sid, prefix: cleanupPrefix(sid) + encodePart("lock") }
+  return lastSession.prefix
+}
 
 /** Returns the stamp of a request from the key of its record. */
 export const stampOf = (recordKey: Key): Key => recordKey.slice(-stampLength)
@@ -59,23 +94,12 @@ export const stampOf = (recordKey: Key): Key => recordKey.slice(-stampLength)
 /** Returns the version of the commit that has made a request. */
 export const versionOf = (stamp: Key): Version => (decodePart(stamp, 0).part as { readonly version: Version }).version
 
-/** Keys of a request's tickets without their stamp. Cached, since most locks are used many times. */
-export const ticketPrefixesOf = (tree: Key, nodes: ReadonlyArray<NodeMode>): ReadonlyArray<Key> => {
-  let known = cachedPrefixes.get(nodes)
-  if (known === undefined || known.tree !== tree) {
-    known = { tree, prefixes: nodes.map(({ mode, node }) => ticketPrefix(tree, node, mode)) }
-    cachedPrefixes.set(nodes, known)
-  }
-  return known.prefixes
-}
-
-const cachedPrefixes = new WeakMap<
-  ReadonlyArray<NodeMode>,
-  { readonly tree: Key; readonly prefixes: ReadonlyArray<Key> }
->()
+/** Keys of a request's tickets without their stamp. */
+export const ticketPrefixesOf = (tree: Key, nodes: ReadonlyArray<NodeMode>): ReadonlyArray<Key> =>
+  nodes.map(({ mode, node }) => ticketPrefix(tree, node, mode))
 
 /** Returns the keys of a request's tickets. */
 export const ticketKeys = (tree: Key, nodes: ReadonlyArray<NodeMode>, stamp: Key): ReadonlyArray<Key> =>
-  ticketPrefixesOf(tree, nodes).map((prefix) => prefix + stamp)
+  nodes.map((each) => placeOf(tree, each).prefix + stamp)
 
 export type { Unlock }

@@ -6,7 +6,10 @@
  */
 export const pathSteps = (path: string): ReadonlyArray<string> => {
   const steps: Array<string> = []
-  for (const step of path.split("/")) {
+  // `split` calls into the runtime of V8, which costs more than the rest of this function.
+  for (let start = 0, end = 0; start < path.length; start = ++end) {
+    while (end < path.length && path[end] !== "/") end++
+    const step = path.slice(start, end)
     if (step === ".." && steps.length > 0 && steps.at(-1) !== "..") steps.pop()
     else if (step !== "" && step !== ".") steps.push(step)
   }

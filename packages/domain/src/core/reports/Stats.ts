@@ -33,8 +33,12 @@ export const isOfLock = (kind: Kind): boolean => kind === "lock" || kind === "sk
 
 /** Names a lock by its tree and the beginning of its path. A step with a digit is probably an id, and becomes `*`. */
 export const lockName = (tree: string, path: ReadonlyArray<unknown>): string => {
-  const steps = path.slice(0, 3).map((step) => (typeof step === "string" && !/[\d@]/.test(step) ? step : "*"))
-  return [...(tree === "default" ? [] : [tree]), ...steps].join("/")
+  let name = tree === "default" ? undefined : tree
+  for (const step of path.slice(0, 3)) {
+    const text = typeof step === "string" && !/[\d@]/.test(step) ? step : "*"
+    name = name === undefined ? text : `${name}/${text}`
+  }
+  return name ?? ""
 }
 
 /** Names a tuple by its first field, if that is a plain word such as `task`. */

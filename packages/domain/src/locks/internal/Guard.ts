@@ -79,7 +79,7 @@ export abstract class Guard<R> {
 
   /** Runs the work under the lock, then releases it. The work is interrupted if the lock is lost. */
   run<A, E, R2>(self: Effect.Effect<A, E, R2>, restore: Restore): Effect.Effect<A, E | Lock.LockError, R2 | R> {
-    return Effect.onExit(restore(this.guard(self)), () => this.releaseAfterWork)
+    return Effect.onExitPrimitive(restore(this.guard(self)), () => this.releaseAfterWork)
   }
 
   /** Runs the work under the lock, in a fiber of its own that is interrupted if the lock is lost. */
@@ -94,12 +94,10 @@ export abstract class Guard<R> {
             child.interruptUnsafe()
           })
         )
-        return Effect.updateContext(inTurns(withoutPromise("lock", self)), (context: Context.Context<R2>) =>
-          Context.add(addHolderSession(this.fence(context), this.session), Lock.Holding, [
-            ...Context.get(context, Lock.Holding),
-            this
-          ])
-        )
+        // The fiber ends with the work, so its context need not be restored.
+        const fenced = addHolderSession(this.fence(child.context), this.session)
+        child.setContext(Context.add(fenced, Lock.Holding, [...child.getRef(Lock.Holding), this]))
+        return inTurns(withoutPromise("lock", self))
       })
       // `raceAllFirst` with a single effect only serves to run the work in a child fiber. Interrupting this fiber then
       // interrupts the child, and waits for it.

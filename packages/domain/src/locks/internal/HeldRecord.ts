@@ -15,7 +15,7 @@ import type { Queued } from "./requestUnderSession.ts"
 import type * as Sessions from "../../sessions/Sessions.ts"
 import type { Engine } from "../../transaction/engine/Engine.ts"
 import { runAlone } from "../../transaction/run/runTransaction.ts"
-import { eventually, outsideLocks, releaseInBackground } from "../../transaction/run/eventually.ts"
+import { beginEventually, releaseInBackground, withoutFences } from "../../transaction/run/eventually.ts"
 import { type Fence, Fences } from "../../transaction/run/LockFences.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import type { OperationEffect } from "../../transaction/run/OperationSpec.ts"
@@ -96,7 +96,7 @@ export abstract class HeldRecord<Id> extends Guard<Id> implements Fence {
    */
   protected override get releaseAfterWork(): Effect.Effect<void, never, Id> {
     const { engine, store } = this
-    return Effect.withFiber(({ context }) => {
+    return Effect.contextWith((context: Context.Context<Id>) => {
       const isForClient = Context.get(context, ClientRequests.Current) !== undefined
       const isNear = engine.sync !== undefined || engine.backend.capabilities.reach === "host"
       if (isForClient || isNear) return this.release
@@ -106,8 +106,9 @@ export abstract class HeldRecord<Id> extends Guard<Id> implements Fence {
       // The cast is right, because `makeRelaxed` makes an operation.
       const deletion = this.deletion as OperationEffect<void>
       const release = Effect.withFiber((fiber) => runAlone(deletion, engine, fiber, { onQueued }))
-      const storeOnly = Context.make(store, Context.getUnsafe(context, store))
-      return Effect.flatMap(eventually(engine, outsideLocks(release), storeOnly, queued), () => untilSent(engine))
+      const storeOnly = () => Context.make(store, Context.getUnsafe(context, store))
+      const wait = beginEventually(engine, withoutFences(release, context), storeOnly, context, queued)
+      return Effect.flatMapEager(wait, () => untilSent(engine))
     })
   }
 }

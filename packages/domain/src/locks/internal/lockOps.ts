@@ -49,7 +49,7 @@ export const append = (tx: TxView, session: SessionRef, cleanup: Unlock): number
   const index = tx.nextIndex()
   const value = sidValue(session.id)
   tx.append(Cells.recordPrefix(session.id), index, "", cleanupValue(cleanup))
-  for (const prefix of Cells.ticketPrefixesOf(cleanup.tree, cleanup.nodes)) tx.append(prefix, index, "", value)
+  for (const node of cleanup.nodes) tx.append(Cells.placeOf(cleanup.tree, node).prefix, index, "", value)
   return index
 }
 
@@ -73,17 +73,14 @@ export const request = (
  * ticket is enough.
  */
 export const conflictRanges = (tree: Key, nodes: ReadonlyArray<NodeMode>): ReadonlyArray<Range> => {
-  const prefixOf = Cells.ticketPrefixes(tree)
   const ranges: Array<Range> = []
-  for (const { mode, node } of nodes)
-    for (const [first, last] of Rules.conflictingModeRuns[mode]!)
-      ranges.push({ start: prefixOf(node, first), end: prefixEnd(prefixOf(node, last)), limit: 1 })
+  for (const node of nodes) for (const range of Cells.placeOf(tree, node).conflictRanges) ranges.push(range)
   return ranges
 }
 
 /** Returns whether the ranges are empty. Fetches `key` in the same trip. */
 export const isFree = (tx: TxView, ranges: ReadonlyArray<Range>, key: Key): boolean => {
-  tx.prefetch([key], ranges)
+  if (ranges.length > 0) tx.prefetch([key], ranges)
   return ranges.every((range) => tx.range(range).length === 0)
 }
 

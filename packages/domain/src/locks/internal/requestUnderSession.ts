@@ -4,12 +4,13 @@
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import type * as Exit from "effect/Exit"
+import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
 import type { Range } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { stampBytes } from "../../core/keys/KeyCodec.ts"
-import { versioned } from "../../transaction/run/withVersion.ts"
+import { withVersion } from "../../transaction/run/withVersion.ts"
 import * as ClientRequests from "../../sessions/ClientRequests.ts"
 import { LockError } from "../LockTree.ts"
 import { OfClient } from "../../sessions/sessionContext.ts"
@@ -17,7 +18,7 @@ import * as Sessions from "../../sessions/Sessions.ts"
 import { invalidInput } from "../../backend/errors.ts"
 import { StoreError } from "../../backend/StoreError.ts"
 import type { Engine } from "../../transaction/engine/Engine.ts"
-import { releaseInBackground, outsideLocks } from "../../transaction/run/eventually.ts"
+import { releaseInBackground, withoutFences } from "../../transaction/run/eventually.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import type { Restore } from "./heldLocks.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
@@ -73,11 +74,11 @@ export const enqueue = <Id, Other extends string | undefined>(
     if (typeof appended === "object") ClientRequests.record(tx, session, client.id, appended.index)
     return appended
   }
-  return Effect.map(versioned(store, label, appendOnce), ({ value, version }) => {
-    if (typeof value !== "object") return value
+  return withVersion(store, label, appendOnce, ({ value, version }): Effect.Effect<Queued | Other> => {
+    if (typeof value !== "object") return Effect.succeed(value)
     const isNew = "index" in value
     const stamp = (requester.stamp = isNew ? stampBytes(version, value.index) : value.stamp)
-    return { stamp, version, isGranted: isNew && value.isGranted }
+    return Effect.succeed({ stamp, version, isGranted: isNew && value.isGranted })
   })
 }
 
@@ -116,48 +117,53 @@ export const requestUnderSession = <A, E, Id>(
   store: StoreKey<Id>,
   label: string,
   waiting: Waiting,
-  makeRequest: (requester: Requester) => Effect.Effect<A | undefined, E, Id>,
+  makeRequest: (requester: Requester, fiber: Fiber.Fiber<unknown, unknown>) => Effect.Effect<A | undefined, E, Id>,
   cancelRequest: (tx: TxView, requester: Requester) => void
-): Effect.Effect<A, E | StoreError, Id> =>
-  Effect.withFiber(({ context }) => {
-    const { patience, restore } = waiting
-    const isPatient = patience !== "bounded"
-    const request = Effect.flatMap(restore(Sessions.current(store)), (session) => {
-      const { engine } = Context.getUnsafe(context, store)
-      const client = Context.get(context, ClientRequests.Current)
-      // Several servers make requests under a client's session.
-      const nonce = Context.get(context, OfClient) === undefined ? `${engine.uniqueNumber()}` : session.nextSlot()
-      const requester: Requester = { engine, session, nonce, stamp: undefined, client }
-      const undo = (exit: Exit.Exit<unknown, unknown>) =>
-        releaseInBackground(
-          store,
-          Operation.make(store, `${label}.takeBack`, (tx) => cancelRequest(tx, requester)),
-          exit
-        )
-      const steps = outsideLocks(makeRequest(requester))
-      const attempt = restore(isPatient && engine.sync === undefined ? asPatient(steps) : steps)
-      // A client makes its next request itself.
-      const mustQueueAgain = () => patience === "always" && client === undefined && session.isLost()
-      // If the store closes, the next request says so. A request whose commit was in flight then ends with its session.
-      const hasLostPosition = (error: E) =>
-        StoreError.is(error)
-          ? error.mayHaveTakenEffect && engine.isClosed && client === undefined
-          : LockError.is(error) &&
-            error.reason._tag === "LockLost" &&
-            (session.isOutdated() || engine.isClosing || mustQueueAgain())
-      return Effect.flatMap(
-        Effect.onExit(attempt, (exit) =>
-          exit._tag === "Success" || client !== undefined ? Effect.void : undo(exit)
-        ).pipe(Effect.catchIf(hasLostPosition, () => Effect.undefined)),
-        (found): Effect.Effect<A, E | StoreError, Id> =>
-          // A lost session stays in the store for a while, and may get the grant. The next session releases that.
-          found === undefined || mustQueueAgain()
-            ? Effect.andThen(
-                Sessions.renew(store, session),
-                requestUnderSession(store, label, waiting, makeRequest, cancelRequest)
-              )
-            : Effect.succeed(found)
+): Effect.Effect<A, E | StoreError, Id> => {
+  const { patience, restore } = waiting
+  const isPatient = patience !== "bounded"
+  const requestUnder = (session: Sessions.Session, fiber: Fiber.Fiber<unknown, unknown>) => {
+    const { context } = fiber
+    const { engine } = Context.getUnsafe(context, store)
+    const client = Context.get(context, ClientRequests.Current)
+    // Several servers make requests under a client's session.
+    const nonce = Context.get(context, OfClient) === undefined ? `${engine.uniqueNumber()}` : session.nextSlot()
+    const requester: Requester = { engine, session, nonce, stamp: undefined, client }
+    const undo = (exit: Exit.Exit<unknown, unknown>) =>
+      releaseInBackground(
+        store,
+        Operation.make(store, `${label}.takeBack`, (tx) => cancelRequest(tx, requester)),
+        exit
       )
+    // A client makes its next request itself.
+    const mustQueueAgain = () => patience === "always" && client === undefined && session.isLost()
+    // If the store closes, the next request says so. A request whose commit was in flight then ends with its session.
+    const hasLostPosition = (error: E) =>
+      StoreError.is(error)
+        ? error.mayHaveTakenEffect && engine.isClosed && client === undefined
+        : LockError.is(error) &&
+          error.reason._tag === "LockLost" &&
+          (session.isOutdated() || engine.isClosing || mustQueueAgain())
+    const queueAgain = () =>
+      Effect.andThen(
+        Sessions.renew(store, session),
+        requestUnderSession(store, label, waiting, makeRequest, cancelRequest)
+      )
+    const steps = withoutFences(makeRequest(requester, fiber), context)
+    return Effect.matchCauseEffect(restore(isPatient && engine.sync === undefined ? asPatient(steps) : steps), {
+      // A lost session stays in the store for a while, and may get the grant. The next session releases that.
+      onSuccess: (found): Effect.Effect<A, E | StoreError, Id> =>
+        found === undefined || mustQueueAgain() ? queueAgain() : Effect.succeed(found),
+      onFailure: (cause): Effect.Effect<A, E | StoreError, Id> => {
+        const failed = Effect.failCause(cause)
+        return Effect.catchIf(client === undefined ? Effect.onExit(failed, undo) : failed, hasLostPosition, queueAgain)
+      }
     })
-    return isPatient ? despiteOutages(store, request) : request
+  }
+  const request = Effect.withFiber((fiber) => {
+    const current = Sessions.currentIn(fiber.context, store)
+    const opened: typeof current = Exit.isExit(current) ? current : restore(current)
+    return Effect.flatMapEager(opened, (session) => requestUnder(session, fiber))
   })
+  return isPatient ? despiteOutages(store, request) : request
+}

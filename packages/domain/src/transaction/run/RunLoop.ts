@@ -17,6 +17,8 @@ import { checkWriteFences } from "../engine/writeFences.ts"
 import type { RunningTransaction } from "./RunningTransaction.ts"
 import { isPauseNear } from "./withoutYield.ts"
 import { enterAttempt } from "../sharing/sharedWork.ts"
+import { afterLockCheck } from "./afterLockCheck.ts"
+import { type Fence, fencesOf } from "./LockFences.ts"
 import { OnWait } from "./OnWait.ts"
 import { waitForChange, waitsForNothing } from "./waitForChange.ts"
 import { isPromise, returnedPromise } from "./promises.ts"
@@ -30,10 +32,12 @@ type Rest<A, R> = Effect.Effect<A, unknown, R>
 export class RunLoop<A, E, R> {
   declare private readonly transaction: RunningTransaction
   declare private readonly body: Effect.Effect<A, E, R>
+  declare private readonly fences: ReadonlyArray<Fence>
 
   constructor(transaction: RunningTransaction, body: Effect.Effect<A, E, R>) {
     this.transaction = transaction
     this.body = body
+    this.fences = fencesOf(transaction.context, transaction.engine)
   }
 
   /** Begins an attempt. The caller must call `transaction.end`, however the effect ends. */
@@ -53,11 +57,14 @@ export class RunLoop<A, E, R> {
    * runs the operation as an effect, because a new epoch may require its collection to be opened again.
    */
   private run(attempt: Attempt): Effect.Effect<A, E | StoreError, R> {
-    const { body, transaction } = this
+    const { body, fences, transaction } = this
     const { context, fiber, number } = transaction
-    if (number === 1 && transaction.consistsOf(body)) return attempt.performAlone(body)
+    if (number === 1 && transaction.consistsOf(body)) {
+      if (fences.length === 0) return attempt.performAlone(body)
+      return afterLockCheck(attempt, fences, () => attempt.perform(body.run, fiber, body.opening), body.firstReads)
+    }
     enterAttempt(fiber, context, attempt)
-    return body
+    return fences.length === 0 ? body : afterLockCheck(attempt, fences, () => body)
   }
 
   /** Restores the caller's context, and chooses what follows: a commit, a retry, or a wait for a change. */
@@ -188,7 +195,8 @@ export class RunLoop<A, E, R> {
     // Only a transaction that is exactly one operation joins a wait queue, where it would not see changes until it is the
     // first. A body of several operations may also wait for something else. A transaction under a lock must also notice
     // the loss of the lock.
-    const turn = transaction.consistsOf(this.body) ? engine.waitQueues.join(transaction) : undefined
+    const mayQueue = this.fences.length === 0 && transaction.consistsOf(this.body)
+    const turn = mayQueue ? engine.waitQueues.join(transaction) : undefined
     const changed = turn ?? transaction.withinNestedTimeouts(waitForChange(engine, attempt))
     const announced = Effect.withFiber((fiber) => {
       fiber.getRef(OnWait)?.()

@@ -195,7 +195,7 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
     if (this.fiber.context !== this.context) this.fiber.setContext(this.context)
   }
 
-  /** Whether a body is the transaction's only operation, without even the check of a lock. */
+  /** Whether a body is the transaction's only operation. */
   consistsOf<A, E, R>(body: Effect.Effect<A, E, R>): body is typeof body & OperationSpec<A> {
     return this.operationOrLabel === (body as object)
   }

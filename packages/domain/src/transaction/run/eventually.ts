@@ -22,37 +22,61 @@ import { Fences } from "./LockFences.ts"
  * Runs a transaction, and retries it until it has taken effect exactly once.
  *
  * The caller waits for the first try, but at most for `commitGraceMillis`, so that a process can end while its store
- * does not answer. Further tries run in the background, with `context`. Whoever completes `ended` ends the wait sooner.
+ * does not answer. Further tries run in the background, with `context`.
  */
 export const eventually = <R>(
   engine: Engine,
   transaction: Effect.Effect<unknown, StoreError, R>,
-  context: Context.Context<R>,
-  ended?: Deferred.Deferred<void>
-): Effect.Effect<void, never, R> => {
-  const self = Effect.provideService(transaction, IsReleasing, true)
-  const run = Effect.matchEffect(self, {
-    onSuccess: () => Effect.void,
-    onFailure: (error) =>
-      Effect.sync(() => engine.fork(retryUntilKnown(engine, Effect.provideContext(self, context), error)))
-  })
-  // A store in memory answers at once, so the first try needs no time limit.
-  if (engine.sync !== undefined) return Effect.uninterruptible(run)
-  return Effect.uninterruptible(
-    Effect.withFiber((fiber) => {
-      if (engine.isClosed) return Effect.void
-      const waited = ended ?? Deferred.makeUnsafe<void>()
-      // The caller's context has what `run` needs, and the caller's clock.
-      engine.forkWith(
-        fiber.context as Context.Context<R>,
-        Effect.onExit(run, () => Deferred.succeed(waited, undefined))
-      )
-      if (Deferred.isDoneUnsafe(waited)) return Effect.void
-      const inGrace = Effect.timeoutOption(Deferred.await(waited), engine.options.commitGraceMillis)
-      return unlessCutOff(Effect.asVoid(inGrace), Effect.void)
-    })
+  context: Context.Context<R>
+): Effect.Effect<void, never, R> =>
+  Effect.uninterruptible(
+    // A store in memory answers at once, so the first try needs no time limit.
+    engine.sync === undefined
+      ? Effect.contextWith((ofCaller: Context.Context<R>) =>
+          beginEventually(engine, transaction, () => context, ofCaller)
+        )
+      : Effect.provideService(
+          firstTry(engine, transaction, () => context),
+          IsReleasing,
+          true
+        )
   )
+
+/**
+ * Begins `eventually` at once, on a store that answers asynchronously. The first try has the context `ofCaller`. Returns
+ * the caller's wait, which ends sooner if the transaction completes `waited`.
+ */
+export const beginEventually = <R>(
+  engine: Engine,
+  transaction: Effect.Effect<unknown, StoreError, R>,
+  ofRetries: () => Context.Context<R>,
+  ofCaller: Context.Context<R>,
+  waited = Deferred.makeUnsafe<void>()
+): Effect.Effect<void> => {
+  if (engine.isClosed) return Effect.void
+  const first = firstTry(engine, transaction, ofRetries)
+  engine.forkWith(
+    Context.add(ofCaller, IsReleasing, true),
+    Effect.onExitPrimitive(first, () => void Deferred.doneUnsafe(waited, Effect.void))
+  )
+  if (Deferred.isDoneUnsafe(waited)) return Effect.void
+  const inGrace = Effect.timeoutOption(Deferred.await(waited), engine.options.commitGraceMillis)
+  return unlessCutOff(Effect.asVoid(inGrace), Effect.void)
 }
+
+/** Runs a transaction once. After a failure, leaves the further tries to the background. */
+const firstTry = <R>(
+  engine: Engine,
+  transaction: Effect.Effect<unknown, StoreError, R>,
+  ofRetries: () => Context.Context<R>
+): Effect.Effect<void, never, R> =>
+  Effect.matchEffect(transaction, {
+    onSuccess: () => Effect.void,
+    onFailure: (error) => {
+      const again = Effect.provideContext(transaction, Context.add(ofRetries(), IsReleasing, true))
+      return Effect.sync(() => engine.fork(retryUntilKnown(engine, again, error)))
+    }
+  })
 
 /**
  * Retries a transaction that failed with `error`. After `CommitUnknown`, a blind retry could apply the transaction
@@ -127,7 +151,8 @@ const notAnswered = unavailable("The store has not answered yet whether a commit
 export const outsideLocks = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
   Effect.withFiber(({ context }) => withoutFences(self, context))
 
-const withoutFences = <A, E, R>(
+/** Like `outsideLocks`, for a caller whose context is at hand. */
+export const withoutFences = <A, E, R>(
   self: Effect.Effect<A, E, R>,
   context: Context.Context<never>
 ): Effect.Effect<A, E, R> =>

@@ -1,6 +1,6 @@
 /**
- * Starts a transaction, with what surrounds all its attempts: its span, its time limit, the check of its locks, and its
- * cleanup. `RunLoop.ts` runs the attempts.
+ * Starts a transaction, with what surrounds all its attempts: its span, its time limit and its cleanup.
+ * `RunLoop.ts` runs the attempts.
  */
 import * as Context from "effect/Context"
 import type * as Duration from "effect/Duration"
@@ -8,11 +8,9 @@ import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import { requeueTaken, splitTaken, type TakenItems } from "../../core/commits/TakenItems.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import type { Attempt } from "./Attempt.ts"
-import { concat } from "../engine/reads/Fetched.ts"
 import { nestedTransaction } from "./branch.ts"
 import type { Engine } from "../engine/Engine.ts"
-import { type Fence, Fences, fencesOf, firstLost } from "./LockFences.ts"
+import { Fences } from "./LockFences.ts"
 import { blockAllWriters } from "./afterConflict.ts"
 import { eventually, hasTakenEffect, type InterruptedCommit } from "./eventually.ts"
 import type { OperationEffect } from "./OperationSpec.ts"
@@ -29,40 +27,6 @@ type AnyFiber = Fiber.Fiber<unknown, unknown>
 
 /** The errors and services of a transaction depend on its options. The signatures in `Tx.ts` compute them. */
 type AnyEffect = Effect.Effect<any, any, any>
-
-/**
- * Makes a body that runs under locks read their records first. The records are then in the read set, so the transaction
- * can't commit after a lock is lost. If a record is gone already, the body does not run. The fiber is interrupted
- * instead, and the lock's guard reports the loss.
- */
-const withLockCheck = (self: AnyEffect, fences: ReadonlyArray<Fence>): AnyEffect =>
-  Effect.flatMap(
-    Effect.withFiber((fiber) => findLostLock(attemptOf(fiber)!, fences)),
-    (lost): AnyEffect => {
-      if (lost === undefined) return self
-      if (lost.isReleased())
-        return Effect.die(
-          new Error(
-            "A transaction ran under a lock that was already released. Wait for fibers forked under a lock before it is released."
-          )
-        )
-      lost.markLost()
-      // `markLost` makes the guard interrupt the lock's holder. But that interruption reaches neither a finalizer nor a
-      // detached fiber, and this fiber may be either. So the fiber interrupts itself.
-      return Effect.interrupt
-    }
-  )
-
-/** If the body is one operation that names its first reads, a single round trip fetches these and the records. */
-const findLostLock = (attempt: Attempt, fences: ReadonlyArray<Fence>): Effect.Effect<Fence | undefined, StoreError> => {
-  const { number, operationOrLabel } = attempt.transaction
-  const ofBody = number === 1 && typeof operationOrLabel === "object" ? operationOrLabel.firstReads : undefined
-  return attempt.performAlone({
-    firstReads: ofBody && ((tx) => concat(ofBody(tx), { keys: fences.map(({ recordKey }) => recordKey), ranges: [] })),
-    opening: undefined,
-    run: (tx) => firstLost(tx, fences)
-  })
-}
 
 /**
  * Runs a single operation as a transaction of its own. On a store in memory this is usually one synchronous call,
@@ -135,15 +99,13 @@ const transactOn = (
   options: TransactOptions,
   progress?: Progress
 ): AnyEffect => {
-  const fences = fencesOf(fiber.context, engine)
-  const body = fences.length === 0 ? self : withLockCheck(self, fences)
   const transaction = new RunningTransaction(engine, fiber, named, options)
   transaction.begin(progress)
   // The first attempt starts lazily, inside `onExitPrimitive`. If it started earlier, an interruption in between would
   // skip the cleanup, and leave the attempt open.
   const begin = () => {
     transaction.startTime()
-    return new RunLoop(transaction, body).begin()
+    return new RunLoop(transaction, self).begin()
   }
   const first =
     options.locked === undefined ? Effect.suspend(begin) : Effect.flatMap(blockAllWriters(transaction), begin)
