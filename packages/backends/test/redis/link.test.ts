@@ -2,7 +2,8 @@
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { nodeClient } from "../../src/internal/redis/clients.ts"
-import { Endpoint } from "../../src/internal/redis/Endpoint.ts"
+import { headOf } from "../../src/internal/redis/clientInternals.ts"
+import { Endpoint, type NodeClient } from "../../src/internal/redis/Endpoint.ts"
 import { Link } from "../../src/internal/redis/Link.ts"
 import { ignore } from "../../src/internal/redis/redisError.ts"
 import { loadRedis } from "../../src/internal/redis/redisPackage.ts"
@@ -29,4 +30,23 @@ withRedis("the subscriptions of a link", () => {
         assert.include(yield* ask(server, "CLIENT", "LIST"), " sub=2 ")
       })
     )
+})
+
+withRedis("a client whose queue has a limit", () => {
+  it.live("sends no call that it refuses, so later calls get their own responses", () =>
+    Effect.gen(function* () {
+      const [{ url }, redis] = [yield* serverOf(), yield* Effect.promise(loadRedis)]
+      const settings = { url, RESP: 2, disableClientInfo: true, commandsQueueMaxLength: 1 } as const
+      const create = () => redis.createClient(settings).on("error", ignore) as unknown as NodeClient
+      const options = { replyMillis: 60_000, leaseMillis: 600_000, warn: ignore, logs: new Set<never>() }
+      const endpoint = new Endpoint({ label: "Redis", kind: "server", create }, options)
+      const link = new Link(endpoint)
+      yield* Effect.addFinalizer(() => Effect.sync(() => endpoint.close()))
+      yield* Effect.addFinalizer(() => Effect.sync(() => link.destroy()))
+      const add = () => link.send({ head: headOf(["INCR"]), last: Buffer.from("n") }, false).catch(() => "refused")
+      assert.strictEqual(yield* Effect.promise(add), 1)
+      assert.deepStrictEqual(yield* Effect.promise(() => Promise.all([add(), add()])), [2, "refused"])
+      assert.strictEqual(yield* Effect.promise(add), 3)
+    })
+  )
 })

@@ -149,16 +149,16 @@ class Batcher {
     this.callsInFlight++
     this.readsInFlight += reads.length
     this.contendedInFlight += contended
-    const call = Effect.suspend(() => {
-      const asked = cache.ask(joined)
+    let asked: CacheRequest
+    const call = orDefect(() => send(joined, (asked = cache.ask(joined))))
+    this.calls.start(call).addObserver((response) => {
       // A fiber that gets its reply runs at once, and may change the cache. So all replies are made before the first is
       // delivered.
-      return Effect.map(send(joined, asked), (all) => {
-        cache.addRead(joined, all, asked)
-        return split(reads, indexes, all, cache)
+      const exit = orDefect((): Exit.Exit<ReadonlyArray<ReadReply>, StoreError> => {
+        if (Exit.isFailure(response)) return Exit.failCause(response.cause)
+        cache.addRead(joined, response.value, asked)
+        return Exit.succeed(split(reads, indexes, response.value, cache))
       })
-    })
-    this.calls.start(call).addObserver((exit) => {
       this.calls.observe(this.readsInFlight + this.queue.size)
       this.callsInFlight--
       this.readsInFlight -= reads.length
@@ -188,6 +188,15 @@ class Batcher {
 
   private get oldestSince(): number | undefined {
     return this.queue.values().next().value?.sinceMillis
+  }
+}
+
+/** Catches as `Effect.suspend` does, which would cost a lone read 1,000 instructions each time. */
+const orDefect = <A>(make: () => A): A | Exit.Exit<never> => {
+  try {
+    return make()
+  } catch (defect) {
+    return Exit.die(defect)
   }
 }
 

@@ -12,6 +12,7 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type {
   Cell,
+  CommitKeys,
   CommitRequest,
   Entry,
   Range,
@@ -53,8 +54,6 @@ interface CachedCell extends Cell {
   readonly knownAt: Version
 }
 
-const noKeys: ReadonlyArray<Key> = []
-
 /** The entries of a range at `version`. They depend only on the keys from `start` to `end`. */
 interface CachedRange {
   readonly start: Key
@@ -72,6 +71,11 @@ const cachedRange = (range: Range, entries: ReadonlyArray<Entry>, version: Versi
   const part =
     last === undefined ? { start, end } : reverse === true ? { start: last, end } : { start, end: successor(last) }
   return { ...part, channel: channelOf(part), version, entries, isUsed: false }
+}
+
+const hasAny = ({ end, start }: CachedRange, keys: ReadonlyArray<Key>): boolean => {
+  for (let i = 0; i < keys.length; i++) if (start <= keys[i]! && keys[i]! < end) return true
+  return false
 }
 
 const bytesOf = (entries: ReadonlyArray<Entry>): number =>
@@ -209,14 +213,15 @@ export class ReadCache implements Backend.ReadCache {
     asked: CacheRequest
   ): void {
     if (update.version <= this.log.version) return
-    const own = new Map<Version, ReadonlyArray<Write>>()
-    const before = update.recent?.missedUpTo ?? update.version
-    replies.forEach((reply, i) => {
+    const own: Array<ReadonlyArray<Write> | undefined> = []
+    const first = (update.recent?.missedUpTo ?? update.version) + 1
+    for (let i = 0; i < replies.length; i++) {
+      const reply = replies[i]!
       // A request that changes nothing has the version of the commit before it. A request with a known id has that of its
       // first copy, which may have had other writes.
-      if (reply._tag === "Committed" && reply.version > before && !own.has(reply.version))
-        own.set(reply.version, resolveTakes(requests[i]!.writes, reply.taken))
-    })
+      if (reply._tag === "Committed" && reply.version >= first)
+        own[reply.version - first] ??= resolveTakes(requests[i]!.writes, reply.taken)
+    }
     this.advance(update, asked, own)
   }
 
@@ -232,40 +237,42 @@ export class ReadCache implements Backend.ReadCache {
     this.interest.restart()
   }
 
-  /** Moves the cache to a newer version. */
+  /** Moves the cache to a newer version. `own` has the writes of each version after `missedUpTo`, if known. */
   private advance(
     { recent, version }: CacheUpdate,
     asked: CacheRequest,
-    own?: ReadonlyMap<Version, ReadonlyArray<Write>>
+    own?: ReadonlyArray<ReadonlyArray<Write> | undefined>
   ): void {
     const { log } = this
     const { commits, from, missedUpTo } = recent ?? { from: version, missedUpTo: version, commits: [] }
     const before = log.version
     if (from > before) this.restart(from)
-    const news = commits.filter((commit) => commit.version > log.version)
     if (missedUpTo > before) {
-      const missed = news.filter((commit) => commit.version <= missedUpTo)
+      const missed = commits.filter((commit) => log.version < commit.version && commit.version <= missedUpTo)
       // A cache without a version has missed nothing.
       this.interest.answered(asked.channels, before < 0 ? from : before, missedUpTo, missed)
     }
-    for (const commit of news) {
-      while (log.version < commit.version - 1) log.push(noKeys)
-      const writes = own?.get(commit.version)
-      const written = writes === undefined ? undefined : this.writtenBy(writes, commit.version)
-      for (const key of commit.keys) {
-        const cell = written?.get(key) ?? outdated
-        // A key that was deleted unseen, such as that of a job, is hardly ever read again.
-        if (cell.value !== absent || this.cells.has(key)) this.put(key, cell, commit.version)
-      }
-      this.dropRanges(commit.keys)
-      log.push(commit.keys)
+    for (let i = 0; i < commits.length; i++) {
+      const commit = commits[i]!
+      if (commit.version <= log.version) continue
+      this.apply(commit, commit.version > missedUpTo ? own?.[commit.version - missedUpTo - 1] : undefined)
     }
-    while (log.version < version) log.push(noKeys)
+    log.skipTo(version)
   }
 
-  private dropRanges(changed: ReadonlyArray<Key>): void {
-    for (const [id, { end, start }] of this.ranges)
-      if (changed.some((key) => start <= key && key < end)) this.ranges.delete(id)
+  private apply({ keys, version }: CommitKeys, writes: ReadonlyArray<Write> | undefined): void {
+    this.log.skipTo(version - 1)
+    const written = writes === undefined ? undefined : this.writtenBy(writes, version)
+    for (let i = 0; i < keys.length; i++) {
+      const key = keys[i]!
+      const cell = written?.get(key) ?? outdated
+      // A key that was deleted unseen, such as that of a job, is hardly ever read again.
+      if (cell.value !== absent || this.cells.has(key)) this.put(key, cell, version)
+    }
+    this.ranges.forEach((range, name) => {
+      if (hasAny(range, keys)) this.ranges.delete(name)
+    })
+    this.log.push(keys)
   }
 
   /** The cells that a request leaves at its version, as far as the cache can tell at the version before. */

@@ -26,6 +26,7 @@ export const isTestClock = (clock: Clock.Clock): boolean => "adjust" in clock
  */
 export class StoreClock {
   readonly #own: Clock.Clock
+  readonly #isInTest: boolean
   readonly #warn: (message: string) => void
   readonly #isFollowedBy = new WeakMap<Clock.Clock, boolean>()
   /** The store's time minus the monotonic time. */
@@ -49,6 +50,7 @@ export class StoreClock {
 
   private constructor(own: Clock.Clock, warn: (skew: string) => void) {
     this.#own = own
+    this.#isInTest = isTestClock(own)
     this.#warn = warn
     this.#observedMillis = this.mark()
     this.#offset = this.#ownOffset = own.currentTimeMillisUnsafe() - this.#observedMillis
@@ -61,7 +63,7 @@ export class StoreClock {
 
   /** Takes the time that the store has read after `mark`, in whole milliseconds since 1970. */
   observe(millis: number, mark: number): void {
-    if (isTestClock(this.#own) || !Number.isFinite(millis)) return
+    if (this.#isInTest || !Number.isFinite(millis)) return
     const now = (this.#observedMillis = this.mark())
     this.#ownOffset = this.#own.currentTimeMillisUnsafe() - now
     // The store has read its clock at some moment of the round trip, so the response only gives bounds. An estimate
@@ -80,10 +82,11 @@ export class StoreClock {
    * only shifts the wall time does, because it is what a machine with a wrong clock has.
    */
   isFollowedBy(clock: Clock.Clock): boolean {
+    if (clock === this.#own) return !this.#isInTest
     let isFollowed = this.#isFollowedBy.get(clock)
     if (isFollowed === undefined) {
       const [before, given, after] = [this.#own, clock, this.#own].map((each) => each.monotonicTimeNanosUnsafe())
-      isFollowed = !isTestClock(clock) && !isTestClock(this.#own) && before! <= given! && given! <= after!
+      isFollowed = !isTestClock(clock) && !this.#isInTest && before! <= given! && given! <= after!
       this.#isFollowedBy.set(clock, isFollowed)
     }
     return isFollowed

@@ -57,6 +57,13 @@ export interface Call {
 
 const noCache: CacheRequest = { since: -1, channels: [] }
 
+/** Encodes the parts of a call that seldom differ from those of the last one. */
+const encodeUsual = (id: string, history: string, channels: CacheRequest["channels"]) => {
+  const list = new Writer().array(channels.length)
+  for (const channel of channels) list.text(channel)
+  return { id, history, channels, nameBytes: new Writer().text(id).text(history).finish(), channelBytes: list.finish() }
+}
+
 /** A call, from its start to its result. Only one that has to wait gets an `AbortController`. */
 interface PendingCall {
   readonly call: Call
@@ -121,6 +128,7 @@ export class Server {
   highestVersion: Version = 0
   /** Learns of each failed attempt, once the store is open. */
   log: OutageLog | undefined
+  private usual = encodeUsual("", "", noCache.channels)
 
   constructor(connection: Connection, options: Options, openCall: Call, statusCall: Call) {
     this.connection = connection
@@ -282,10 +290,12 @@ export class Server {
   }
 
   private encode(call: Call, deadline: number, isFull: boolean): Buffer {
-    const to = new Writer().number(deadline).text(this.id).text(this.history).number(this.highestVersion)
     const { channels, since } = call.asked ?? noCache
-    to.boolean(isFull).number(since).array(channels.length)
-    for (const channel of channels) to.text(channel)
+    const { history, id } = this
+    if (id !== this.usual.id || history !== this.usual.history || channels !== this.usual.channels)
+      this.usual = encodeUsual(id, history, channels)
+    const to = new Writer().number(deadline).encoded(this.usual.nameBytes).number(this.highestVersion)
+    to.boolean(isFull).number(since).encoded(this.usual.channelBytes)
     call.write(to)
     return to.finish()
   }

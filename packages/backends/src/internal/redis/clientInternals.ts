@@ -28,6 +28,7 @@ interface Prepared {
 export type Command = Args | Prepared
 
 interface Internals {
+  readonly options?: { readonly commandsQueueMaxLength?: number }
   _ejectSocket?: () => Socket
   _insertSocket?: (socket: Socket) => void
   _getQueue?: () => Queue
@@ -93,14 +94,15 @@ export type SendAtOnce = (command: Prepared, options?: object) => Promise<unknow
 export const sendingAtOnce = (client: object & Internals, socket: Socket | undefined): SendAtOnce => {
   const queue = client._getQueue?.()
   const isKnown = queue?.isWaitingToWrite && queue.addCommand !== undefined && queue.commandsToWrite !== undefined
-  if (!isKnown || socket?.write === undefined) return () => undefined
+  // A queue with a limit could refuse a command that is on its way already.
+  if (!isKnown || socket?.write === undefined || client.options?.commandsQueueMaxLength) return () => undefined
   return ({ head, last }, options) => {
     // Responses are matched by their order, so no command may pass one that waits.
     if (queue.isWaitingToWrite()) return undefined
-    const bytes = encode(head.bytes, last)
-    // An empty command takes the place of this one in the queue. A queue with a limit may refuse it.
+    socket.write([[encode(head.bytes, last)]])
+    // While the server works, an empty command takes the place of this one in the queue.
     const response = queue.addCommand([], options)
-    if (queue.commandsToWrite().next().done !== true) socket.write([[bytes]])
+    queue.commandsToWrite().next()
     return response
   }
 }

@@ -105,5 +105,5 @@ const readRecord = (from: Reader): CommitRecord => {
 const readCell = (from: Reader): Cell | undefined => {
   if (from.takeFalse()) return undefined
   const version = from.peekDouble()
-  return { version, value: new Value(from.bytes(versionBytes)!) }
+  return { version, value: new Value(from.lastingBytes(versionBytes)) }
 }

@@ -10,6 +10,12 @@ import { writeLatin1 } from "./bytes.ts"
 /** Bytes of the first buffer of a `Writer`. Node cuts small buffers from a pool, and each new pool takes time. */
 const initialBytes = 512
 
+/** V8 keeps a `Uint8Array` of up to so many bytes in its own heap. */
+const maxHeapBytes = 64
+
+/** A view may keep so many bytes alive besides its own. */
+const maxRetainedBytes = 128
+
 export class Writer {
   private buffer = Buffer.allocUnsafe(initialBytes)
   private at = 0
@@ -64,6 +70,12 @@ export class Writer {
 
   bytes(bytes: Uint8Array): this {
     this.stringHeader(bytes.length)
+    return this.encoded(bytes)
+  }
+
+  /** What another `Writer` has made. */
+  encoded(bytes: Uint8Array): this {
+    this.reserve(bytes.length)
     this.buffer.set(bytes, this.at)
     this.at += bytes.length
     return this
@@ -192,6 +204,21 @@ export class Reader {
     const bytes = new Uint8Array(length - skip)
     bytes.set(this.buffer.subarray(this.at + skip, (this.at += length)))
     return bytes
+  }
+
+  /**
+   * Like `bytes`, for a message that nobody changes later. A copy needs `malloc`. So if the message has little else in its
+   * memory, as the response to a lone read, this returns a view.
+   */
+  lastingBytes(skip: number): Uint8Array {
+    const { at, buffer } = this
+    const length = this.stringLength() - skip
+    if (length <= maxHeapBytes || buffer.buffer.byteLength - length > maxRetainedBytes) {
+      this.at = at
+      return this.bytes(skip)!
+    }
+    this.at += skip + length
+    return new Uint8Array(buffer.buffer, buffer.byteOffset + this.at - length, length)
   }
 
   /** Passes over `false` if it comes next. */

@@ -26,8 +26,7 @@ export class CellCache<C extends Cell = Cell> {
 
   get(key: Key): C | undefined {
     const young = this.young.get(key)
-    if (young !== undefined || this.young.has(key)) return young
-    if (!this.old.has(key)) return undefined
+    if (young !== undefined || !this.old.has(key) || this.young.has(key)) return young
     const cell = this.old.get(key)
     this.set(key, cell)
     return cell

@@ -27,8 +27,13 @@ export const listRecentKeys = (
   return commits
 }
 
-const bytesOf = (keys: ReadonlyArray<Key>): number =>
-  keys.reduce((sum, key) => sum + overheadBytes + key.length, overheadBytes)
+const bytesOf = (keys: ReadonlyArray<Key>): number => {
+  let bytes = overheadBytes
+  for (let i = 0; i < keys.length; i++) bytes += overheadBytes + keys[i]!.length
+  return bytes
+}
+
+const emptyCommit: ReadonlyArray<Key> = []
 
 const noKeys: ReadonlySet<Key> = new Set()
 
@@ -59,6 +64,11 @@ export class KeyLog {
     let forgotten = 0
     while (this.bytes > this.maxBytes / 2) this.bytes -= bytesOf(this.commits[forgotten++]!)
     this.commits = this.commits.slice(forgotten)
+  }
+
+  /** Adds commits without keys, up to `version`. */
+  skipTo(version: Version): void {
+    while (this.version < version) this.push(emptyCommit)
   }
 
   /** Whether the log has every commit after `since`. */

@@ -116,12 +116,13 @@ class Reader {
 
   #shortAscii(start: number, end: number): string | undefined {
     if (end - start > maxLoopBytes) return undefined
+    const bytes = this.#bytes
+    for (let at = start; at < end; at++) if (bytes[at]! > 0x7f) return undefined
     let text = ""
-    for (let at = start; at < end; at++) {
-      const byte = this.#bytes[at]!
-      if (byte > 0x7f) return undefined
-      text += String.fromCharCode(byte)
-    }
+    let at = start
+    // Each `+=` copies the text so far.
+    for (; at + 3 <= end; at += 3) text += String.fromCharCode(bytes[at]!, bytes[at + 1]!, bytes[at + 2]!)
+    for (; at < end; at++) text += String.fromCharCode(bytes[at]!)
     return text
   }
 

@@ -40,12 +40,15 @@ import {
   tooManyQueued
 } from "./PendingCommit.ts"
 import type { StoreClient } from "./StoreClient.ts"
+import { removeFirst } from "../../core/removeFirst.ts"
 import { invariant } from "../../core/invariant.ts"
 
 /** Backoff after an overloaded server has refused a batch, in milliseconds. */
 const overloadBackoffMillis = 50
 
 const hasId = ({ sequence }: PendingCommit): boolean => sequence >= 0
+
+const hasMisledReaders = ({ status, wasRead }: PendingCommit): boolean => status === "failed" && wasRead
 
 export class GroupCommit {
   private readonly engine: StoreClient
@@ -338,15 +341,16 @@ export class GroupCommit {
     if (!this.isDue) return
     const length = nextBatchLength(this.queue, this.engine.limits, this.throttle?.maxBatchLength)
     const knownVersion = Math.max(this.noticedVersion, this.speculativeReads.version)
-    const footprint =
-      this.inFlight.length === 0 ? undefined : new BatchFootprint(this.queue.slice(0, length), knownVersion)
-    const earlier = this.inFlight.findLast((batch) => footprint!.dependsOn(batch.footprint))
+    const isWhole = length === this.queue.length
+    const front = isWhole ? this.queue : this.queue.slice(0, length)
+    const footprint = this.inFlight.length === 0 ? undefined : new BatchFootprint(front, knownVersion)
+    const earlier = footprint && this.inFlight.findLast((batch) => footprint.dependsOn(batch.footprint))
     if (earlier !== undefined) {
       earlier.blocksQueue = true
       return
     }
-    const { commits, refused, requests } = this.makeRequests(this.queue.slice(0, length))
-    this.queue.splice(0, length)
+    const { commits, refused, requests } = this.makeRequests(front)
+    this.queue = isWhole ? [] : this.queue.slice(length)
     const batch = commits.length === 0 ? undefined : new Batch(commits, knownVersion, footprint)
     // The transactions of refused commits continue as soon as they are notified, and must then see that this batch is
     // in flight.
@@ -485,6 +489,7 @@ export class GroupCommit {
    */
   private get resolvedBelow(): number {
     const next = this.engine.sequence + 1
+    if (this.inFlight.length + this.unknownSequences.size === 0) return next
     const oldest = this.inFlight.find(({ commits }) => commits.some(hasId))
     let lowest = oldest?.commits.find(hasId)!.sequence ?? next
     const window = Math.floor(this.engine.limits.outcomesPerClient / 2)
@@ -507,7 +512,7 @@ export class GroupCommit {
       this.calls.observe(this.openCount)
       this.sentCount -= batch.commits.length
       this.recordOutcomes(batch.commits, batch.answers)
-      this.inFlight.shift()
+      removeFirst(this.inFlight)
       this.notifyAll(batch.commits)
     }
     this.isRecording = false
@@ -522,20 +527,20 @@ export class GroupCommit {
 
   /** Rejects the queued commits that have read from a failed commit. Then notifies the transactions of all. */
   private notifyAll(resolved: ReadonlyArray<PendingCommit>): void {
-    const toNotify = resolved.slice()
-    if (resolved.some((pending) => pending.status === "failed" && pending.wasRead)) {
-      const kept: Array<PendingCommit> = []
-      for (const pending of this.queue) {
-        const lost = pending.reads.find((entry) => dependencyOf(entry)?.status === "failed")
-        if (lost === undefined) kept.push(pending)
-        else {
-          this.recordOutcome(pending, { _tag: "Stale", stale: overwrittenBy({ key: lost.key }) })
-          toNotify.push(pending)
-        }
-      }
-      this.queue = kept
+    const all = resolved.some(hasMisledReaders) ? [...resolved, ...this.rejectMisled()] : resolved
+    for (const pending of all) pending.notifyObservers()
+  }
+
+  private rejectMisled(): ReadonlyArray<PendingCommit> {
+    const rejected: Array<PendingCommit> = []
+    for (const pending of this.queue) {
+      const lost = pending.reads.find((entry) => dependencyOf(entry)?.status === "failed")
+      if (lost === undefined) continue
+      this.recordOutcome(pending, { _tag: "Stale", stale: overwrittenBy({ key: lost.key }) })
+      rejected.push(pending)
     }
-    for (const pending of toNotify) pending.notifyObservers()
+    this.queue = this.queue.filter(({ isResolved }) => !isResolved)
+    return rejected
   }
 
   private resolutionOf(pending: PendingCommit, reply: Answer): Resolution {

@@ -24,6 +24,7 @@ import { LastWriters } from "./LastWriters.ts"
 import { rangeOf, type ReadPoint } from "./reads/Fetched.ts"
 import { UnacknowledgedWrites, computeValue, type UnacknowledgedWrite } from "./UnacknowledgedWrites.ts"
 import { dependencyOf, type Lineage, movesOf, type Overwritten, type PendingCommit } from "./PendingCommit.ts"
+import { removeFirst } from "../../core/removeFirst.ts"
 import { invariant } from "../../core/invariant.ts"
 
 /**
@@ -103,7 +104,7 @@ export class SpeculativeReads {
   }
 
   private removeWrites(pending: PendingCommit): void {
-    if (this.unindexed[0] === pending) this.unindexed.shift()
+    if (this.unindexed[0] === pending) removeFirst(this.unindexed)
     else if (pending.position < (this.unindexed[0]?.position ?? Infinity)) this.indexed.remove(pending)
     else this.unindexed.splice(this.unindexed.indexOf(pending), 1)
   }

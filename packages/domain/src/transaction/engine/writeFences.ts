@@ -56,7 +56,10 @@ export const checkWriteFences = (attempt: Fenced, sync?: SyncLane): void => {
   const { journal, writeFences } = attempt
   if (writeFences === undefined) return
   for (const { cell, key } of writeFences) {
-    if (sync === undefined && journal.find(key)?.read !== true) journal.addRead(key, cell)
+    if (sync === undefined && journal.find(key)?.read !== true) {
+      journal.addRead(key, cell)
+      continue
+    }
     const actual = (sync === undefined ? journal.find(key)!.base : sync.cell(key))?.version ?? 0
     const expected = cell?.version ?? 0
     if (actual !== expected) attempt.stale ??= { keys: [{ key, expected, actual }], ranges: [], local: false }

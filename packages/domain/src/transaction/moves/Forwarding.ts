@@ -51,11 +51,17 @@ const membersOf = ({ capabilities, external, hasTurn, inbox }: Service, first: S
   inbox
 })
 
-/** Names each field, because a spread costs a lone commit a further 1 %. The type notices a missing field. */
+/** Copies by hand, because each spread costs a lone commit a further 1 %. The type notices a missing field. */
 const withCheck = (request: CommitRequest, check: ReadCheck): CommitRequest => {
-  if (request.id === undefined || isOfMover(request)) return request
+  if (request.id === undefined) return request
+  const { length } = request.reads
+  const reads = new Array<ReadCheck>(length + 1)
+  for (let i = 0; i < length; i++) {
+    reads[i] = request.reads[i]!
+    if (isFence(reads[i]!)) return request
+  }
+  reads[length] = check
   const { atMillis, base, durability, id, isRelayed, ranges, resolvedBelow, seal, writes } = request
-  const reads = request.reads.length === 0 ? [check] : [...request.reads, check]
   const checked = { id, resolvedBelow, base, atMillis, reads, ranges, writes, durability, isRelayed, seal }
   return checked satisfies Record<keyof CommitRequest, unknown>
 }

@@ -115,13 +115,13 @@ export const submit = (
   // now is then in no lineage, and other transactions can't read its writes. So if transactions queue for the keys of
   // this one, it waits for the outcome of that batch first.
   const unanswered = transaction.hasQueued ? groupCommit.mayHaveMade(attempt.version) : undefined
-  const again = Effect.suspend(() => submit(transaction, attempt, writes, exit))
-  if (unanswered !== undefined) return Effect.andThen(groupCommit.awaitOutcome(unanswered), again)
+  const again = () => submit(transaction, attempt, writes, exit)
+  if (unanswered !== undefined) return Effect.flatMap(groupCommit.awaitOutcome(unanswered), again)
   if (attempt.snapshot.state !== "speculative" || speculativeReads.moveToNewest(attempt) !== "impossible")
     return submitted
   return Effect.matchEffect(awaitDependencies(engine, attempt), {
     onSuccess: () =>
-      attempt.stale === undefined ? again : Effect.succeed<Resolution>({ _tag: "Stale", stale: attempt.stale }),
+      attempt.stale === undefined ? again() : Effect.succeed<Resolution>({ _tag: "Stale", stale: attempt.stale }),
     onFailure: (error) => Effect.succeed<Resolution>({ _tag: "Failed", error })
   })
 }
