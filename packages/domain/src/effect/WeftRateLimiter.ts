@@ -110,9 +110,9 @@ export const layerStore = ({ name = "effect/rate-limits" }: Options = {}): Layer
       )
       /** `joining` does the same as `self`, but can run inside a transaction. */
       const run = <A>(self: Effect.Effect<A, StoreError, Store>, joining = () => self) =>
-        Effect.withFiber((fiber): Effect.Effect<A, RateLimiter.RateLimiterError> => {
-          const taken: typeof self = isExplained(fiber) ? withoutCommit(joining(), Store) : self
-          return Effect.updateContext(Effect.mapError(taken, limiterError), ownContext)
+        Effect.withFiber((fiber) => {
+          const taken = isExplained(fiber) ? withoutCommit(joining(), Store) : self
+          return Effect.mapError(Effect.updateContext(taken, ownContext), limiterError)
         })
       return RateLimiter.RateLimiterStore.of({
         fixedWindow: ({ key, limit, refillRate, tokens }) => {

@@ -156,7 +156,11 @@ export const requestUnderSession = <A, E, Id>(
         found === undefined || mustQueueAgain() ? queueAgain() : Effect.succeed(found),
       onFailure: (cause): Effect.Effect<A, E | StoreError, Id> => {
         const failed = Effect.failCause(cause)
-        return Effect.catchIf(client === undefined ? Effect.onExit(failed, undo) : failed, hasLostPosition, queueAgain)
+        const undone = client === undefined ? Effect.onExit(failed, undo) : failed
+        return undone.pipe(
+          Effect.catchIf(hasLostPosition, () => Effect.void),
+          Effect.flatMap(queueAgain)
+        )
       }
     })
   }
