@@ -135,6 +135,28 @@ onCeph(
       })
     )
 
+    it.live.each([
+      { keys: "new", first: 2000 },
+      { keys: "the same", first: 0 }
+    ])("small commits to $keys keys can't take the room that a flush makes for a large one", ({ first }) =>
+      Effect.gen(function* () {
+        const options = { ...fresh(), ...small }
+        const flusher = yield* objectsOf(options)
+        const paused = yield* pause(flusher, "write", () => true)
+        yield* clientOf(flusher).commit(sets(0, 2000))
+        yield* paused.begun
+        const other = yield* objectsOf(options)
+        // Small commits could do the same during each further flush, so this one must be enough.
+        other["flusher"].flushIfDue = () => {}
+        Object.assign(other.committer["options"], { maxStallMillis: 0 })
+        const { commit } = clientOf(other)
+        for (let from = first; other.backlog.admits(1); from += 40) yield* commit(sets(from, from + 40, "2"))
+        yield* paused.end
+        yield* Effect.promise(() => other.logReader.catchUp())
+        assert.strictEqual((yield* commit(sets(5000, 6000)))._tag, "Committed")
+      })
+    )
+
     it.live("if a process dies in a flush, a writer that waits for it takes over", () =>
       Effect.gen(function* () {
         const options = { ...fresh(), ...small }

@@ -35,13 +35,17 @@ export class Backlog {
     return this.flushes >= 2
   }
 
-  /** Whether a row may be written now. Small ones have a reserve, so that an import doesn't stop other processes. */
+  /**
+   * Whether a row may be written now. Small ones have a reserve, so that an import doesn't stop other processes. What they
+   * write during a flush remains after it. If that could be a full backlog, they would starve large rows.
+   */
   admits(rowBytes: number): boolean {
-    return rowBytes <= smallRowBytes ? this.flushes < 4 : !this.isFull
+    return rowBytes <= smallRowBytes ? this.flushes < 3 : !this.isFull
   }
 
   /** The size of the backlog, as a multiple of that at which a flush is due. */
   private get flushes(): number {
-    return Math.max(this.unflushed.bytes / flushBytes, this.unflushed.cells / this.flushCells)
+    // A cell that is written again during a flush remains, too. So it counts again.
+    return Math.max(this.unflushed.bytes / flushBytes, this.unflushed.writes / this.flushCells)
   }
 }

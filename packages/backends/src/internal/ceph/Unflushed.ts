@@ -21,17 +21,22 @@ export interface CellChange {
 export class Unflushed {
   private changes = new Map<Key, CellChange>()
   private order = new OrderedKeys<CellChange>()
-  private rows: Array<{ readonly seq: number; readonly bytes: number }> = []
+  private rows: Array<{ readonly seq: number; readonly bytes: number; readonly writes: number }> = []
   /** Size of the rows since the last flush, in bytes. */
   bytes = 0
+  /** The sum of the cells that each of these rows has changed. */
+  writes = 0
+  private writesOfRow = 0
 
   get cells(): number {
     return this.changes.size
   }
 
   addRow(seq: number, bytes: number): void {
-    this.rows.push({ seq, bytes })
+    this.rows.push({ seq, bytes, writes: this.writesOfRow })
     this.bytes += bytes
+    this.writes += this.writesOfRow
+    this.writesOfRow = 0
   }
 
   get(key: Key): CellChange | undefined {
@@ -40,6 +45,7 @@ export class Unflushed {
 
   apply({ after, key }: KeyChange, seq: number): void {
     const change = this.changes.get(key)
+    if (change?.seq !== seq) this.writesOfRow++
     if (change === undefined) {
       const made: CellChange = { key, cell: after, seq }
       this.changes.set(key, made)
@@ -67,6 +73,7 @@ export class Unflushed {
     for (const change of left) this.order.insert(change.key, change)
     this.rows = this.rows.filter((row) => row.seq > seq)
     this.bytes = this.rows.reduce((sum, { bytes }) => sum + bytes, 0)
+    this.writes = this.rows.reduce((sum, { writes }) => sum + writes, 0)
     return removed
   }
 
