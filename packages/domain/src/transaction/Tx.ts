@@ -482,7 +482,7 @@ export const orElse: {
  * transaction does not commit. If it dies, the defect is logged and the commit remains.
  *
  * - Conflicts: none, the effect runs after the transaction.
- * - Cost: the caller waits for the effect.
+ * - Cost: the caller waits for the effect, even if it is interrupted. Give an effect that may hang an `Effect.timeout`.
  *
  * @example
  * ```ts run

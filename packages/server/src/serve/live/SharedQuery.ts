@@ -32,6 +32,9 @@ import { type Outcome, type ServedQuery } from "./ServedQuery.ts"
 /** A new reader gets no older result of a query that depends on the time, in milliseconds. A crowd still shares a run. */
 const maxAgeForNewReaderMillis = 1000
 
+/** A run that is late for so long starts again, in milliseconds. Each restart doubles the time, so a slow query still ends. */
+export const firstRestartMillis = 30_000
+
 /** What a query gives at each version from `from` to `until`. */
 export class Result {
   from: number
@@ -101,6 +104,8 @@ export class SharedQuery {
   #fiber: Fiber.Fiber<unknown, unknown> | undefined
   /** Only during a run. It opens at the end of the run, or after `maxHoldMillis`. */
   #inTime: Latch.Latch | undefined
+  /** Only during a run that waits. Makes it late, and then starts it again. */
+  #timer: Fiber.Fiber<unknown> | undefined
   /** When the last run ended, by the monotonic clock. */
   #endedMillis = 0
 
@@ -188,6 +193,7 @@ export class SharedQuery {
     // A reader may still wait for thousands of other queries, and hold this one meanwhile.
     this.result = undefined
     this.#fiber?.interruptUnsafe()
+    this.#timer?.interruptUnsafe()
     this.#inTime?.openUnsafe()
   }
 
@@ -218,10 +224,9 @@ export class SharedQuery {
     return first?.inTurn(label) ?? this.setting.inCommonTurn(label, this)
   }
 
-  #start(): void {
+  #start(restartMillis = firstRestartMillis): void {
     this.#fiber?.interruptUnsafe()
-    const inTime = (this.#inTime = Latch.makeUnsafe())
-    let timer: Fiber.Fiber<unknown> | undefined
+    const inTime = (this.#inTime ??= Latch.makeUnsafe())
     const once = Effect.suspend(() =>
       this.#turn()(runQuery(this.body, this.setting.store, { label: this.served.name }))
     )
@@ -230,7 +235,7 @@ export class SharedQuery {
       const run = Exit.isSuccess(exit) ? exit.value : undefined
       const outcome = Exit.isSuccess(exit) ? exit.value.value : Exit.failCause(exit.cause)
       return Effect.flatMap(this.textOf(outcome), (text) => {
-        timer?.interruptUnsafe()
+        this.#timer?.interruptUnsafe()
         // The readers of an equal text keep sharing their patches.
         const earlier = this.result?.text
         const result = new Result(
@@ -257,7 +262,9 @@ export class SharedQuery {
         return ended
       })
     )
-    if (this.#inTime === inTime && fiber.pollUnsafe() === undefined)
-      timer = this.#fork(Effect.delay(inTime.open, maxHoldMillis))
+    if (this.#inTime !== inTime || fiber.pollUnsafe() !== undefined || this.followers.size === 0) return
+    // A request to another service may never get a response. No commit and no new reader would end that run.
+    const restart = Effect.map(Effect.sleep(restartMillis), () => this.#start(2 * restartMillis))
+    this.#timer = this.#fork(Effect.andThen(Effect.delay(inTime.open, maxHoldMillis), restart))
   }
 }

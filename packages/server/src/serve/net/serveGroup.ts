@@ -2,12 +2,15 @@
 import type * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
+import type * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
 import * as Layer from "effect/Layer"
 import type * as Rpc from "effect/rpc/Rpc"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import type { RpcSerialization } from "effect/rpc/RpcSerialization"
 import * as RpcSchema from "effect/rpc/RpcSchema"
 import * as RpcServer from "effect/rpc/RpcServer"
+import * as Scope from "effect/Scope"
 import type * as Socket from "effect/socket/Socket"
 import { SocketServer } from "effect/socket/SocketServer"
 import { payloadBytes } from "../../protocol/payloadBytes.ts"
@@ -30,6 +33,23 @@ const counting =
     return Effect.flatMap(CurrentAccount, (account) => account!.during(bytes, call))
   }
 
+/** How long a shutdown waits for the calls that it has interrupted, in milliseconds. */
+export const shutdownGraceMillis = 10_000
+
+/** `RpcServer` waits for its calls without a limit. One that hangs where it can't be interrupted would block the shutdown. */
+const closeInTime = (calls: Scope.Closeable, exit: Exit.Exit<unknown, unknown>) =>
+  Effect.flatMap(
+    Effect.forkDetach(Scope.close(calls, exit), { startImmediately: true, uninterruptible: true }),
+    (closing) =>
+      Effect.timeoutOrElse(Fiber.join(closing), {
+        duration: shutdownGraceMillis,
+        orElse: () =>
+          Effect.logWarning(
+            `The server shuts down although a call has not ended within ${shutdownGraceMillis} ms. Its commit remains, but its effects of Tx.onCommit and its finalizers may not finish. Give these an Effect.timeout`
+          )
+      })
+  )
+
 /** Runs until the scope ends. `around` wraps the work for each connection. */
 export const serveGroup = Effect.fnUntraced(function* <R extends Rpc.Any>(
   group: RpcGroup.RpcGroup<R>,
@@ -41,6 +61,7 @@ export const serveGroup = Effect.fnUntraced(function* <R extends Rpc.Any>(
     readonly around: <A, E>(connection: Effect.Effect<A, E>) => Effect.Effect<A, unknown>
   }
 ) {
+  const calls = yield* Effect.acquireRelease(Scope.make("parallel"), closeInTime)
   // An `RpcServer` has one format. Each gets the connections in its own.
   const start = Effect.fnUntraced(function* (
     serialization: Layer.Layer<RpcSerialization>,
@@ -57,7 +78,8 @@ export const serveGroup = Effect.fnUntraced(function* <R extends Rpc.Any>(
     ])
     // `RpcServer.layer` does not take `onRequest`.
     const running = Layer.effectDiscard(Effect.forkScoped(RpcServer.make(group, { ...options, onRequest })))
-    yield* Layer.build(Layer.fresh(Layer.provide(running, [protocol, Layer.succeedContext(options.handlers)])))
+    const layer = Layer.fresh(Layer.provide(running, [protocol, Layer.succeedContext(options.handlers)]))
+    yield* Layer.buildWithScope(layer, yield* Scope.fork(calls))
     // The handler of `layerProtocolSocketServer` needs no services.
     return (yield* Deferred.await(handler)) as (socket: Socket.Socket) => Effect.Effect<unknown, unknown>
   })
