@@ -16,14 +16,14 @@ import * as Layer from "effect/Layer"
 import type { AsyncResult } from "effect/reactivity/AsyncResult"
 import * as Atom from "effect/reactivity/Atom"
 import type { StoreError } from "@weft/domain/StoreError"
-import { copyOf } from "./atoms/copyOf.ts"
+import { copyOf } from "./client/copyOf.ts"
 import { mutationAtom, type MutationOptions } from "./atoms/mutation.ts"
 import { pagesAtom } from "./atoms/pages.ts"
 import { queryAtom } from "./atoms/query.ts"
 import { viewOf } from "./atoms/view.ts"
 import * as BrowserClient from "./BrowserClient.ts"
 import type { Remote } from "./client/Remote.ts"
-import { handlesOf } from "./collections/stubs.ts"
+import { eagerHandlesOf } from "./collections/stubs.ts"
 import type { Declarations } from "./collections/Kind.ts"
 import { planOfDeclarations } from "./collections/plan.ts"
 import type { ServerQuery } from "./collections/query.ts"
@@ -157,7 +157,7 @@ export const make = <const A extends Declarations>(
   // After a refresh, the old connection may still be closing. A Layer that is not fresh could be shared with it.
   const runtime = Atom.runtime(Layer.fresh(layer))
   const view = viewOf(runtime)
-  const handles: Readonly<Record<PropertyKey, any>> = handlesOf(planOfDeclarations(api))
+  const handles: Readonly<Record<PropertyKey, any>> = eagerHandlesOf(planOfDeclarations(api))
   type Key = readonly [name: PropertyKey, payload: any, encoded: string]
   // A family compares by `Equal.equals`, which sees neither the order of a record nor private fields. The server does.
   const keyOf = (name: PropertyKey, payload: unknown): Key => [name, copyOf(payload), handles[name].with(payload).key]

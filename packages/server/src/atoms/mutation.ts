@@ -11,7 +11,7 @@ import * as Atom from "effect/reactivity/Atom"
 import * as AtomRegistry from "effect/reactivity/AtomRegistry"
 import type { Remote } from "../client/Remote.ts"
 import type { CallOptions } from "../collections/serverFunction.ts"
-import { copyOf } from "./copyOf.ts"
+import { copyOf } from "../client/copyOf.ts"
 import { offerOutcome } from "./ownOutcome.ts"
 import type { Client, Result, Updates, View } from "./view.ts"
 
@@ -55,14 +55,13 @@ export const mutationAtom = <P, A, E>(
   call: (payload: P, options: CallOptions) => Effect.Effect<A, E, Remote>,
   { idempotencyKey: keyOf, optimistic }: MutationOptions<P> = {}
 ) => {
-  const send = (payload: P, key: string | undefined, client: Client) => {
+  const send = (called: ReturnType<typeof call>, payload: P, key: string | undefined, client: Client) => {
     const { context, counts, live, pending } = client
     // After a double click, only one of the calls takes effect.
     const isRepeat = key !== undefined && [...pending].some((other) => other.handle === call && other.key === key)
     const box = { updates: (isRepeat ? undefined : optimistic?.(payload)) ?? {}, hasFailed: false, handle: call, key }
     pending.add(box)
     counts.open++
-    const called = Effect.suspend(() => call(payload, { idempotencyKey: key }))
     const fiber = Effect.runForkWith(context)(live.mutate(called, () => void pending.delete(box)))
     fiber.addObserver((exit) => {
       box.hasFailed = Exit.isFailure(exit)
@@ -91,7 +90,10 @@ export const mutationAtom = <P, A, E>(
       const sent = Effect.suspend(() => {
         // The key may come from the state of a form, which can change while the call waits for a client.
         const key = keyOf?.(payload)
-        return Effect.flatMap(AtomRegistry.getResult(registry, view.client), (client) => send(payload, key, client))
+        const called = call(payload, { idempotencyKey: key })
+        return Effect.flatMap(AtomRegistry.getResult(registry, view.client), (client) =>
+          send(called, payload, key, client)
+        )
       })
       const fiber = Effect.runFork(sent)
       context.refreshSelf()

@@ -37,6 +37,7 @@ import { type Client, make as makeClient, type Route } from "./calls.ts"
 import { type ClientSession, type Connection, makeSessions } from "./ClientSession.ts"
 import type { Headers, Sent } from "./connection.ts"
 import { type DatedCalls, datedCalls } from "./datedCalls.ts"
+import { fixedPayload } from "./fixedPayload.ts"
 import { outsideRemoteLocks, streamHeaders, withSessionHeaders } from "./fences.ts"
 import { isInMutation, LiveQueries } from "./LiveQueries.ts"
 import type { LiveClient, LiveQuery } from "./LiveTypes.ts"
@@ -129,11 +130,12 @@ export const make = (
     const write = writer(client, connection, yield* datedCalls, live, routes, outages)
     yield* Effect.addFinalizer(() => Effect.sync(() => (isClosing = true)))
 
-    const call: RemoteShape["call"] = (tag, payload) => {
+    const call: RemoteShape["call"] = (tag, given) => {
       // `ask` refuses a call without a route.
       const { isUpkeep = false, mode = "read" } = routes.get(tag) ?? {}
       const start = outsideTransaction(tag, (fiber) => {
         if (writes(mode) && !isUpkeep && isInEffectTx(fiber.context)) return Effect.fail(writeInEffectTx())
+        const payload = fixedPayload(group, tag, given)
         if (writes(mode)) return write(tag, payload, mode, fiber)
         const cutOff = mode === "wait" ? undefined : cutOffOf(fiber)
         const minBytes = mode === "read" && hasSession() ? minReadBytes : undefined

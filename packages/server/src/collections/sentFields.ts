@@ -9,6 +9,7 @@ import * as SchemaGetter from "effect/SchemaGetter"
 import { JsonCodec } from "@weft/domain/internal"
 import { sharedByCopies } from "@weft/domain/internal/copies"
 import type { StoreError } from "@weft/domain/StoreError"
+import { isEncoded } from "../client/fixedPayload.ts"
 import { outdated } from "../protocol/signatures.ts"
 
 /** Returns the path of a field that `sent` has, and `kept` lacks. */
@@ -71,9 +72,12 @@ export const checkedPayload = (fields: Schema.Struct.Fields, areArguments: boole
       onFailure: ({ message }) => misfit(message),
       onSuccess: ({ dropped, value }) => (dropped === undefined ? value : misfit(whyDropped(dropped)))
     }) as Effect.Effect<object>
-  const encode = (payload: object) => Effect.mapErrorEager(Schema.encodeEffect(codec())(payload), ({ issue }) => issue)
+  const encode = (payload: object) =>
+    isEncoded(payload)
+      ? Effect.succeed(payload.json)
+      : Effect.mapErrorEager(Schema.encodeEffect(codec())(payload), ({ issue }) => issue)
   return Schema.Json.pipe(
-    Schema.decodeTo(Schema.declare(Predicate.isObjectKeyword), {
+    Schema.decodeTo(Schema.declare(Predicate.isObjectKeyword, { encodePayload: encode }), {
       decode: SchemaGetter.transformEffect(decode),
       encode: SchemaGetter.transformEffect(encode)
     })

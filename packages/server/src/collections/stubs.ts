@@ -8,6 +8,7 @@ import type { OfferOptions } from "@weft/domain/DQueue"
 import { millisOf } from "@weft/domain/extension"
 import type { StoreError } from "@weft/domain/StoreError"
 import { currentRemote, isTooLong, make as makeRemote, Remote, type RemoteOptions } from "../client/Remote.ts"
+import { fixedPayload } from "../client/fixedPayload.ts"
 import { ServerDefect } from "../protocol/protocolError.ts"
 import { inChunks } from "../protocol/readChunks.ts"
 import type { Stub, Member } from "./Kind.ts"
@@ -33,17 +34,17 @@ const remotely = (tag: string, payload: unknown) => {
 }
 
 /** Returns the stub of a member whose calls are tagged `tag.operation`. */
-const stubOf = (tag: string, { name, store, table }: Member): Stub<any> => ({
+const stubOf = (tag: string, { name, store, table }: Member, call: typeof remotely): Stub<any> => ({
   name,
   store: store?.key,
   send: (operation, payload: any, options) => {
     const label = `${tag}.${operation}`
     const twin = inChunks(operation)
-    if (options !== undefined) return Effect.flatMap(withTimes(payload, options), (all) => remotely(label, all))
-    const call = remotely(label, payload)
-    if (!(twin in table)) return call
+    if (options !== undefined) return Effect.flatMap(withTimes(payload, options), (all) => call(label, all))
+    const called = call(label, payload)
+    if (!(twin in table)) return called
     // The twin of an operation that reads a list sends it in chunks (`listChunks.ts`).
-    return Effect.catchIf(call, isTooLong, () => Effect.map(remotely(`${tag}.${twin}`, payload), (all) => all.flat()))
+    return Effect.catchIf(called, isTooLong, () => Effect.map(call(`${tag}.${twin}`, payload), (all) => all.flat()))
   },
   listen: (name, payload) => {
     const operation = table[name]!
@@ -55,8 +56,12 @@ const stubOf = (tag: string, { name, store, table }: Member): Stub<any> => ({
   }
 })
 
-export const handlesOf = ({ members }: Plan): Readonly<Record<string, unknown>> =>
-  Object.fromEntries(members.map(([tag, member]) => [tag, member.client(stubOf(tag, member), tag)]))
+export const handlesOf = ({ members }: Plan, call = remotely): Readonly<Record<string, unknown>> =>
+  Object.fromEntries(members.map(([tag, member]) => [tag, member.client(stubOf(tag, member, call), tag)]))
+
+/** These handles read a payload when they make an effect, and not when it runs. An atom may have no client to run it yet. */
+export const eagerHandlesOf = (plan: Plan) =>
+  handlesOf(plan, (tag, payload) => remotely(tag, fixedPayload(plan.group, tag, payload)))
 
 export const layerRemoteOf = (
   plan: () => Plan,

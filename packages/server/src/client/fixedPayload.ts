@@ -1,0 +1,29 @@
+/**
+ * `effect/rpc` encodes a payload for each copy of a call. A call may wait or be sent again, and its caller may have
+ * changed the object by then. Only its Schema can read an instance of a class, so a call encodes its payload when it begins.
+ */
+import * as Exit from "effect/Exit"
+import type * as RpcGroup from "effect/rpc/RpcGroup"
+import type { Json } from "effect/Schema"
+import { copyOf } from "./copyOf.ts"
+
+const mark = Symbol.for("@weft/encodedPayload")
+
+export const isEncoded = (payload: any): payload is { readonly json: Json } => payload?.[mark] === true
+
+/** Returns a payload for the call `tag` that later changes of the given one don't reach. Idempotent. */
+export const fixedPayload = ({ requests }: RpcGroup.RpcGroup<any>, tag: string, payload: unknown): unknown => {
+  // Only a `checkedPayload` has values of the application.
+  const encode = requests.get(tag)?.payloadSchema.ast.annotations?.encodePayload
+  if (encode === undefined || isEncoded(payload)) return payload
+  try {
+    const encoded = encode(payload)
+    // The JSON shares the parts that needed no encoding. A Schema with effects runs later, in the caller's fiber.
+    return Exit.isExit(encoded) && Exit.isSuccess(encoded)
+      ? { [mark]: true, json: copyOf(encoded.value) }
+      : copyOf(payload)
+  } catch {
+    // The call encodes it again, and reports the error.
+    return payload
+  }
+}

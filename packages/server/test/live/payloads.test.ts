@@ -1,0 +1,80 @@
+/** A call keeps the payload with which it began, although its caller changes the object. */
+import { Effect, Fiber, Layer, Option, Schema, SchemaGetter } from "effect"
+import { AtomRegistry } from "effect/reactivity"
+import { expect, it } from "vitest"
+import { until } from "@weft/domain/testing/until"
+import * as Api from "../../src/Api.ts"
+import * as Atoms from "../../src/Atoms.ts"
+import * as ServerFunction from "../../src/ServerFunction.ts"
+import { run } from "../support/served.ts"
+import { world } from "./world.ts"
+
+class Draft extends Schema.Class<Draft>("Draft")({ tags: Schema.Array(Schema.String) }) {}
+
+const Slow = Schema.Json.pipe(
+  Schema.decode({
+    decode: SchemaGetter.passthrough(),
+    encode: SchemaGetter.transformEffect((json) => Effect.promise(async () => json))
+  })
+)
+
+const api = {
+  echo: Api.fn("echo", {
+    payload: { draft: Draft, link: Schema.URL, json: Schema.Json, chosen: Schema.Option(Schema.Json) },
+    success: Schema.String
+  }),
+  slow: Api.fn("slow", { payload: { json: Slow }, success: Schema.Json })
+}
+const served = Api.implement(api, {
+  echo: ServerFunction.make("echo", { ...api.echo.options, run: (form) => Effect.succeed(JSON.stringify(form)) }),
+  slow: ServerFunction.make("slow", { ...api.slow.options, run: ({ json }) => Effect.succeed(json) })
+})
+
+const filledIn = () => {
+  const json = ["a"]
+  const form = {
+    draft: new Draft({ tags: ["a"] }),
+    link: new URL("https://a.example"),
+    json,
+    chosen: Option.some(json)
+  }
+  const change = () => {
+    Object.assign(form.draft.tags, ["b"])
+    form.link.host = "b.example"
+    json[0] = "b"
+  }
+  return { change, form, text: JSON.stringify(form) }
+}
+
+it("calls and mutations that wait for a connection", () =>
+  run(
+    Effect.gen(function* () {
+      const { disconnect, failOver, live, use } = yield* (yield* world(served)).client()
+      const { change, form, text } = filledIn()
+      const { echo, slow } = Api.remote(api)
+      yield* disconnect
+      yield* until(() => live.snapshot().connection !== "connected")
+      const calls = [echo(form), live.mutate(echo(form)), echo(form, { idempotencyKey: "key" }), slow(form)]
+      const fibers = calls.map((call) => Effect.runFork(use(call)))
+      change()
+      yield* failOver
+      expect(yield* Effect.forEach(fibers, Fiber.join)).toEqual([text, text, text, ["a"]])
+    })
+  ))
+
+it("the call of an atom that waits for its client", () =>
+  run(
+    Effect.gen(function* () {
+      const { ports } = yield* world(served)
+      const atoms = Atoms.make(api, `ws://127.0.0.1:${ports[0]}`)
+      // The client's Layer ends later than the call begins.
+      const slowly = (layer: Layer.Layer<any, any, any>) => Layer.unwrap(Effect.promise(async () => layer))
+      const { layer } = atoms.runtime
+      const registry = AtomRegistry.make({ initialValues: [[layer, slowly(AtomRegistry.make().get(layer))]] })
+      yield* Effect.addFinalizer(() => Effect.sync(() => registry.dispose()))
+      const { change, form, text } = filledIn()
+      const call = registry.get(atoms.mutation("echo").promise)(form)
+      change()
+      expect(yield* Effect.promise(() => call)).toBe(text)
+    })
+  ))
