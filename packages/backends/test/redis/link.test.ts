@@ -37,6 +37,7 @@ withRedis("a client whose queue has a limit", () => {
     Effect.gen(function* () {
       const [{ url }, redis] = [yield* serverOf(), yield* Effect.promise(loadRedis)]
       const settings = { url, RESP: 2, disableClientInfo: true, commandsQueueMaxLength: 1 } as const
+      // The cast drops the type arguments of the client, which a store does not use.
       const create = () => redis.createClient(settings).on("error", ignore) as unknown as NodeClient
       const options = { replyMillis: 60_000, leaseMillis: 600_000, warn: ignore, logs: new Set<never>() }
       const endpoint = new Endpoint({ label: "Redis", kind: "server", create }, options)
