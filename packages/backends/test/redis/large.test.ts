@@ -1,6 +1,6 @@
 /**
- * A commit that is too large for the stream of changes. The real limit needs gigabytes of memory, so the script gets a
- * smaller one here.
+ * Calls with long lists, and a commit that is too large for the stream of changes. The real limit of that needs gigabytes
+ * of memory, so the script gets a smaller one here.
  */
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
@@ -10,16 +10,36 @@ import { connect, scriptOf } from "../../src/internal/redis/Connection.ts"
 import { keysOf } from "../../src/internal/redis/keys.ts"
 import { commitScript } from "../../src/internal/redis/luaCommit.ts"
 import { maxEntryBytes } from "../../src/internal/redis/redisError.ts"
+import { maxInlineElements } from "../../src/internal/redis/scriptLayout.ts"
 import { discover } from "../../src/internal/redis/topology.ts"
 import { Writer } from "../../src/internal/shared/msgpack.ts"
+import { textOf, value } from "../file/support.ts"
 import { onRedis } from "../services/onRedis.ts"
 import { open } from "./support.ts"
 
 const { text } = commitScript({ limits: defaults, recentBytes: 1e6, database: 0, isCluster: false })
 const script = scriptOf(text.replace(String(maxEntryBytes), "1000"))
 
-onRedis("a commit that is too large", ({ fresh }) => {
-  it.live("is refused as a whole, before anything is written", () =>
+onRedis("large calls", ({ fresh }) => {
+  // A range has four elements.
+  const counts = [maxInlineElements / 4, maxInlineElements].flatMap((count) => [count, count + 1])
+
+  it.live.each(counts)("lists at the length where their encoding changes: %i keys and ranges", (length) =>
+    Effect.gen(function* () {
+      const client = yield* open(fresh())
+      const keys = Array.from({ length }, (_, i) => `key${i}`)
+      yield* client.commit(...keys.map((key) => ({ _tag: "Set" as const, key, value: value(key) })))
+      const ranges = keys.map((start) => ({ start, end: `${start}\0` }))
+      const found = yield* client.store.read({ keys, ranges })
+      const cells = [...found.cells, ...found.ranges.flat().map(({ cell }) => cell)]
+      assert.deepStrictEqual(
+        cells.map((cell) => textOf(cell?.value)),
+        [...keys, ...keys]
+      )
+    })
+  )
+
+  it.live("a commit that is too large is refused as a whole, before anything is written", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const options = fresh()
@@ -34,7 +54,7 @@ onRedis("a commit that is too large", ({ fresh }) => {
         )
         const connection = yield* Effect.promise(() => connect(topology, keysOf(options.namespace!)))
         const requests = [client.request(version, [{ _tag: "DeleteRange", start: "a", end: "d" }])]
-        const message = new Writer().number(0).text("").text("").number(version).boolean(false).number(-1).array(0)
+        const message = new Writer().number(0).text("").text("").number(version).boolean(false).number(-1).number(0)
         writeBatch(message, requests, [])
         const error = yield* Effect.flip(Effect.tryPromise(() => connection.load(script, message.finish())))
         assert.match(String(error.cause), /WEFTLARGE/)

@@ -25,7 +25,7 @@ import {
   textOf,
   type Failure
 } from "./redisError.ts"
-import { status } from "./scriptLayout.ts"
+import { beginList, status } from "./scriptLayout.ts"
 
 export interface Options {
   /** How error messages name the store. */
@@ -59,7 +59,8 @@ const noCache: CacheRequest = { since: -1, channels: [] }
 
 /** Encodes the parts of a call that seldom differ from those of the last one. */
 const encodeUsual = (id: string, history: string, channels: CacheRequest["channels"]) => {
-  const list = new Writer().array(channels.length)
+  const list = new Writer()
+  beginList(list, channels.length)
   for (const channel of channels) list.text(channel)
   return { id, history, channels, nameBytes: new Writer().text(id).text(history).finish(), channelBytes: list.finish() }
 }

@@ -17,6 +17,7 @@ export const neededCommands = [
   "XADD KEY * x x",
   "XRANGE KEY - +",
   "XREAD BLOCK 1 STREAMS KEY 0",
+  "XREVRANGE KEY + -",
   "XTRIM KEY MINID 0",
   "ZADD KEY 0 x",
   "ZRANGE KEY 0 0",

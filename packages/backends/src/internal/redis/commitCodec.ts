@@ -17,8 +17,10 @@ import { existsAfter } from "../shared/existsAfter.ts"
 import type { Reader, Writer } from "../shared/msgpack.ts"
 import { addSums } from "../shared/sums.ts"
 import {
+  beginList,
   invalidRequest,
   noRequest,
+  rangeElements,
   readElements,
   refusals,
   replyKinds,
@@ -51,13 +53,13 @@ export const writeBatch = (
 ): void => {
   let length = 0
   for (let i = 0; i < batch.length; i++) length += refused[i] === undefined ? requestLength(batch[i]!) : 1
-  to.array(length)
+  beginList(to, length)
   const needs = new Needs()
   for (let i = 0; i < batch.length; i++) {
     if (refused[i] === undefined) writeRequest(to, batch, batch[i]!, needs)
     else to.number(invalidRequest)
   }
-  to.array(needs.keys.size)
+  beginList(to, needs.keys.size)
   for (const key of needs.keys.keys()) to.text(key)
   to.boolean(needs.hasRanges).boolean(needs.hasTakes)
 }
@@ -77,9 +79,9 @@ class Needs {
   }
 }
 
-/** The numbers of its ranges and of its writes' elements are two more elements. */
+/** The numbers of the elements of its ranges and of its writes are two more elements. */
 const requestLength = ({ ranges, reads, writes }: Commit.CommitRequest): number =>
-  requestElements + readElements * reads.length + ranges.length + writesLength(writes) + 2
+  requestElements + readElements * reads.length + rangeElements * ranges.length + writesLength(writes) + 2
 
 const writesLength = (writes: ReadonlyArray<Commit.Write>): number => {
   let length = 0
@@ -107,7 +109,7 @@ const writeRequest = (
     if (after === undefined) to.number(version).number(noRequest)
     else to.number(existsAfter(batch[after]!, key)).number(after)
   }
-  to.number(ranges.length)
+  to.number(ranges.length * rangeElements)
   needs.hasRanges ||= ranges.length > 0
   for (const range of ranges) writeRange(to, batch, range)
   to.number(writesLength(writes))
@@ -117,7 +119,7 @@ const writeRequest = (
 const writeRange = (to: Writer, batch: ReadonlyArray<Commit.CommitRequest>, range: Commit.RangeCheck): void => {
   const { after, entries, start, version } = range
   const rangeEnd = capEnd(range.end)
-  to.array(7).text(start).text(rangeEnd).number(sharedLength(start, rangeEnd))
+  to.text(start).text(rangeEnd).number(sharedLength(start, rangeEnd))
   to.number(version).number(after ?? noRequest)
   if (entries === undefined) to.boolean(false)
   else {

@@ -17,7 +17,16 @@
 import { typeBytes } from "@weft/domain/core/keys/KeyCodec"
 import { signalBytes, signalMarker } from "@weft/domain/core/keys/Signals"
 import { openLua } from "./luaOpen.ts"
-import { changeElements, luaBytes, maxUnpacked, meta, recordHeader, status, versionBytes } from "./scriptLayout.ts"
+import {
+  changeElements,
+  digitsOf,
+  luaBytes,
+  maxUnpacked,
+  meta,
+  recordHeader,
+  status,
+  versionBytes
+} from "./scriptLayout.ts"
 
 /** Hexadecimal digits of the hash in the name of a channel. */
 export const hashDigits = 12
@@ -126,7 +135,7 @@ end
  * Arguments: those of `luaOpen.ts`. The `payload` is { from, channel, hasValues, channel, hasValues, ... }.
  * Response: status, time, server, history, version, kept, and the version at which the page ends. Batches follow.
  */
-export const logScriptText = `${openLua("payload")}${String.raw`
+export const logScriptText = `${openLua("local payload = VALUES[nextValue]")}${String.raw`
 if isNewHistory then return mpack({ ${status.closed}, now, server }) end
 ${channelsLua}
 local history, version, kept = ${meta.history}, ${meta.version}, ${meta.kept}
@@ -158,7 +167,7 @@ local function wantedPart(entry)
 end
 local upTo, batches, commits, bytes, isFull = from, {}, 0, 0, false
 while from >= kept and upTo < version and not isFull do
-  local entries = call('XRANGE', TOUCHED, format('%.0f', upTo + 1), '+', 'COUNT', ${entriesPerCall})
+  local entries = call('XRANGE', TOUCHED, ${digitsOf("upTo + 1")}, '+', 'COUNT', ${entriesPerCall})
   -- Somebody has removed entries. They count as forgotten.
   if #entries == 0 then kept = version end
   for _, e in ipairs(entries) do

@@ -13,7 +13,7 @@
  * - `lastUse`: the number of its last outcome among those of all clients. `false` if this batch has none
  * - `isNew`: whether it had no record
  */
-import { client, meta } from "./scriptLayout.ts"
+import { client, meta, room } from "./scriptLayout.ts"
 
 const headerBytes = 24
 const markBytes = 8
@@ -26,8 +26,8 @@ export const findMarkLua = String.raw`
 local c, mark = name and clients[name]
 if name and not c then
   local stored = firstRecord
-  if position > 1 then stored = call('HGET', META, name) end
-  c = { stored or '', 0, false, 0, { nil }, sequence - 1, sequence, sequence, false, not stored }
+  if name ~= firstName then stored = call('HGET', META, name) end
+  c = { stored or '', 0, false, 0, { ${room(1)} }, sequence - 1, sequence, sequence, false, not stored }
   if stored then
     ${client.sequenceWatermark}, ${client.versionWatermark} = sunpack('>dd', stored)
     ${client.base} = ${client.sequenceWatermark}
@@ -44,7 +44,8 @@ end
 
 /** Records the outcome of the request that has just got its `reply`. `hasVersion` says whether it has changed cells. */
 export const recordOutcomeLua = String.raw`
-local watermark = max(resolvedBelow, sequence - WINDOW + 1)
+local watermark = sequence - WINDOW + 1
+if resolvedBelow > watermark then watermark = resolvedBelow end
 -- A client may come back after the store has forgotten it. The sequences before its first new one may then have taken
 -- effect, so they get the mark "maybeForgotten".
 if not ${client.sequenceWatermark} and ${meta.versionWatermark} > 0 then
@@ -55,7 +56,8 @@ if watermark > (${client.sequenceWatermark} or -1) then ${client.sequenceWaterma
 ${client.marks}[sequence - ${client.start}] = reply == version and version + 1 or -(version + 1)
 if sequence < ${client.first} or not ${client.lastUse} then ${client.first} = sequence end
 if sequence > ${client.last} or not ${client.lastUse} then ${client.last} = sequence end
-${client.versionWatermark} = max(${client.versionWatermark}, hasVersion and version or version + 1)
+local neededVersion = hasVersion and version or version + 1
+if neededVersion > ${client.versionWatermark} then ${client.versionWatermark} = neededVersion end
 ${meta.uses} = ${meta.uses} + 1
 ${client.lastUse} = ${meta.uses}
 `
@@ -70,18 +72,25 @@ export const packClientsLua = String.raw`
 for name, c in pairs(clients) do
   if ${client.lastUse} then
     local stored, base, watermark = ${client.stored}, ${client.base}, ${client.sequenceWatermark}
-    local from = max(watermark, ${client.first})
-    local parts = { spack('>ddd', watermark, ${client.versionWatermark}, ${client.lastUse}), nil }
-    if from > watermark then
-      local earlier = sub(stored, ${headerBytes + 1} + ${markBytes} * (watermark - base), ${headerBytes} + ${markBytes} * (from - base))
-      parts[2] = earlier .. string.rep('\0', ${markBytes} * (from - watermark) - #earlier)
-    end
-    for sequence = from, max(${client.last}, base + (#stored - ${headerBytes}) / ${markBytes} - 1) do
-      local mark, at = ${client.marks}[sequence - ${client.start}], ${headerBytes + 1} + ${markBytes} * (sequence - base)
-      parts[#parts + 1] = mark and spack('>d', mark) or at < #stored and sub(stored, at, at + ${markBytes - 1}) or spack('>d', ${marks.unused})
+    local lastStored, packed = base + (#stored - ${headerBytes}) / ${markBytes} - 1
+    -- A client that waits for each reply needs only its newest mark.
+    if ${client.last} == watermark and lastStored <= watermark then
+      packed = spack('>dddd', watermark, ${client.versionWatermark}, ${client.lastUse}, ${client.marks}[watermark - ${client.start}])
+    else
+      local from = max(watermark, ${client.first})
+      local parts = { spack('>ddd', watermark, ${client.versionWatermark}, ${client.lastUse}), ${room(1)} }
+      if from > watermark then
+        local earlier = sub(stored, ${headerBytes + 1} + ${markBytes} * (watermark - base), ${headerBytes} + ${markBytes} * (from - base))
+        parts[2] = earlier .. string.rep('\0', ${markBytes} * (from - watermark) - #earlier)
+      end
+      for sequence = from, max(${client.last}, lastStored) do
+        local mark, at = ${client.marks}[sequence - ${client.start}], ${headerBytes + 1} + ${markBytes} * (sequence - base)
+        parts[#parts + 1] = mark and spack('>d', mark) or at < #stored and sub(stored, at, at + ${markBytes - 1}) or spack('>d', ${marks.unused})
+      end
+      packed = table.concat(parts)
     end
     local n = #metaWrites
-    metaWrites[n + 1], metaWrites[n + 2] = name, table.concat(parts)
+    metaWrites[n + 1], metaWrites[n + 2] = name, packed
     if ${client.isNew} then ${meta.clients} = ${meta.clients} + call('ZADD', RECENCY, ${client.lastUse}, name) end
   end
 end

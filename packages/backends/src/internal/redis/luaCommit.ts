@@ -7,8 +7,10 @@
  * - `NAMED`: the keys that they read or write. A request has only their numbers, and one command loads all their cells
  * - `hasRanges`, `hasTakes`: whether the batch needs the functions for these
  *
- * Response: status, time, server, history, version, kept, version watermark, replies. The keys that the client's read
- * cache has missed follow, and those of this batch. The reply to a request is one of these:
+ * Response: status, time, server, history, version, kept, version watermark, replies, and the two versions between which
+ * the client's read cache has missed commits. Their keys follow, and those of this batch.
+ *
+ * The reply to a request is one of these:
  * - a version: committed
  * - `false`: the client has found the request invalid
  * - { `conflict`, version, changed reads, changed ranges, the failed request that it depends on or `noRequest` }
@@ -32,7 +34,7 @@ import { type Script, scriptOf } from "./Connection.ts"
 import { channelEnd, keysBeforeHashes } from "./keys.ts"
 import { findMarkLua, marks, recordOutcomeLua } from "./luaClients.ts"
 import { makeRoomLua, refuseWhenFullLua } from "./luaFull.ts"
-import { cellsLua, openLua, redisFormat } from "./luaOpen.ts"
+import { fetchLua, openLua, redisFormat } from "./luaOpen.ts"
 import { prefixesLua, rangesLua } from "./luaRanges.ts"
 import { takesLua } from "./luaTakes.ts"
 import { writeLua } from "./luaWrite.ts"
@@ -43,13 +45,17 @@ import {
   invalidRequest,
   meta,
   nameDigits,
+  nextList,
   noRequest,
+  rangeElements,
   readElements,
   recordHeader,
   refusals,
   replyKinds,
   requestElements,
+  room,
   sameClient,
+  smallMap,
   versionBytes,
   writeElements,
   writeKinds
@@ -87,28 +93,33 @@ end
 local history, versionBefore, version = ${meta.history}, ${meta.version}, ${meta.version}
 `
 
-/** The cells as the batch leaves them so far, and the functions that load and change them. */
+/** The cells as the batch leaves them so far. */
 const stateLua = String.raw`
--- Cells by key, false where absent. "cellsBefore" has the stored cells of the keys in "written".
-local cells, cellsBefore = {}, {}
+-- Cells by key, false where absent. A named key gets here with its first write: until then its cell is in "fetched".
+-- "cellsBefore" has the stored cells of the keys in "written".
+local cells, cellsBefore = ${smallMap}, ${smallMap}
 -- The key of each write that has had an effect, in order, also of requests that were then refused.
-local written = { nil, nil, nil, nil }
+local written = { ${room(4)} }
 -- The present request as it will be in the stream CHANGES. It also tells how to undo the request.
 local record, length
 -- Where the records of this batch have the new cell of each key. "slotsBefore" counts the elements of the earlier records.
-local slots, slotsBefore = {}, 0
+local slots, slotsBefore = ${smallMap}, 0
 -- The commits of this batch as records and as { version, changed key, ... }, and the index of the request of each.
-local records, commits, commitRequests = { nil }, { nil }, { nil }
-local replies, sums, clients = { nil, nil }, { nil, nil }, {}
+local records, commits, commitRequests = { ${room(1)} }, { ${room(1)} }, hasRanges and { ${room(1)} }
+local replies, sums, clients = { ${room(2)} }, { ${room(2)} }, { [firstName] = nil }
+`
 
-local function load(keys)
-  local found = fetch(keys)
-  for j = 1, #keys do if cells[keys[j]] == nil then cells[keys[j]] = found[j] end end
-end
--- Changes the cell of a key that is loaded.
-local function put(k, cell)
-  local slot, before = slots[k], cells[k]
-  if not (before or cell) then return end
+/** Sets `k` to the named key whose number is at `BATCH[at]`, and `before` to its present cell. */
+const lookUpLua = (at: string) => String.raw`
+k = NAMED[namedOffset + BATCH[${at}]]
+before = cells[k]
+if before == nil then before = fetched[BATCH[${at}]] end
+`
+
+/** Changes the key `k` from `before` to `cell`. */
+const putLua = String.raw`
+if before or cell then
+  local slot = slots[k]
   if slot and slot > slotsBefore then record[slot - slotsBefore] = cell
   else
     if not slot then cellsBefore[k] = before end
@@ -118,6 +129,18 @@ local function put(k, cell)
     record[length], slots[k] = cell, slotsBefore + length
   end
   cells[k], written[#written + 1] = cell, k
+end
+`
+
+/** Sets `load` and `put`, for the keys that ranges and takes find. `put` needs a key that is loaded. */
+const foundKeysLua = String.raw`
+local function load(keys)
+${fetchLua("keys", "0", "#keys")}
+  for j = 1, #keys do if cells[keys[j]] == nil then cells[keys[j]] = fetched[j] end end
+end
+local function put(k, cell)
+  local before = cells[k]
+${putLua}
 end
 `
 
@@ -136,8 +159,9 @@ for j = reads, ranges - 2, ${readElements} do
     else expected = 0 end
   end
   if expected then
-    local cell = cells[NAMED[BATCH[j]]]
-    local actual = cell and sunpack('>d', cell) or 0
+    local k, before
+${lookUpLua("j")}
+    local actual = before and sunpack('>d', before) or 0
     if actual ~= expected then
       keys = keys or {}
       local n = #keys
@@ -145,21 +169,22 @@ for j = reads, ranges - 2, ${readElements} do
     end
   end
 end
-for j = ranges, writes - 2 do
-  local verdict = checkRange(BATCH[j])
+for j = ranges, writes - 2, ${rangeElements} do
+  local verdict = checkRange(j)
   if type(verdict) == 'number' then
     if dependsOn < 0 or verdict < dependsOn then dependsOn = verdict end
   elseif not verdict then
     changedRanges = changedRanges or {}
-    changedRanges[#changedRanges + 1] = j - ranges
+    changedRanges[#changedRanges + 1] = (j - ranges) / ${rangeElements}
   end
 end
 if keys or changedRanges or dependsOn >= 0 then reply = { ${replyKinds.conflict}, version, keys or {}, changedRanges or {}, dependsOn } end
 `
 
-/** Does the addition or the count at `BATCH[j]`, and moves `j` beyond it. */
+/** Sets `k`, `before` and `cell` for the addition or the count at `BATCH[j]`, and moves `j` beyond it. */
 const addLua = String.raw`
-local k, delta = NAMED[BATCH[j + 1]], BATCH[j + 2]
+${lookUpLua("j + 1")}
+local delta = BATCH[j + 2]
 if kind == ${writeKinds.Add} then j = j + ${writeElements.Add}
 else
   local left = BATCH[j + 3]
@@ -167,19 +192,20 @@ else
   -- A count adds the absent keys among its next sets and deletions.
   local t = j
   while left > 0 and t <= last and BATCH[t] <= ${writeKinds.Delete} do
-    if not cells[NAMED[BATCH[t + 1]]] then delta = delta + 1 end
+    local k, before
+${lookUpLua("t + 1")}
+    if not before then delta = delta + 1 end
     t, left = t + (BATCH[t] == ${writeKinds.Set} and ${writeElements.Set} or ${writeElements.Delete}), left - 1
   end
 end
 if kind == ${writeKinds.Add} or delta ~= 0 then
-  local cell = cells[k]
-  if cell and (#cell ~= ${versionBytes + counter.length} or byte(cell, ${versionBytes + 1}) ~= ${counter[0]}) then
+  if before and (#before ~= ${versionBytes + counter.length} or byte(before, ${versionBytes + 1}) ~= ${counter[0]}) then
     reply = { ${replyKinds.refused}, ${refusals.notCounter}, k }
   else
-    local number = cell and sunpack('>d', cell, ${versionBytes + headerBytes + 1}) or 0
+    local number = before and sunpack('>d', before, ${versionBytes + headerBytes + 1}) or 0
     local sum = number + delta
     if sum > ${Number.MAX_SAFE_INTEGER} or sum < -${Number.MAX_SAFE_INTEGER} then reply = { ${replyKinds.refused}, ${refusals.overflow}, k, number, delta }
-    else put(k, spack('>dc0d', version + 1, '${counterHeader}', sum)) end
+    else cell = spack('>c0c0d', stamp, '${counterHeader}', sum) end
     if kind == ${writeKinds.Add} then sums[#sums + 1], sums[#sums + 2] = i, sum end
   end
 end
@@ -189,17 +215,20 @@ end
 const writesLua = String.raw`
 local j, stamp, appended = writes, spack('>d', version + 1)
 while j <= last and not reply do
-  local kind = BATCH[j]
+  -- A write of one key sets "cell", which is false for a deletion.
+  local kind, k, before, cell = BATCH[j]
   if kind == ${writeKinds.Set} then
-    put(NAMED[BATCH[j + 1]], stamp .. BATCH[j + 2])
+${lookUpLua("j + 1")}
+    cell = stamp .. BATCH[j + 2]
     j = j + ${writeElements.Set}
   elseif kind == ${writeKinds.Delete} then
-    put(NAMED[BATCH[j + 1]], false)
+${lookUpLua("j + 1")}
+    cell = false
     j = j + ${writeElements.Delete}
   elseif kind == ${writeKinds.Add} or kind == ${writeKinds.Count} then
 ${addLua}
   elseif kind == ${writeKinds.Take} then
-    takes = takes or { moved = {}, keys = 0, bytes = 0 }
+    takes = takes or { moved = { ${room(1)} }, keys = 0, bytes = 0 }
     reply = take(j, takes, stamp)
     j = j + ${writeElements.Take}
   elseif kind == ${writeKinds.DeleteRange} then
@@ -208,24 +237,21 @@ ${addLua}
     j = j + ${writeElements.DeleteRange}
   else
     local prefix, index, suffix, value = unpack(BATCH, j + 1, j + 4)
-    local k = prefix .. spack('>BI4I4I2', ${typeBytes.stamp}, floor((version + 1) / ${2 ** 32}), (version + 1) % ${2 ** 32}, index) .. suffix
-    appended = appended or {}
+    k = prefix .. spack('>BI4I4I2', ${typeBytes.stamp}, floor((version + 1) / ${2 ** 32}), (version + 1) % ${2 ** 32}, index) .. suffix
+    appended = appended or ${smallMap}
     if appended[k] then reply = { ${replyKinds.refused}, ${refusals.duplicateAppend}, prefix, index } end
     -- An appended key is new, so it needs no look at the store.
-    appended[k], cells[k] = true, cells[k] or false
-    put(k, stamp .. value)
+    appended[k], before, cell = true, cells[k] or false, stamp .. value
     j = j + ${writeElements.Append}
   end
+  if cell ~= nil then ${putLua} end
 end
 `
 
 /** Applies a valid request, and sets `reply` and `hasVersion`. */
 const applyLua = String.raw`
 local takes
--- Growing a table is slow, so the record has room for a few changes.
-record, length = { version + 1, name, sequence, atMillis, ${Array(3 * changeElements)
-  .fill("nil")
-  .join(", ")} }, ${recordHeader}
+record, length = { version + 1, name, sequence, atMillis, ${room(4 * changeElements)} }, ${recordHeader}
 ${writesLua}
 slotsBefore = slotsBefore + length
 if not reply and full and not full.admits(record, cells) then reply = ${rejected} end
@@ -235,7 +261,7 @@ if reply then
   cursors = {}
 else
   -- A key that the request has created and deleted again is no change.
-  local touched, n = { version + 1, nil, nil, nil }, ${recordHeader}
+  local touched, n = { version + 1, ${room(4)} }, ${recordHeader}
   for j = ${recordHeader + 1}, length, ${changeElements} do
     if record[j + 1] or record[j + 2] then
       if j > n + 1 then record[n + 1], record[n + 2], record[n + 3] = record[j], record[j + 1], record[j + 2] end
@@ -247,7 +273,8 @@ else
   if hasVersion then
     version = version + 1
     local count = version - versionBefore
-    records[count], commits[count], commitRequests[count] = record, touched, i - 1
+    records[count], commits[count] = record, touched
+    if hasRanges then commitRequests[count] = i - 1 end
   end
   reply = version
   if takes then takenBy[i] = takes.moved end
@@ -259,8 +286,8 @@ end
  * atMillis and isSeal. Its reads, its ranges and its writes follow, each after the number of their elements.
  */
 const decideLua = String.raw`
-local position, i, name = 1, 0, false
-while position <= #BATCH do
+local position, i, name = batchOffset + 1, 0, false
+while position <= lastOfBatch do
   i = i + 1
   local sender, sequence, resolvedBelow, base, atMillis, isSeal, readElements = unpack(BATCH, position, position + ${requestElements - 1})
   if sender == ${invalidRequest} then
@@ -290,17 +317,25 @@ ${findMarkLua}
 end
 `
 
+const payloadLua = String.raw`
+${nextList("BATCH", "batchOffset", "lastOfBatch")}
+${nextList("NAMED", "namedOffset", "lastNamed")}
+local hasRanges, hasTakes = VALUES[nextValue], VALUES[nextValue + 1]
+local firstName = type(BATCH[batchOffset + 1]) == 'string' and BATCH[batchOffset + 1] or ''
+`
+
 const bodyLua = String.raw`
-${openLua("BATCH, NAMED, hasRanges, hasTakes", "type(BATCH[1]) == 'string' and BATCH[1] or ''")}
-${makeRoomLua}${historyLua}${cellsLua}${stateLua}
-local isBelow, writtenWith, checkRange, deleteRange, take
+${openLua(payloadLua, "firstName")}
+${makeRoomLua}${historyLua}${fetchLua("NAMED", "namedOffset", "lastNamed")}${stateLua}
+local checkRange, deleteRange, take
 -- The cursor of each prefix that was taken from, and what the takes of each committed request have moved.
-local cursors, takenBy = hasTakes and {}, hasTakes and {}
-if hasRanges or hasTakes then ${prefixesLua} end
-if hasRanges then ${rangesLua} end
-if hasTakes then ${takesLua} end
+local cursors, takenBy = hasTakes and ${smallMap}, hasTakes and { ${room(1)} }
+if hasRanges or hasTakes then
+${foundKeysLua}${prefixesLua}
+  if hasRanges then ${rangesLua} end
+  if hasTakes then ${takesLua} end
+end
 local usesBefore, versionWatermarkBefore = ${meta.uses}, ${meta.versionWatermark}
-load(NAMED)
 ${decideLua}
 if takenBy then for i, moved in pairs(takenBy) do replies[i] = { ${replyKinds.taken}, replies[i], moved } end end
 ${refuseWhenFullLua}

@@ -10,7 +10,7 @@
  *   - `server`: the name of the server that the client knows
  *   - `history`, `seenVersion`: the history that the client knows, and the highest version that it has seen there
  *   - `isFull`: whether the server has just refused this call for lack of memory
- *   - `cacheVersion`, `cacheChannels`: the version of the client's read cache, and what the keys begin with that it needs
+ *   - `cacheVersion`, `CHANNELS`: the version of the client's read cache, and a list of what the keys begin with that it needs
  *   - the payload: what to read or to commit
  *
  * A response begins with its status, the server's time and its name. The status is `done`, or `late` if the
@@ -23,14 +23,25 @@
  * `master_replid` is new, when the client has seen a version above the present one, or when it knows the present epoch
  * under another name. Each means that acknowledged commits may be lost.
  *
- * Most time of a small call goes into creating tables, functions and strings, not into its commands. So the scripts keep
+ * In a small call, creating tables, functions and strings takes as long as the commands do. So the scripts keep
  * values in locals, and create a function only in a call that needs it.
  */
 import { maxNumber } from "@weft/domain/core/commits/Version"
 import { maxRecentCommits } from "@weft/domain/core/machine/KeyLog"
 import { shared } from "@weft/domain/core/SystemKeys"
 import { keysBeforeHashes } from "./keys.ts"
-import { argument, luaBytes, maxUnpacked, meta, metaStruct, nameDigits, status } from "./scriptLayout.ts"
+import {
+  argument,
+  digitsOf,
+  luaBytes,
+  maxUnpacked,
+  meta,
+  metaStruct,
+  nameDigits,
+  nextList,
+  room,
+  status
+} from "./scriptLayout.ts"
 
 /** The format of the keys of a store. It is the first byte of the state in every format. */
 export const redisFormat = 1
@@ -38,6 +49,7 @@ export const redisFormat = 1
 /** Index in KEYS of the first hash of cells. */
 export const firstHash = keysBeforeHashes + 1
 
+const argumentFields = Object.values(argument)
 const metaFields = Object.values(meta).join(", ")
 
 /** The state of the store as a string. It is the field '' of the hash `meta`. No client has that name. */
@@ -46,15 +58,18 @@ export const packedMeta = `spack('${metaStruct}', ${metaFields})`
 const replid = "master_replid:"
 
 /**
- * Returns the first part of a script. `payload` names the locals for the values of its payload. `client` is a Lua
- * expression for the name of a client, whose record the script gets as `firstRecord` without a further command.
+ * Returns the first part of a script. `payload` is Lua that takes its values, from `VALUES[nextValue]` on. `client` is a
+ * Lua expression for the name of a client, whose record the script gets as `firstRecord` without a further command.
  */
 export const openLua = (payload: string, client?: string): string => String.raw`
-local call, spack, sunpack, floor, min, max = redis.call, struct.pack, struct.unpack, math.floor, math.min, math.max
+local KEYS, call, unpack, mpack, munpack = KEYS, redis.call, unpack, cmsgpack.pack, cmsgpack.unpack
+local spack, sunpack, floor, min, max = struct.pack, struct.unpack, math.floor, math.min, math.max
 local sub, byte, find, format = string.sub, string.byte, string.find, string.format
-local mpack, munpack, unpack = cmsgpack.pack, cmsgpack.unpack, unpack
 local META, CHANGES, TOUCHED, ORDER, RECENCY = unpack(KEYS, 1, ${keysBeforeHashes})
-local ${Object.values(argument).join(", ")}, ${payload} = munpack(ARGV[1])
+local VALUES, nextValue = { munpack(ARGV[1]) }, ${argumentFields.length + 1}
+local ${argumentFields.join(", ")} = unpack(VALUES, 1, ${argumentFields.length})
+${nextList("CHANNELS", "channelsOffset", "lastChannel")}
+${payload}
 
 local time = call('TIME')
 local now = time[1] * 1000 + floor(time[2] / 1000)
@@ -95,13 +110,13 @@ local isNewHistory = not meta or ${meta.server} ~= server or ${argument.seenVers
   or (${argument.history} ~= ${meta.history} and ${argument.history} ~= '' and floor(${argument.seenVersion} / ${maxNumber + 1}) == floor(${meta.version} / ${maxNumber + 1}))
 `
 
-/** Functions that find the cells of keys. They need the locals of `openLua`. */
-export const cellsLua = String.raw`
--- Divides a list by the hashes that have its keys. Each key begins a group of "step" elements. The sum of the last nine
--- bytes of a key chooses its hash.
-local function byHash(list, step)
+/** Sets `byHash`. */
+export const byHashLua = String.raw`
+-- Divides a list from "first" to "last" by the hashes that have its keys. Each key begins a group of "step" elements. The sum
+-- of the last nine bytes of a key chooses its hash.
+local function byHash(list, first, last, step)
   local count, parts = #KEYS - ${keysBeforeHashes}, {}
-  for j = 1, #list, step do
+  for j = first, last, step do
     local a, b, c, d, e, f, g, h, i = list[j]:byte(-9, -1)
     local s = i and a + b + c + d + e + f + g + h + i
       or (a or 0) + (b or 0) + (c or 0) + (d or 0) + (e or 0) + (f or 0) + (g or 0) + (h or 0)
@@ -112,19 +127,28 @@ local function byHash(list, step)
   end
   return parts
 end
--- The stored cell of each key, as its version (float64) and its value. false for an absent one.
-local function fetch(keys)
-  if #keys == 0 then return keys end
-  if #KEYS == ${firstHash} and #keys <= ${maxUnpacked} then return call('HMGET', KEYS[${firstHash}], unpack(keys)) end
-  local byKey, cells = {}, {}
-  for hash, list in pairs(byHash(keys, 1)) do
+`
+
+/**
+ * Sets `fetched` to the stored cells of `keys[offset + 1]` to `keys[last]`. A cell is its version (float64) and its value, or
+ * `false` if it is absent.
+ */
+export const fetchLua = (keys: string, offset: string, last: string): string => String.raw`
+local fetched
+if ${last} == ${offset} then fetched = {}
+elseif #KEYS == ${firstHash} and ${last} - ${offset} <= ${maxUnpacked} then
+  fetched = call('HMGET', KEYS[${firstHash}], unpack(${keys}, ${offset} + 1, ${last}))
+else
+${byHashLua}
+  local byKey = {}
+  for hash, list in pairs(byHash(${keys}, ${offset} + 1, ${last}, 1)) do
     for j = 1, #list, ${maxUnpacked} do
-      local found = call('HMGET', hash, unpack(list, j, math.min(j + ${maxUnpacked - 1}, #list)))
+      local found = call('HMGET', hash, unpack(list, j, min(j + ${maxUnpacked - 1}, #list)))
       for t = 1, #found do byKey[list[j + t - 1]] = found[t] end
     end
   end
-  for j = 1, #keys do cells[j] = byKey[keys[j]] end
-  return cells
+  fetched = {}
+  for j = 1, ${last} - ${offset} do fetched[j] = byKey[${keys}[${offset} + j]] end
 end
 `
 
@@ -135,45 +159,45 @@ export const priorityChannel = `'${luaBytes(shared.priority)}'`
 const maxMissedBytes = 256 * 1024
 
 /**
- * Sets `missed` to what the client's read cache needs of the commits up to the version `last`: { from, last }, and then
- * entries of TOUCHED after `from`. That is `last` itself if they are forgotten or too many. Needs the local `kept`.
+ * Sets `missed` to what the client's read cache needs of the commits up to the version `last`: entries of TOUCHED after
+ * `missedFrom`. That is `last` itself if they are forgotten or too many. Needs the local `kept`.
  */
 export const missedLua = (last: string): string => String.raw`
-local isBehind = ${argument.cacheVersion} < ${last} and ${argument.cacheVersion} >= max(kept, ${last} - ${maxRecentCommits})
+local isBehind = ${argument.cacheVersion} < ${last} and ${argument.cacheVersion} >= kept and ${argument.cacheVersion} >= ${last} - ${maxRecentCommits}
 -- A process that only writes soon hears nothing but the priority cells. These rarely change, so the log need not be read.
-local isQuiet = #${argument.cacheChannels} == 0
-  or #${argument.cacheChannels} == 1 and ${argument.cacheChannels}[1] == ${priorityChannel} and ${meta.priorityVersion} <= ${argument.cacheVersion}
-local missed = mpack({ isBehind and isQuiet and ${argument.cacheVersion} or ${last}, ${last} })
+local isQuiet = lastChannel == channelsOffset
+  or lastChannel == channelsOffset + 1 and CHANNELS[lastChannel] == ${priorityChannel} and ${meta.priorityVersion} <= ${argument.cacheVersion}
+local missed, missedFrom = '', isBehind and isQuiet and ${argument.cacheVersion} or ${last}
 if isBehind and not isQuiet then
-  local entries = call('XRANGE', TOUCHED, format('%.0f', ${argument.cacheVersion} + 1), '+')
-  local channels, wanted, size = ${argument.cacheChannels}, {}, 0
+  -- XRANGE would first pass up to 100 older entries of the same block.
+  local newestFirst, entries = call('XREVRANGE', TOUCHED, '+', ${digitsOf(`${argument.cacheVersion} + 1`)}), { ${room(4)} }
+  for j = #newestFirst, 1, -1 do entries[#entries + 1] = newestFirst[j][2][2] end
   -- Decoding is slow. So searches in the encoded entries first rule out most channels, and then most entries.
+  local all, channels = #entries == 1 and entries[1] or table.concat(entries), {}
+  for j = channelsOffset + 1, lastChannel do
+    if find(all, CHANNELS[j], 1, true) then channels[#channels + 1] = CHANNELS[j] end
+  end
   local function has(text, isAtStart)
     for j = 1, #channels do
       local at = find(text, channels[j], 1, true)
       if at == 1 or (at and not isAtStart) then return true end
     end
   end
-  for j = 1, #entries do entries[j] = entries[j][2][2] end
-  if #entries > 1 and channels[1] ~= '' then
-    local all, present = table.concat(entries), {}
-    for j = 1, #channels do if find(all, channels[j], 1, true) then present[#present + 1] = channels[j] end end
-    channels = present
-  end
+  local wanted, size = {}, 0
   for j = 1, #channels > 0 and #entries or 0 do
     if has(entries[j]) then wanted[#wanted + 1], size = entries[j], size + #entries[j] end
   end
   if #entries > 0 and size <= ${maxMissedBytes} then
     for j = 1, channels[1] ~= '' and #wanted or 0 do
-      local parts = {}
+      local parts = { ${room(1)} }
       for _, commit in ipairs(munpack(wanted[j])) do
-        local part = { commit[1] }
+        local part = { commit[1], ${room(1)} }
         for t = 2, #commit do if has(commit[t], true) then part[#part + 1] = commit[t] end end
         if #part > 1 then parts[#parts + 1] = part end
       end
       wanted[j] = #parts > 0 and mpack(parts) or ''
     end
-    missed = mpack({ ${argument.cacheVersion}, ${last} }) .. table.concat(wanted)
+    missed, missedFrom = table.concat(wanted), ${argument.cacheVersion}
   end
 end
 `

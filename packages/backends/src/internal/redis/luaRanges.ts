@@ -1,14 +1,14 @@
 /**
  * Lua functions that check ranges of keys and delete them. They are a part of the script that commits a batch in Redis.
  *
- * The check of a range, `r`, is a list:
+ * The check of a range has these elements, from `BATCH[r]` on:
  * - `start`, `end`, `commonBytes`: its bounds, and the length of their common prefix
  * - `version`: the version at which it was read
  * - `after`: the last request of this batch on top of which it was read, or `noRequest`
  * - `entries`: the key and the version of each entry that was read, or `false`
  * - `writers`: those of the requests up to `after` that may write in it
  */
-import { meta, range } from "./scriptLayout.ts"
+import { digitsOf, meta, range, room, smallMap } from "./scriptLayout.ts"
 
 /** For a commit with at least this many keys, one search in all its keys is faster than one in each. */
 const manyKeys = 8
@@ -16,7 +16,7 @@ const manyKeys = 8
 /** Sets `isBelow` and `writtenWith`, which ranges and takes need. */
 export const prefixesLua = String.raw`
 -- Whether a < b from byte i on. Each call of a function is slow, so it compares four bytes at once while it can.
-function isBelow(a, b, i)
+local function isBelow(a, b, i)
   while i + 3 <= #a and i + 3 <= #b do
     local x, y = sunpack('>I4', a, i), sunpack('>I4', b, i)
     if x ~= y then return x < y end
@@ -32,10 +32,10 @@ end
 -- Finds the keys in "written" that begin with a prefix. Returns the position of the last or 0, and a list that leads from
 -- each position to the one before it. If each request searched all keys, the time would grow with the square of the batch.
 -- So there is an index for each length of a prefix.
-local indexes = {}
-function writtenWith(prefix)
+local indexes = ${smallMap}
+local function writtenWith(prefix)
   local n = #prefix
-  local index = indexes[n] or { {}, {} }
+  local index = indexes[n] or { ${smallMap}, { ${room(4)} } }
   indexes[n] = index
   local last, previous = index[1], index[2]
   for j = #previous + 1, #written do
@@ -52,9 +52,9 @@ export const rangesLua = String.raw`
 local function isBetween(k, s, e, n) return not isBelow(k, s, n + 1) and isBelow(k, e, n + 1) end
 -- The keys in [s, e) that this batch has written, each once.
 local function writtenIn(s, e, n)
+  if #written == 0 then return {} end
   local keys, isSeen = {}, {}
-  local j, previous = 0
-  if #written > 0 then j, previous = writtenWith(sub(s, 1, n)) end
+  local j, previous = writtenWith(sub(s, 1, n))
   while j > 0 do
     local k = written[j]
     if not isSeen[k] and isBetween(k, s, e, n) then keys[#keys + 1] = k end
@@ -73,7 +73,7 @@ local function changedBefore(r)
   if since > versionBefore or since < ${meta.kept} then return nil end
   if since == versionBefore then return false end
   if since < loadedFrom then
-    for _, entry in ipairs(call('XRANGE', TOUCHED, format('%.0f', since + 1), format('%.0f', loadedFrom))) do recent[#recent + 1] = entry[2][2] end
+    for _, entry in ipairs(call('XREVRANGE', TOUCHED, ${digitsOf("loadedFrom")}, ${digitsOf("since + 1")})) do recent[#recent + 1] = entry[2][2] end
     loadedFrom = since
   end
   -- A search for the common prefix rules out most entries, and then most commits.
@@ -114,11 +114,12 @@ end
 local function isSame(r, isBefore)
   local entries = ${range.entries}
   if not entries then return false end
-  local left, versions = #entries / 2, {}
-  for j = 1, #entries, 2 do versions[entries[j]] = entries[j + 1] end
+  local left = #entries / 2
   local own = writtenIn(${range.start}, ${range.end}, ${range.commonBytes})
   local keys = call('ZRANGEBYLEX', ORDER, '[' .. ${range.start}, '(' .. ${range.end}, 'LIMIT', '0', format('%d', left + #own + 1))
   if #keys + #own == 0 then return left == 0 end
+  local versions = {}
+  for j = 1, #entries, 2 do versions[entries[j]] = entries[j + 1] end
   load(keys)
   for _, k in ipairs(own) do if not cellsBefore[k] then keys[#keys + 1] = k end end
   for _, k in ipairs(keys) do

@@ -20,7 +20,7 @@ local function nextKey(cursor, s, e, wanted)
     local stored = cursor.page[cursor.at]
     if not stored and cursor.start then
       local size = min(max(wanted, 2 * #cursor.page), ${maxUnpacked})
-      local page = call('ZRANGEBYLEX', ORDER, cursor.start, '(' .. e, 'LIMIT', '0', size)
+      local page = call('ZRANGEBYLEX', ORDER, cursor.start, '(' .. e, 'LIMIT', '0', format('%d', size))
       cursor.page, cursor.at, cursor.start, stored = page, 1, #page == size and '(' .. page[size], page[1]
     end
     local k = heap[1]

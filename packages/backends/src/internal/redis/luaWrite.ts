@@ -5,9 +5,9 @@
 import { endBytes } from "./commitCodec.ts"
 import { publishLua } from "./luaChanges.ts"
 import { forgetClientsLua, packClientsLua } from "./luaClients.ts"
-import { firstHash, missedLua, packedMeta, priorityChannel } from "./luaOpen.ts"
+import { byHashLua, firstHash, missedLua, packedMeta, priorityChannel } from "./luaOpen.ts"
 import { maxEntryBytes } from "./redisError.ts"
-import { callInParts, meta, status } from "./scriptLayout.ts"
+import { callInParts, digitsOf, meta, room, status } from "./scriptLayout.ts"
 
 /** The streams are trimmed once in so many versions. */
 const versionsPerTrim = 64
@@ -17,7 +17,8 @@ const createLua = String.raw`
 local beyondKeys = string.rep('\255', ${endBytes})
 if #KEYS == ${firstHash} then call('HSET', KEYS[${firstHash}], beyondKeys, '')
 else
-  local own = byHash({ '\0' }, 1)
+${byHashLua}
+  local own = byHash({ '\0' }, 1, 1, 1)
   for j = ${firstHash}, #KEYS do call('HSET', KEYS[j], own[KEYS[j]] and '\1' or '\0', '') end
 end
 call('ZADD', ORDER, '0', beyondKeys)
@@ -26,7 +27,7 @@ call('ZADD', RECENCY, '+inf', '')
 
 /** Writes each changed cell once, however many commits of the batch have changed it. */
 const cellsLua = String.raw`
-local sets, added, removed = { nil, nil, nil, nil }, {}, {}
+local sets, added, removed = { ${room(8)} }, { ${room(8)} }, { ${room(4)} }
 for j = 1, #written do
   local k = written[j]
   local before, cell = cellsBefore[k], cells[k]
@@ -47,8 +48,9 @@ if #KEYS == ${firstHash} then
   ${callInParts("HSET", `KEYS[${firstHash}]`, "sets")}
   ${callInParts("HDEL", `KEYS[${firstHash}]`, "removed")}
 else
-  for hash, list in pairs(byHash(sets, 2)) do ${callInParts("HSET", "hash", "list")} end
-  for hash, list in pairs(byHash(removed, 1)) do ${callInParts("HDEL", "hash", "list")} end
+${byHashLua}
+  for hash, list in pairs(byHash(sets, 1, #sets, 2)) do ${callInParts("HSET", "hash", "list")} end
+  for hash, list in pairs(byHash(removed, 1, #removed, 1)) do ${callInParts("HDEL", "hash", "list")} end
 end
 ${callInParts("ZADD", "ORDER", "added")}
 ${callInParts("ZREM", "ORDER", "removed")}
@@ -60,19 +62,18 @@ ${callInParts("ZREM", "ORDER", "removed")}
  */
 const logLua = String.raw`
 ${meta.bytes} = ${meta.bytes} + #entry
-kept = max(kept, version - RECENT_COMMITS)
+if version - RECENT_COMMITS > kept then kept = version - RECENT_COMMITS end
 if ${meta.bytes} > RECENT_BYTES / 2 then
   kept = max(kept, ${meta.halfVersion})
   ${meta.halfVersion}, ${meta.bytes} = version, 0
 end
--- '%.0f' is slow, and '%d' has only 32 bits on some servers.
-local id = format('%d%09d-0', (version - version % 1e9) / 1e9, version % 1e9)
+local id = ${digitsOf("version")}
 call('XADD', CHANGES, id, '', entry)
 call('XADD', TOUCHED, id, '', touchedEntry)
 if find(touchedEntry, ${priorityChannel}, 1, true) then ${meta.priorityVersion} = version end
 -- Redis trims in blocks of up to 100 entries, so most commits would find nothing to trim.
 if ${meta.halfVersion} == version or version - version % ${versionsPerTrim} > versionBefore then
-  local oldest = format('%.0f', kept + 1)
+  local oldest = ${digitsOf("kept + 1")}
   call('XTRIM', CHANGES, 'MINID', '~', oldest)
   call('XTRIM', TOUCHED, 'MINID', '~', oldest)
 end
@@ -95,7 +96,7 @@ if version > versionBefore then ${cellsLua}${logLua} end
 ${publishLua}
 if isNewHistory or ${meta.uses} > usesBefore then
   ${meta.version}, ${meta.kept}, ${meta.usedReserve} = version, kept, full and full.reserved or 0
-  local metaWrites = { '', '', nil, nil }
+  local metaWrites = { '', '', ${room(2)} }
 ${packClientsLua}
   metaWrites[2] = ${packedMeta}
   ${callInParts("HSET", "META", "metaWrites")}
@@ -104,5 +105,5 @@ ${forgetClientsLua}
     call('HSET', META, '', ${packedMeta})
   end
 end
-return mpack({ ${status.done}, now, server, history, version, kept, versionWatermarkBefore, replies }) .. missed .. touchedEntry
+return mpack({ ${status.done}, now, server, history, version, kept, versionWatermarkBefore, replies, missedFrom, versionBefore }) .. missed .. touchedEntry
 `

@@ -16,19 +16,19 @@ import type { Interest, LogPage } from "../shared/ChangeReader.ts"
 import type { Reader, Writer } from "../shared/msgpack.ts"
 import { capEnd } from "./commitCodec.ts"
 import type { ScriptResponse } from "./Server.ts"
-import { changeElements, recordHeader, versionBytes } from "./scriptLayout.ts"
+import { beginList, changeElements, recordHeader, versionBytes } from "./scriptLayout.ts"
 
 /** A higher limit of a range is sent as none. No store in Redis has so many keys. */
 const maxLimit = 2 ** 32
 
 export const writeRead = (to: Writer, { keys, ranges }: ReadRequest): void => {
-  to.array(keys.length)
-  for (const key of keys) to.text(key)
-  to.array(ranges.length * 4)
+  beginList(to, ranges.length * 4)
   for (const { end, limit = Infinity, reverse, start } of ranges) {
     to.text(start).text(capEnd(end))
-    to.number(limit > maxLimit ? -1 : limit).boolean(reverse === true)
+    to.text(String(limit > maxLimit ? -1 : limit)).boolean(reverse === true)
   }
+  beginList(to, keys.length)
+  for (const key of keys) to.text(key)
 }
 
 export const readReply = (response: ScriptResponse, request: ReadRequest): ReadReply & CacheUpdate => {
@@ -47,7 +47,6 @@ export const readReply = (response: ScriptResponse, request: ReadRequest): ReadR
 
 /** Reads the end of a response: the versions that the cache has missed, and batches of commits with their keys. */
 export const readCacheUpdate = ({ rest, version }: ScriptResponse): CacheUpdate => {
-  rest.array()
   const from = rest.number()
   const missedUpTo = rest.number()
   const commits: Array<CommitKeys> = []

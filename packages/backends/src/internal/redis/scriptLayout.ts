@@ -2,8 +2,9 @@
  * Names the codes and positions that the Lua scripts share with each other and with the codecs. The scripts interpolate
  * them, so the server sees plain numbers, and a name costs no time.
  */
+import type { Writer } from "../shared/msgpack.ts"
 
-/** Returns the Lua expression for each field of a list, such as `r[3]` for the third name. */
+/** Returns the Lua expression for each field of a list, such as `c[3]` for the third name. */
 const fieldsOf = <const Name extends string>(
   expression: (index: number, name: Name) => string,
   names: ReadonlyArray<Name>
@@ -13,7 +14,7 @@ const fieldsOf = <const Name extends string>(
 /** The first values in the argument of all scripts, as `Server.ts` writes them. `luaOpen.ts` explains them. */
 export const argument = fieldsOf(
   (_, name) => `asked_${name}`,
-  ["deadline", "server", "history", "seenVersion", "isFull", "cacheVersion", "cacheChannels"]
+  ["deadline", "server", "history", "seenVersion", "isFull", "cacheVersion"]
 )
 
 /** Hexadecimal digits in the name of a server, which is the beginning of its `master_replid`, and of a history. */
@@ -55,11 +56,13 @@ export const requestElements = 7
 /** Stands for the client of a request if the request before it has the same. */
 export const sameClient = 1
 
-/** The check of a range, in the local `r`. `luaRanges.ts` explains the fields. */
+/** The check of a range, which begins at `BATCH[r]`. `luaRanges.ts` explains the fields. */
 export const range = fieldsOf(
-  (i) => `r[${i + 1}]`,
+  (i) => `BATCH[r + ${i}]`,
   ["start", "end", "commonBytes", "version", "after", "entries", "writers"]
 )
+
+export const rangeElements = Object.keys(range).length
 
 /** Stands in a batch for a request that the client has found invalid. */
 export const invalidRequest = 0
@@ -95,9 +98,37 @@ export const changeElements = 3
 /** Most values that one command gets from `unpack`, which fails at 8,000. */
 export const maxUnpacked = 4000
 
+/** Most elements of a list that are values of the argument itself. Lua takes fewer than 8,000, and a call has three lists. */
+export const maxInlineElements = 2000
+
+/**
+ * Begins a list in the argument of a script. Its elements follow. Redis decodes an array into a table that it has to grow
+ * again and again, so only a long list is an array.
+ */
+export const beginList = (to: Writer, length: number): void => {
+  to.number(length)
+  if (length > maxInlineElements) to.array(length)
+}
+
+/** Returns Lua that takes the next list of the argument. It sets three locals: the elements are `list[offset + 1]` to `list[last]`. */
+export const nextList = (list: string, offset: string, last: string): string => `
+local ${list}, ${offset}, ${last} = VALUES, nextValue, nextValue + VALUES[nextValue]
+if ${last} - ${offset} <= ${maxInlineElements} then nextValue = ${last} + 1
+else ${list}, ${offset}, ${last}, nextValue = VALUES[nextValue + 1], 0, VALUES[nextValue], nextValue + 2 end`
+
+/** Growing a table is slow. In a constructor, this reserves room for so many further elements. */
+export const room = (elements: number): string => Array(elements).fill("nil").join(", ")
+
+/** An empty table with room for a few keys. */
+export const smallMap = "{ _ = nil, _ = nil, _ = nil }"
+
+/** Returns Lua for the digits of a version. '%.0f' is slow, and '%d' has only 32 bits on some servers. */
+export const digitsOf = (version: string): string =>
+  `format('%d%09d', ((${version}) - (${version}) % 1e9) / 1e9, (${version}) % 1e9)`
+
 /** Bytes as escapes in a string of Lua. */
 export const luaBytes = (bytes: string): string => Array.from(bytes, (byte) => `\\${byte.charCodeAt(0)}`).join("")
 
 /** Returns Lua that runs a command on a key and the values of a list, in parts that `unpack` can take. */
 export const callInParts = (command: string, key: string, list: string): string =>
-  `for j = 1, #${list}, ${maxUnpacked} do call('${command}', ${key}, unpack(${list}, j, min(j + ${maxUnpacked - 1}, #${list}))) end`
+  `for j = 1, #${list}, ${maxUnpacked} do call('${command}', ${key}, unpack(${list}, j, j + ${maxUnpacked} > #${list} and #${list} or j + ${maxUnpacked - 1})) end`
