@@ -24,6 +24,7 @@ import type { Change, ReadRequest } from "@weft/domain/core/commits/Commit"
 import * as MachineLimits from "@weft/domain/core/commits/Limits"
 import * as Version from "@weft/domain/core/commits/Version"
 import { feed } from "@weft/domain/core/machine/MachineReads"
+import { ReadCacheBytes } from "@weft/domain/internal/client"
 import type * as StoreError from "@weft/domain/StoreError"
 import { Database, defaultWalPages } from "./internal/file/Database.ts"
 import { FileStore, defaultMaxLogBytes } from "./internal/file/FileStore.ts"
@@ -139,8 +140,9 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   const limits = MachineLimits.make(options.limits)
   const context = yield* Effect.context<never>()
   const warn = (message: string) => void Effect.runForkWith(context)(Effect.logWarning(message))
+  const cacheBytes = options.cacheBytes ?? (yield* ReadCacheBytes)
   const writer = yield* Effect.acquireRelease(
-    Effect.flatMap(open(options, limits), (store) => startWriter(store, options, warn)),
+    Effect.flatMap(open({ ...options, cacheBytes }, limits), (store) => startWriter(store, options, warn)),
     (writer) => Effect.promise(() => writer.close())
   )
   const { store } = writer

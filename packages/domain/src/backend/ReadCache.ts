@@ -79,9 +79,9 @@ const bytesOf = (entries: ReadonlyArray<Entry>): number =>
 
 const defaultBytes = 40 * 1024 * 1024
 
-/** The `maxBytes` of the caches that `ReadCache.make` makes. */
-export const ReadCacheBytes = Context.Reference<number>("@weft/domain/ReadCacheBytes", {
-  defaultValue: () => defaultBytes
+/** Replaces the default size of the read cache of each store that is opened with it. */
+export const ReadCacheBytes = Context.Reference<number | undefined>("@weft/domain/ReadCacheBytes", {
+  defaultValue: () => undefined
 })
 
 export class ReadCache implements Backend.ReadCache {

@@ -137,16 +137,15 @@ export class Target {
     return Effect.map(raiseEpoch(this.backend, above), (version) => void (this.#version = version))
   }
 
-  #commit(records: ReadonlyArray<BackupRecord>): Effect.Effect<void, StoreError> {
-    return Effect.gen({ self: this }, function* () {
-      const reads = [
-        { key: restoreMarker, version: this.#markerVersion },
-        { key: Cells.fence, version: this.#fenceVersion }
-      ]
-      const version = yield* this.#writer.commit({ base: this.#version, reads, writes: records.map(writeOf) })
-      this.#version = version ?? (yield* overtaken())
-    })
-  }
+  /** With `Effect.gen`, V8 would keep the records until a full collection (findings/node-generator-closure.sh). */
+  readonly #commit = Effect.fnUntraced({ self: this }, function* (records: ReadonlyArray<BackupRecord>) {
+    const reads = [
+      { key: restoreMarker, version: this.#markerVersion },
+      { key: Cells.fence, version: this.#fenceVersion }
+    ]
+    const version = yield* this.#writer.commit({ base: this.#version, reads, writes: records.map(writeOf) })
+    this.#version = version ?? (yield* overtaken())
+  })
 }
 
 /** Returns a version of a place in an epoch after that of `above`. */

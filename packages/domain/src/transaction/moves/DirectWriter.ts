@@ -14,6 +14,10 @@ import { SessionNames } from "../engine/SessionNames.ts"
 export const withRetries = <A>(call: () => Effect.Effect<A, StoreError>): Effect.Effect<A, StoreError> =>
   Effect.retry(Effect.suspend(call), { while: isOutage, schedule: Schedule.exponential("20 millis"), times: 8 })
 
+type Commit = (
+  checked: Pick<CommitRequest, "base" | "reads" | "writes">
+) => Effect.Effect<Version | undefined, StoreError>
+
 export class DirectWriter {
   readonly client: string
   readonly #backend: Backend["Service"]
@@ -27,15 +31,16 @@ export class DirectWriter {
     this.client = client
   }
 
-  /** Returns the version of the commit, or `undefined` after a conflict or in another epoch. Make one call at a time. */
-  commit(checked: Pick<CommitRequest, "base" | "reads" | "writes">): Effect.Effect<Version | undefined, StoreError> {
-    return Effect.gen({ self: this }, function* () {
-      const id = { client: this.client, sequence: ++this.#sequence }
-      const atMillis = yield* storeNow(this.#backend)
-      const request = { ...checked, id, resolvedBelow: id.sequence, atMillis, ranges: [] }
-      const [reply] = yield* withRetries(() => this.#backend.commit([request]))
-      if (reply?._tag === "Refused") return yield* refusedError(reply)
-      return reply?._tag === "Committed" ? reply.version : undefined
-    })
-  }
+  /**
+   * Returns the version of the commit, or `undefined` after a conflict or in another epoch. Make one call at a time.
+   * With `Effect.gen`, V8 would keep the writes until a full collection.
+   */
+  readonly commit: Commit = Effect.fnUntraced({ self: this }, function* (checked) {
+    const id = { client: this.client, sequence: ++this.#sequence }
+    const atMillis = yield* storeNow(this.#backend)
+    const request = { ...checked, id, resolvedBelow: id.sequence, atMillis, ranges: [] }
+    const [reply] = yield* withRetries(() => this.#backend.commit([request]))
+    if (reply?._tag === "Refused") return yield* refusedError(reply)
+    return reply?._tag === "Committed" ? reply.version : undefined
+  })
 }

@@ -1,0 +1,34 @@
+/** What survives V8's minor collections stays until the heap has grown severalfold, and so decides a mover's peak. */
+import { getHeapStatistics, setFlagsFromString } from "node:v8"
+import { runInNewContext } from "node:vm"
+import { expect, it } from "@effect/vitest"
+import { Effect } from "effect"
+import { Target } from "../../../src/admin/move/Target.ts"
+import { DirectWriter } from "../../../src/transaction/moves/DirectWriter.ts"
+import { makePlace } from "./World.ts"
+
+setFlagsFromString("--expose-gc")
+const collect: (options: { readonly type: "minor" }) => void = runInNewContext("gc")
+
+const [pages, pageCells, keyBytes] = [41, 500, 1_000]
+
+/** The place lacks these keys, so it keeps nothing of their deletion. */
+const makePage = () =>
+  Array.from({ length: pageCells }, (_, i) => ({ key: Buffer.alloc(keyBytes, `${i} `).toString(), value: undefined }))
+
+it.effect("a page that the mover has written does not survive a minor collection", () =>
+  Effect.gen(function* () {
+    const place = makePlace()
+    const target = new Target(place, yield* DirectWriter.make(place))
+    yield* target.inspect("mover")
+    const growths: Array<number> = []
+    for (let page = 0; page < pages; page++) {
+      const before = getHeapStatistics().used_heap_size
+      yield* Effect.suspend(() => target.write(makePage()))
+      collect({ type: "minor" })
+      growths.push(getHeapStatistics().used_heap_size - before)
+    }
+    // The median leaves out full collections and the compiler's work.
+    expect(growths.toSorted((a, b) => a - b)[pages >> 1]).toBeLessThan((pageCells * keyBytes) / 4)
+  })
+)
