@@ -147,6 +147,7 @@ const mostCalled = {
   Tx: ["transact", "transactWith", "fn", "retry", "check", "orElse", "onCommit", "live"],
   Store: ["layer", "layerMemory"],
   Migrations: ["check", "migrate"],
+  Move: ["run", "cancel"],
   AnyLock: ["withLock"],
   Lock: ["write"],
   Coordination: ["make"],

@@ -5,7 +5,7 @@ import { Context, Effect, Layer, Redacted } from "effect"
 import { SocketServer } from "effect/socket/SocketServer"
 import { expect } from "vitest"
 import * as Backends from "@weft/backends/Backends"
-import { Backend, DCounter, Move } from "@weft/domain"
+import { Backend, DCounter, Move, Store } from "@weft/domain"
 import { Value } from "@weft/domain/BackendKit"
 import { fence, sqlFence } from "@weft/domain/core/MoveCells"
 import * as StoreServer from "@weft/server/StoreServer"
@@ -53,6 +53,23 @@ for (const [name, server] of Object.entries(servers)) {
     }).pipe(Effect.scoped)
   )
 }
+
+it.live("the client of a server learns the limits of the new place", () =>
+  Effect.gen(function* () {
+    const here = yield* directory
+    const from = Backends.layer(`file:${here}/first`)
+    const to = Backends.layer(`file:${here}/next?limits.valueBytes=100000`)
+    const places = Layer.succeed(Move.Places, () => to)
+    const served = yield* Layer.build(servers.layer().pipe(Layer.provide(from), Layer.provide(places)))
+    const { port } = Context.get(served, SocketServer).address as { port: number }
+    yield* Effect.gen(function* () {
+      yield* visits.add(1)
+      yield* Move.run({ from, to, name: "next" })
+      yield* visits.add(1)
+      expect((yield* Store).capabilities.limits.valueBytes).toBe(100_000)
+    }).pipe(on(`weft://administrator@127.0.0.1:${port}`))
+  }).pipe(Effect.scoped)
+)
 
 onPostgres("weft serve", ({ address }) =>
   it.live("stops a move until it knows the new address, and then follows without its clients noticing", () =>

@@ -38,7 +38,8 @@ type State = "calm" | "suspect" | "failing" | "down" | "partial"
 
 export class OutageLog {
   label: string
-  readonly #options: Options
+  probe: Options["probe"]
+  readonly #fork: Options["fork"]
   #state: State = "calm"
   #hasFailedInRound = false
   /** Probes in a row that were answered in time. */
@@ -48,7 +49,8 @@ export class OutageLog {
 
   constructor(options: Options) {
     this.label = options.label
-    this.#options = options
+    this.probe = options.probe
+    this.#fork = options.fork
   }
 
   /** The store may be away. That is logged if it does not answer a probe. */
@@ -57,7 +59,7 @@ export class OutageLog {
     this.#state = "suspect"
     this.#why = why
     this.#answered = 0
-    this.#options.fork(this.#watch())
+    this.#fork(this.#watch())
   }
 
   /** A call is sent again, and its caller still waits. That is also logged if it goes on for `steadyRounds`. */
@@ -72,7 +74,7 @@ export class OutageLog {
     this.attemptFailed(why)
     if (this.#state !== "suspect") return
     this.#state = "failing"
-    this.#options.fork(this.#warning())
+    this.#fork(this.#warning())
   }
 
   #warning(): Effect.Effect<void> {
@@ -86,7 +88,7 @@ export class OutageLog {
       for (;;) {
         yield* Effect.sleep(roundMillis)
         const error = yield* Effect.raceFirst(
-          Effect.match(this.#options.probe, { onSuccess: () => undefined, onFailure: (failure) => failure }),
+          Effect.match(this.probe, { onSuccess: () => undefined, onFailure: (failure) => failure }),
           this.#noteLateProbe()
         )
         if (isOutage(error)) yield* this.#moveTo("down")

@@ -30,6 +30,7 @@ import {
   type Reply,
   rejectsOnlyThisCopy
 } from "@weft/domain/core/commits/Commit"
+import { epochOf } from "@weft/domain/core/commits/Version"
 import { commitUnknown, limitExceeded, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { backendLogs, makeBackendLog } from "@weft/domain/internal/client"
@@ -92,19 +93,40 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
   const clock = yield* StoreClock.make("its server")
   const { sendCommits, sendOpen, sendRead } = callsOf(client, cache, clock)
   // A server without these RPCs answers with a defect.
-  const opened = yield* ask({ tag: "Store.open", explain: notAStore }, sendOpen)
-  const { limits, protocol: _protocol, ...supported } = opened
+  const open = () => ask({ tag: "Store.open", explain: notAStore }, sendOpen)
+  const { limits, protocol: _protocol, ...supported } = yield* open()
   identity = supported.identity
   const seen = seenVersions(supported.reads === "local", leave)
 
-  const send = (request: ReadRequest, asked: CacheRequest) =>
-    ask({ tag: "Store.read" }, (sent) => seen.refuseOlder(sendRead(request, asked, sent)))
+  const capabilities = {
+    ...supported,
+    reach: "network" as const,
+    limits,
+    failoverMillis: failoverMillis(),
+    clock,
+    // The server checks the fence for its clients, which have neither the right to read it nor the next address.
+    followsMoves: true
+  }
 
-  const capabilities = { ...supported, reach: "network", limits, failoverMillis: failoverMillis(), clock } as const
+  // A new epoch may be a move to a place with other limits. An engine reads in each epoch before it writes.
+  let epoch: number | undefined
+  const renewLimits = (response: ReadResponse): Effect.Effect<ReadResponse, StoreError> => {
+    epoch ??= epochOf(response.version)
+    if (epochOf(response.version) <= epoch) return Effect.succeed(response)
+    return Effect.map(open(), (opened) => {
+      capabilities.limits = opened.limits
+      epoch = epochOf(response.version)
+      return response
+    })
+  }
+  const send = (request: ReadRequest, asked: CacheRequest) =>
+    Effect.flatMap(
+      ask({ tag: "Store.read" }, (sent) => seen.refuseOlder(sendRead(request, asked, sent))),
+      renewLimits
+    )
 
   const backend = Backend.of({
-    // The server checks the fence for its clients, which have neither the right to read it nor the next address.
-    capabilities: { ...capabilities, followsMoves: true },
+    capabilities,
     read: yield* ReadBatcher.make({ cache, send, maxCalls: maxReadCalls, maxQueueMillis: supported.maxQueueMillis }),
     readCache: cache,
     commit: committer(connection, (requests, sent) => seen.noteCommits(sendCommits(requests, sent))),

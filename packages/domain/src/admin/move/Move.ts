@@ -14,7 +14,7 @@ import { monotonicMillis } from "../../backend/StoreClock.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { DirectWriter, withRetries } from "../../transaction/moves/DirectWriter.ts"
 import { copy, Mirror, type OnCells } from "./Mirror.ts"
-import { awaitRollCall, refuseIfObjected, refuseUnfit } from "./refusals.ts"
+import { awaitRollCall, refuseIfObjected, refuseUnfit, sizeCheck } from "./refusals.ts"
 import { Source } from "./Source.ts"
 import { raiseEpoch, Target } from "./Target.ts"
 
@@ -34,7 +34,7 @@ export interface Options<E, R> {
   readonly to: Layer.Layer<Backend, E, R>
   /** The name by which processes find `to` in their `Places`. It is stored, so it must have no secret. */
   readonly name: string
-  /** Moves the store although processes could not follow, or although it shares transactions with your SQL. */
+  /** Moves the store although processes could not follow, it shares transactions with your SQL, or a cell barely fits. */
   readonly force?: boolean | undefined
   /** Runs when a phase begins, and after each of its steps. The mover waits for it. */
   readonly onProgress?: ((progress: Progress) => Effect.Effect<void>) | undefined
@@ -88,6 +88,21 @@ interface Mover {
  *   administrator. `Unavailable` if it can't finish. Also those of the Layers.
  * - Conflicts: running transactions start again, and all sessions end.
  * - Cost: reads each cell twice, or three times if the target has smaller limits. Writes it once, and reads it back.
+ *
+ * @example
+ * ```ts run
+ * import { Effect } from "effect"
+ * import { FileBackend } from "@weft/backends"
+ * import { DCounter, Move, Store } from "@weft/domain"
+ *
+ * const from = FileBackend.layer({ path: "old-place.weft" })
+ * const to = FileBackend.layer({ path: "new-place.weft" })
+ * const visits = DCounter.make("visits")
+ *
+ * await visits.add(3).pipe(Effect.provide(Store.layer(from)), Effect.runPromise)
+ * await Effect.runPromise(Move.run({ from, to, name: "new-place" }))
+ * console.log(await visits.get.pipe(Effect.provide(Store.layer(to)), Effect.runPromise)) // => 3
+ * ```
  */
 export const run = <E, R>(options: Options<E, R>): Effect.Effect<Summary, StoreError | E, R> =>
   Effect.gen(function* () {
@@ -121,6 +136,7 @@ const leave = Effect.fnUntraced(function* (mover: Mover, name: string) {
   yield* awaitRollCall(source)
   if (!force) yield* refuseIfObjected(source, force)
 
+  target.checkSizes = sizeCheck(source.backend, target.backend, force)
   const mirror = yield* Mirror.make(source, target, yield* copy(source, target, yield* begin("copy")))
   yield* mirror.compare(yield* begin("compare"))
   const onFollowed = yield* begin("follow")
@@ -197,6 +213,21 @@ const resume = Effect.fnUntraced(function* (mover: Mover) {
  *   store does not answer or refuses. Also those of the Layers.
  * - Conflicts: the next commit of each process runs again. Sessions go on.
  * - Cost: 2 commits, and it deletes each copied cell.
+ *
+ * @example
+ * ```ts run
+ * import { Effect } from "effect"
+ * import { FileBackend } from "@weft/backends"
+ * import { Move } from "@weft/domain"
+ *
+ * const from = FileBackend.layer({ path: "kept-place.weft" })
+ * const to = FileBackend.layer({ path: "unwanted-place.weft" })
+ *
+ * // This mover stops after its copy.
+ * const onProgress = ({ phase }: Move.Progress) => (phase === "compare" ? Effect.interrupt : Effect.void)
+ * await Effect.runPromiseExit(Move.run({ from, to, name: "unwanted-place", onProgress }))
+ * console.log(await Effect.runPromise(Move.cancel({ from, to }))) // => true
+ * ```
  */
 export const cancel = <E, R>(options: {
   readonly from: Layer.Layer<Backend, E, R>

@@ -25,6 +25,8 @@ const inUse = (what: string): StoreError =>
 
 export class Target {
   readonly backend: Backend["Service"]
+  /** Precedes each write. Processes write within the limits of the old place until the fence. */
+  checkSizes: (records: ReadonlyArray<BackupRecord>) => Effect.Effect<void, StoreError> = () => Effect.void
   readonly #writer: DirectWriter
   #markerVersion: Version = 0
   #fenceVersion: Version = 0
@@ -92,7 +94,8 @@ export class Target {
   }
 
   write(records: ReadonlyArray<BackupRecord>): Effect.Effect<void, StoreError> {
-    return inSteps(records, this.backend.capabilities.limits, (group) => this.#commit(group))
+    const steps = inSteps(records, this.backend.capabilities.limits, (group) => this.#commit(group))
+    return Effect.andThen(this.checkSizes(records), steps)
   }
 
   /** Puts the cleanup actions of sessions in their place, and records that the target has everything. */

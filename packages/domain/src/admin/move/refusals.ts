@@ -3,10 +3,14 @@ import * as Effect from "effect/Effect"
 import type { Backend } from "../../backend/Backend.ts"
 import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { format } from "../../core/keys/KeyDecode.ts"
 import * as Cells from "../../core/MoveCells.ts"
 import * as SessionCells from "../../core/sessions/SessionCells.ts"
 import { restoreMarker } from "../../core/SystemKeys.ts"
+import { maxRecordBytes } from "../../jobs/stored/JobCells.ts"
+import { reservedKeyBytes } from "../../jobs/stored/newJob.ts"
 import { isInMemory } from "../../transaction/moves/Forwarding.ts"
+import type { BackupRecord } from "../backup/backupFormat.ts"
 import { allKeys, forEachPage } from "../backup/copyStore.ts"
 import { checkLimits } from "../backup/Restorer.ts"
 import type { OnCells } from "./Mirror.ts"
@@ -36,6 +40,33 @@ const poll = Effect.fnUntraced(function* <A>(read: Effect.Effect<A, StoreError>,
   }
 })
 
+/** The most room that a collection leaves below a limit when it adds an item, in bytes. */
+const reservedBytes = { keyBytes: reservedKeyBytes, valueBytes: maxRecordBytes }
+
+/**
+ * Returns a check that cells fit into the target. The key and the value of an item grow when a worker takes it. If they
+ * had no room for that, the item would block its queue.
+ */
+export const sizeCheck = (from: Service, to: Service, force: boolean) => {
+  const { limits } = to.capabilities
+  const smaller = (["keyBytes", "valueBytes"] as const).filter((name) => limits[name] < from.capabilities.limits[name])
+  return Effect.fnUntraced(function* (records: ReadonlyArray<BackupRecord>) {
+    yield* checkLimits(records, limits)
+    if (force) return
+    for (const name of smaller) {
+      const maxBytes = Math.max(limits[name] - reservedBytes[name], limits[name] / 2)
+      const tight = records.find(
+        ({ key, value }) => value && (name === "keyBytes" ? key.length : value.size) > maxBytes
+      )
+      if (tight !== undefined)
+        return yield* needsForce(
+          `${format(tight.key)} has little room to grow in the target, whose ${name} is ${limits[name]}`,
+          "Raise that limit, or force the move if only maps and sets have such large entries"
+        )
+    }
+  })
+}
+
 /** Fails if the target can't take the place of the source. */
 export const refuseUnfit = Effect.fnUntraced(function* (from: Service, to: Service, force: boolean, onCells: OnCells) {
   for (const backend of [from, to]) {
@@ -59,11 +90,12 @@ export const refuseUnfit = Effect.fnUntraced(function* (from: Service, to: Servi
     .filter((name) => limits[name] < from.capabilities.limits[name])
     .map((name) => `${name} is ${limits[name]}`)
   if (smaller.length === 0) return
-  // Each kind of store has other defaults, so a smaller limit is a reason only if a cell exceeds it.
-  yield* forEachPage(from, allKeys, ({ records }) =>
-    Effect.flatMap(checkLimits(records, limits), () => onCells(records.length))
+  // Each kind of store has other defaults, so a smaller limit is a reason only if a cell does not fit.
+  const check = sizeCheck(from, to, force)
+  yield* forEachPage(from, allKeys, ({ records }) => Effect.flatMap(check(records), () => onCells(records.length)))
+  yield* Effect.logWarning(
+    `The target has smaller limits: ${smaller.join(", ")}. All that the store has now fits, but larger writes will fail there`
   )
-  yield* Effect.logWarning(`The target has smaller limits: ${smaller.join(", ")}. All that the store has now fits`)
 })
 
 /** Waits until each session has sent a heartbeat since the copy was announced. One that stays silent counts as dead. */

@@ -49,7 +49,7 @@ const maxJobIdCharacters = 1_000
  * Bytes of `keyBytes` that an id must leave for the other parts of an entry's key, but at most half of `keyBytes`. This
  * matters on stores with short keys.
  */
-const reservedKeyBytes = 1_024
+export const reservedKeyBytes = 1_024
 
 /** Most characters of the name of a job. */
 const maxJobNameCharacters = 100

@@ -12,8 +12,10 @@ import * as Effect from "effect/Effect"
 import * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import type { Backend, Capabilities, ReadCache } from "../../backend/Backend.ts"
+import { backendLogs } from "../../backend/backendLogs.ts"
 import { descriptionsOf } from "../../backend/copies.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { askForTime } from "../../backend/storeTime.ts"
 import type {
   AskedId,
   Change,
@@ -69,6 +71,9 @@ class Forwarding {
   constructor(first: Service, scope: Scope.Scope, context: Context.Context<never>) {
     const where = (this.#where = new Whereabouts(first, scope, context, () => {
       Object.assign(this.backend, membersOf(where.place.backend, first))
+      // Engines still report to the log of an earlier place, which may be up while the store is down, or the reverse.
+      const log = backendLogs.get(where.place.origin?.place.backend)
+      if (log !== undefined) log.probe = askForTime(this.backend)
     }))
     this.backend = {
       ...first,

@@ -1,6 +1,7 @@
 /** Each rule of a move by itself. `moves.simulation.test.ts` has them together, under faults. */
-import { Effect, Fiber, Layer, Option, Schema, type Scope, Stream } from "effect"
+import { Effect, Fiber, Layer, Logger, Option, References, Schema, type Scope, Stream } from "effect"
 import { expect, it } from "vitest"
+import { backendLogs, makeBackendLog } from "../../../src/backend/backendLogs.ts"
 import { commitUnknown, unavailable } from "../../../src/backend/errors.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import type { Write } from "../../../src/core/commits/Commit.ts"
@@ -10,7 +11,7 @@ import { claimOf, fence, fenceOf } from "../../../src/core/MoveCells.ts"
 import { restoreMarker } from "../../../src/core/SystemKeys.ts"
 import { jsonValue } from "../../../src/core/values/JsonValue.ts"
 import { fromCounter } from "../../../src/core/values/Value.ts"
-import { Backend, Backup, DCounter, DMap, Lock, type Move, Store } from "../../../src/index.ts"
+import { Backend, Backup, DCounter, DMap, DQueue, Lock, type Move, Store } from "../../../src/index.ts"
 import * as Sessions from "../../../src/sessions/Sessions.ts"
 import { DirectWriter } from "../../../src/transaction/moves/DirectWriter.ts"
 import { forwarding } from "../../../src/transaction/moves/Forwarding.ts"
@@ -133,6 +134,52 @@ test("an unfit target is refused, and neither place changes", function* (world, 
   }
   yield* Effect.all([run(notes.set(0, "short")), world.move("a", "small"), run(visits.get)])
   expect((yield* run(Store)).capabilities.limits.valueBytes).toBe(4_000)
+})
+
+const mails = DQueue.make("mails", { value: Schema.String })
+const tightWrites = {
+  keyBytes: DMap.make("pages", { key: Schema.String, value: Schema.Int }).set("x".repeat(1_980), 1),
+  valueBytes: mails.offer("x".repeat(1_990))
+}
+for (const [limit, write] of Object.entries(tightWrites)) {
+  test(`a cell without room below the target's ${limit} moves only if forced`, function* (world, run) {
+    world.places["b"] = makePlace({ limits: { [limit]: 2_000 } })
+    yield* run(write)
+    expect(yield* refusalOf(world.move("a", "b"))).toContain(`little room to grow in the target, whose ${limit}`)
+    expect(yield* world.cellsOf("b")).toEqual([])
+    yield* world.move("a", "b", { force: true })
+  })
+}
+
+for (const phase of ["copy", "follow"] as const) {
+  test(`a write at "${phase}" that does not fit the target stops the move, and is kept`, function* (world, run) {
+    world.places["b"] = makePlace({ limits: { valueBytes: 2_000 } })
+    for (const [reason, length] of Object.entries({ "too large for the store": 3_000, "little room": 1_990 })) {
+      const { wake } = yield* world.stopAt(phase)
+      yield* run(notes.set(0, "x".repeat(length)))
+      expect(yield* refusalOf(wake)).toContain(reason)
+      expect(yield* run(notes.get(0))).toEqual(Option.some("x".repeat(length)))
+      yield* run(notes.set(0, "short"))
+    }
+    yield* world.move("a", "b")
+  })
+}
+
+test("after a move, an outage ends in the log when the new place answers", function* (world) {
+  const lines: Array<string> = []
+  const log = yield* makeBackendLog(Effect.void).pipe(
+    Effect.provide(Logger.layer([Logger.make(({ message }) => lines.push(String(message)))])),
+    Effect.provideService(References.MinimumLogLevel, "Info")
+  )
+  backendLogs.set(world.places["a"]!, log)
+  const link = new Link()
+  const run = yield* world.start("logging", { link })
+  yield* Effect.all([world.move("a", "b"), run(visits.get), link.gate.close])
+  log.callFailed("away")
+  yield* Effect.sleep("1 minute")
+  const duringOutage = lines.splice(0)
+  yield* Effect.andThen(link.gate.open, Effect.sleep("1 minute"))
+  expect([duringOutage, lines]).toEqual([[expect.stringContaining("fail")], [expect.stringContaining("succeed again")]])
 })
 
 for (const phase of ["copy", "compare", "follow", "fence"] as const) {
