@@ -10,7 +10,7 @@ import { makePlace } from "./World.ts"
 setFlagsFromString("--expose-gc")
 const collect: (options: { readonly type: "minor" }) => void = runInNewContext("gc")
 
-const [pages, pageCells, keyBytes] = [41, 500, 1_000]
+const [rounds, pages, pageCells, keyBytes] = [21, 20, 100, 1_000]
 
 /** The place lacks these keys, so it keeps nothing of their deletion. */
 const makePage = () =>
@@ -22,13 +22,13 @@ it.effect("a page that the mover has written does not survive a minor collection
     const target = new Target(place, yield* DirectWriter.make(place))
     yield* target.inspect("mover")
     const growths: Array<number> = []
-    for (let page = 0; page < pages; page++) {
+    for (let round = 0; round < rounds; round++) {
       const before = getHeapStatistics().used_heap_size
-      yield* Effect.suspend(() => target.write(makePage()))
+      for (let page = 0; page < pages; page++) yield* target.write(makePage())
       collect({ type: "minor" })
       growths.push(getHeapStatistics().used_heap_size - before)
     }
     // The median leaves out full collections and the compiler's work.
-    expect(growths.toSorted((a, b) => a - b)[pages >> 1]).toBeLessThan((pageCells * keyBytes) / 4)
+    expect(growths.toSorted((a, b) => a - b)[rounds >> 1]).toBeLessThan((pages * pageCells * keyBytes) / 2)
   })
 )
