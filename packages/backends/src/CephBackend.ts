@@ -17,7 +17,6 @@ import { rules } from "@weft/domain/core/commits/Apply"
 import type { Change, CommitRequest, ReadReply, ReadRequest, Reply } from "@weft/domain/core/commits/Commit"
 import * as MachineLimits from "@weft/domain/core/commits/Limits"
 import { feed } from "@weft/domain/core/machine/MachineReads"
-import { ReadCacheBytes } from "@weft/domain/internal/client"
 import { unavailable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { CephStore, type Settings } from "./internal/ceph/CephStore.ts"
@@ -72,8 +71,7 @@ const options: Config.Config<Options> = Config.all({
  */
 export const make = Effect.fnUntraced(function* (options: Options) {
   yield* checkFormat
-  const cacheBytes = options.cacheBytes ?? (yield* ReadCacheBytes)
-  const store = yield* open({ ...options, cacheBytes }, yield* MayCreate)
+  const store = yield* open(options, yield* MayCreate)
   const commit = (requests: ReadonlyArray<CommitRequest>) => commitBatch(store, requests)
   return Backend.of({
     capabilities: {

@@ -83,7 +83,7 @@ const bytesOf = (entries: ReadonlyArray<Entry>): number =>
 
 const defaultBytes = 40 * 1024 * 1024
 
-/** Replaces the default size of the read cache of each store that is opened with it. */
+/** Replaces the default size of the caches that `ReadCache.make` makes, and of the cache of a file. */
 export const ReadCacheBytes = Context.Reference<number | undefined>("@weft/domain/ReadCacheBytes", {
   defaultValue: () => undefined
 })

@@ -22,6 +22,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { storeNow } from "../../backend/storeTime.ts"
 import { scan } from "../../transaction/scan.ts"
 import type { Change, Range } from "../../core/commits/Commit.ts"
+import { makeRecord } from "../../core/commits/shortLived.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import * as InboxCells from "../../core/InboxCells.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
@@ -140,7 +141,7 @@ const pageReader = (backend: Backend["Service"], last = allKeys.end, wanted = 16
       Effect.map(
         backend.read({ keys: [], ranges: [{ start: position.from, end: last, limit }] }),
         ({ ranges, version }) => {
-          const records = ranges[0]!.map(({ cell, key }) => ({ key, value: cell.value }))
+          const records = ranges[0]!.map(({ cell, key }) => makeRecord(key, cell.value))
           const end = records.length < limit ? last : successor(records.at(-1)!.key)
           const bytes = records.reduce((sum, record) => sum + bytesOf(record), 1)
           wanted = Math.min(maxPageCells, 2 * limit, Math.ceil((limit * pageBytes) / bytes))
@@ -190,7 +191,7 @@ const lastFrames = (backend: Backend["Service"], buffer: ChangeBuffer): Stream.S
       })
     )
   return Stream.flatMap(scan(backend, [InboxCells.all], buffer.version), ({ entries, isFirst, isLast, version }) => {
-    const rows: Frame = { _tag: "Records", records: entries.map(({ cell, key }) => ({ key, value: cell.value })) }
+    const rows: Frame = { _tag: "Records", records: entries.map(({ cell, key }) => makeRecord(key, cell.value)) }
     const end = Effect.map(storeNow(backend), (takenMillis): Frame => ({ _tag: "End", version, takenMillis }))
     return (isFirst ? changesUpTo(version) : Stream.empty).pipe(
       Stream.concat(Stream.succeed(rows)),

@@ -5,6 +5,7 @@ import * as Stream from "effect/Stream"
 import { corrupt, unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range } from "../../core/commits/Commit.ts"
+import { makePair, makeRecord } from "../../core/commits/shortLived.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import * as InboxCells from "../../core/InboxCells.ts"
 import type { Key } from "../../core/keys/Key.ts"
@@ -27,7 +28,7 @@ const leftBehind = [moves, restoreMarker, shared.priority]
 const isCopied = ({ key }: BackupRecord): boolean => !leftBehind.some((prefix) => key.startsWith(prefix))
 
 const write = (target: Target, records: ReadonlyArray<BackupRecord>) =>
-  target.write(records.filter(isCopied).map(({ key, value }) => ({ key: stagedKey(key), value })))
+  target.write(records.filter(isCopied).map(({ key, value }) => makeRecord(stagedKey(key), value)))
 
 const isSame = (a: Uint8Array | undefined, b: Uint8Array): boolean => {
   if (a?.length !== b.length) return false
@@ -120,7 +121,7 @@ export class Mirror {
   compare(onCells: OnCells): Effect.Effect<void, StoreError> {
     const comparePage = Effect.fnUntraced({ self: this }, function* (page: Page) {
       const changed = yield* this.advanceTo(page.version)
-      const differing = new Map(page.records.map(({ key, value }) => [key, value]))
+      const differing = new Map(page.records.map(({ key, value }) => makePair(key, value)))
       const readBack = ({ records }: Page) =>
         Effect.sync(() => {
           for (const { key, value } of records) {

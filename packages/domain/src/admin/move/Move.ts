@@ -58,8 +58,8 @@ const maxFencedMillis = 10_000
 /** How long a mover that fails or is interrupted tries to lift its fence, in milliseconds. */
 const liftMillis = 5_000
 
-/** A mover reads nothing from a cache, and V8 lets the heap grow to four times what a process keeps. In bytes. */
-const cacheBytes = 256 * 1024
+/** A mover reads nothing from a cache. One that held a whole page could begin pretenuring (`shortLived.ts`). In bytes. */
+const cacheBytes = 16 * 1024
 
 const open = Effect.fnUntraced(function* <E, R>(layer: Layer.Layer<Backend, E, R>) {
   const given = Context.get(yield* Effect.provideService(Layer.build(layer), ReadCacheBytes, cacheBytes), Backend)

@@ -7,6 +7,7 @@ import type { Backend } from "../../backend/Backend.ts"
 import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range, Write } from "../../core/commits/Commit.ts"
+import { makeDelete, makeRecord, makeSet } from "../../core/commits/shortLived.ts"
 import { epochOf, type Version } from "../../core/commits/Version.ts"
 import * as Cells from "../../core/MoveCells.ts"
 import { restoreMarker } from "../../core/SystemKeys.ts"
@@ -17,8 +18,7 @@ import { forEachPage } from "../backup/copyStore.ts"
 import { deletedRanges, firstCells, inSteps, staged } from "../backup/Restorer.ts"
 import { overtaken, type Source } from "./Source.ts"
 
-const writeOf = ({ key, value }: BackupRecord): Write =>
-  value === undefined ? { _tag: "Delete", key } : { _tag: "Set", key, value }
+const writeOf = ({ key, value }: BackupRecord): Write => (value === undefined ? makeDelete(key) : makeSet(key, value))
 
 const inUse = (what: string): StoreError =>
   invalidInput(`The target of the move ${what}. Nothing was copied. Name an empty store`)
@@ -89,7 +89,7 @@ export class Target {
 
   #clear(range: Range): Effect.Effect<void, StoreError> {
     return forEachPage(this.backend, range, ({ records }) =>
-      this.write(records.map(({ key }) => ({ key, value: undefined })))
+      this.write(records.map(({ key }) => makeRecord(key, undefined)))
     )
   }
 

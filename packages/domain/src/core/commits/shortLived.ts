@@ -8,13 +8,15 @@
  */
 import type { Key } from "../keys/Key.ts"
 import type { Value } from "../values/Value.ts"
-import type { Cell, Entry, KeyChange, Set } from "./Commit.ts"
+import type { Cell, Delete, Entry, KeyChange, Set } from "./Commit.ts"
 import type { Version } from "./Version.ts"
 
 const cellTemplate = { value: undefined, version: 0 }
 const entryTemplate = { key: "", cell: undefined }
 const changeTemplate = { key: "", before: undefined, after: undefined }
 const setTemplate = { _tag: "Set", key: "", value: undefined } as const
+const deleteTemplate = { _tag: "Delete", key: "" } as const
+const recordTemplate = { key: "", value: undefined }
 const pairTemplate: ReadonlyArray<unknown> = [undefined, undefined]
 
 export const makeCell = (value: Value, version: Version): { -readonly [K in keyof Cell]: Cell[K] } => ({
@@ -33,6 +35,11 @@ export const makeChange = (key: Key, before: Cell | undefined, after: Cell | und
 })
 
 export const makeSet = (key: Key, value: Value): Set => ({ ...setTemplate, key, value })
+
+export const makeDelete = (key: Key): Delete => ({ ...deleteTemplate, key })
+
+/** A record of a backup or a move. */
+export const makeRecord = (key: Key, value: Value | undefined) => ({ ...recordTemplate, key, value })
 
 export const makePair = <A, B>(first: A, second: B): readonly [A, B] => {
   const pair = pairTemplate.slice()
