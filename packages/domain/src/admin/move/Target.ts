@@ -7,6 +7,7 @@ import type { Backend } from "../../backend/Backend.ts"
 import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range, Write } from "../../core/commits/Commit.ts"
+import { makeDelete, makeRecord, makeSet } from "../../core/commits/shortLived.ts"
 import { epochOf, type Version } from "../../core/commits/Version.ts"
 import * as Cells from "../../core/MoveCells.ts"
 import { restoreMarker } from "../../core/SystemKeys.ts"
@@ -17,14 +18,15 @@ import { forEachPage } from "../backup/copyStore.ts"
 import { deletedRanges, firstCells, inSteps, staged } from "../backup/Restorer.ts"
 import { overtaken, type Source } from "./Source.ts"
 
-const writeOf = ({ key, value }: BackupRecord): Write =>
-  value === undefined ? { _tag: "Delete", key } : { _tag: "Set", key, value }
+const writeOf = ({ key, value }: BackupRecord): Write => (value === undefined ? makeDelete(key) : makeSet(key, value))
 
 const inUse = (what: string): StoreError =>
   invalidInput(`The target of the move ${what}. Nothing was copied. Name an empty store`)
 
 export class Target {
   readonly backend: Backend["Service"]
+  /** Precedes each write. Processes write within the limits of the old place until the fence. */
+  checkSizes: (records: ReadonlyArray<BackupRecord>) => Effect.Effect<void, StoreError> = () => Effect.void
   readonly #writer: DirectWriter
   #markerVersion: Version = 0
   #fenceVersion: Version = 0
@@ -87,12 +89,13 @@ export class Target {
 
   #clear(range: Range): Effect.Effect<void, StoreError> {
     return forEachPage(this.backend, range, ({ records }) =>
-      this.write(records.map(({ key }) => ({ key, value: undefined })))
+      this.write(records.map(({ key }) => makeRecord(key, undefined)))
     )
   }
 
   write(records: ReadonlyArray<BackupRecord>): Effect.Effect<void, StoreError> {
-    return inSteps(records, this.backend.capabilities.limits, (group) => this.#commit(group))
+    const steps = inSteps(records, this.backend.capabilities.limits, (group) => this.#commit(group))
+    return Effect.andThen(this.checkSizes(records), steps)
   }
 
   /** Puts the cleanup actions of sessions in their place, and records that the target has everything. */
@@ -137,16 +140,15 @@ export class Target {
     return Effect.map(raiseEpoch(this.backend, above), (version) => void (this.#version = version))
   }
 
-  #commit(records: ReadonlyArray<BackupRecord>): Effect.Effect<void, StoreError> {
-    return Effect.gen({ self: this }, function* () {
-      const reads = [
-        { key: restoreMarker, version: this.#markerVersion },
-        { key: Cells.fence, version: this.#fenceVersion }
-      ]
-      const version = yield* this.#writer.commit({ base: this.#version, reads, writes: records.map(writeOf) })
-      this.#version = version ?? (yield* overtaken())
-    })
-  }
+  /** With `Effect.gen`, V8 would keep the records until a full collection (findings/node-generator-closure.sh). */
+  readonly #commit = Effect.fnUntraced({ self: this }, function* (records: ReadonlyArray<BackupRecord>) {
+    const reads = [
+      { key: restoreMarker, version: this.#markerVersion },
+      { key: Cells.fence, version: this.#fenceVersion }
+    ]
+    const version = yield* this.#writer.commit({ base: this.#version, reads, writes: records.map(writeOf) })
+    this.#version = version ?? (yield* overtaken())
+  })
 }
 
 /** Returns a version of a place in an epoch after that of `above`. */
