@@ -146,11 +146,13 @@ export class CacheInterest {
     this.missedVersion = to
     if (!asked.includes(everything)) {
       this.filteredVersion = to
-      for (const used of asked === named ? unheard : this.outside(asked)) used.since = to
+      const missed = asked === named ? unheard : this.outside(asked)
+      for (let i = 0; i < missed.length; i++) missed[i]!.since = to
     }
     let spared = (to - from) * commitBytes
     if (commits.length > 0) spared += this.chargeKeys(heard, commits)
-    for (const used of heard) {
+    for (let i = 0; i < heard.length; i++) {
+      const used = heard[i]!
       spared -= used.channel.length
       this.addCredit(used, -searchCost / heard.length)
     }

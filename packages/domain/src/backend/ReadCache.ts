@@ -278,7 +278,8 @@ export class ReadCache implements Backend.ReadCache {
   /** The cells that a request leaves at its version, as far as the cache can tell at the version before. */
   private writtenBy(writes: ReadonlyArray<Write>, version: Version): ReadonlyMap<Key, Cell> | undefined {
     const written = new Map<Key, Cell>()
-    for (const write of writes) {
+    for (let i = 0; i < writes.length; i++) {
+      const write = writes[i]!
       if (write._tag === "Set") written.set(write.key, { value: write.value, version })
       else if (write._tag === "Delete") written.set(write.key, { value: absent, version })
       else if (write._tag === "Append") {

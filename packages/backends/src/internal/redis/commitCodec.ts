@@ -60,7 +60,7 @@ export const writeBatch = (
     else to.number(invalidRequest)
   }
   beginList(to, needs.keys.size)
-  for (const key of needs.keys.keys()) to.text(key)
+  needs.keys.forEach((_, key) => to.text(key))
   to.boolean(needs.hasRanges).boolean(needs.hasTakes)
 }
 
@@ -85,7 +85,7 @@ const requestLength = ({ ranges, reads, writes }: Commit.CommitRequest): number 
 
 const writesLength = (writes: ReadonlyArray<Commit.Write>): number => {
   let length = 0
-  for (const { _tag } of writes) length += writeElements[_tag]
+  for (let i = 0; i < writes.length; i++) length += writeElements[writes[i]!._tag]
   return length
 }
 
@@ -104,16 +104,17 @@ const writeRequest = (
   to.number(request.base).number(request.atMillis)
   to.boolean(request.seal === true)
   to.number(reads.length * readElements)
-  for (const { after, key, version } of reads) {
+  for (let i = 0; i < reads.length; i++) {
+    const { after, key, version } = reads[i]!
     to.number(needs.numberOf(key))
     if (after === undefined) to.number(version).number(noRequest)
     else to.number(existsAfter(batch[after]!, key)).number(after)
   }
   to.number(ranges.length * rangeElements)
   needs.hasRanges ||= ranges.length > 0
-  for (const range of ranges) writeRange(to, batch, range)
+  for (let i = 0; i < ranges.length; i++) writeRange(to, batch, ranges[i]!)
   to.number(writesLength(writes))
-  for (const write of writes) writeWrite(to, write, needs)
+  for (let i = 0; i < writes.length; i++) writeWrite(to, writes[i]!, needs)
 }
 
 const writeRange = (to: Writer, batch: ReadonlyArray<Commit.CommitRequest>, range: Commit.RangeCheck): void => {

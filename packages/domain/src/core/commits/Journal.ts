@@ -447,7 +447,7 @@ export class Journal {
   writes(): Array<Write> {
     const { deletedRanges, entries, takes } = this
     if (deletedRanges === undefined && takes === undefined && this.writeCount === 1) {
-      for (const entry of entries) if (entry.kind !== WriteKind.none) return [writeOf(entry)]
+      for (let i = 0; i < entries.length; i++) if (entries[i]!.kind !== WriteKind.none) return [writeOf(entries[i]!)]
     }
     // Allocated at its final length. An array that grows by itself would allocate room for 17.
     const writes: Array<Write> = new Array((deletedRanges?.length ?? 0) + this.writeCount)
@@ -467,8 +467,9 @@ export class Journal {
 
   /** Returns the entries that were read. */
   reads(): ReadonlyArray<JournalEntry> {
+    const { entries } = this
     const reads: Array<JournalEntry> = []
-    for (const entry of this.entries) if (entry.read) reads.push(entry)
+    for (let i = 0; i < entries.length; i++) if (entries[i]!.read) reads.push(entries[i]!)
     return reads
   }
 

@@ -341,8 +341,7 @@ export class GroupCommit {
     if (!this.isDue) return
     const length = nextBatchLength(this.queue, this.engine.limits, this.throttle?.maxBatchLength)
     const knownVersion = Math.max(this.noticedVersion, this.speculativeReads.version)
-    const isWhole = length === this.queue.length
-    const front = isWhole ? this.queue : this.queue.slice(0, length)
+    const front = length === this.queue.length ? this.queue : this.queue.slice(0, length)
     const footprint = this.inFlight.length === 0 ? undefined : new BatchFootprint(front, knownVersion)
     const earlier = footprint && this.inFlight.findLast((batch) => footprint.dependsOn(batch.footprint))
     if (earlier !== undefined) {
@@ -350,7 +349,7 @@ export class GroupCommit {
       return
     }
     const { commits, refused, requests } = this.makeRequests(front)
-    this.queue = isWhole ? [] : this.queue.slice(length)
+    removeFirst(this.queue, length)
     const batch = commits.length === 0 ? undefined : new Batch(commits, knownVersion, footprint)
     // The transactions of refused commits continue as soon as they are notified, and must then see that this batch is
     // in flight.
@@ -438,7 +437,8 @@ export class GroupCommit {
     const commits: Array<PendingCommit> = []
     const requests: Array<CommitRequest> = []
     const refused: Array<PendingCommit> = []
-    for (const pending of queued) {
+    for (let i = 0; i < queued.length; i++) {
+      const pending = queued[i]!
       const request = this.requestOf(pending, commits, resolvedBelow, nowMillis)
       if ("writes" in request) {
         commits.push(pending)
@@ -528,7 +528,7 @@ export class GroupCommit {
   /** Rejects the queued commits that have read from a failed commit. Then notifies the transactions of all. */
   private notifyAll(resolved: ReadonlyArray<PendingCommit>): void {
     const all = resolved.some(hasMisledReaders) ? [...resolved, ...this.rejectMisled()] : resolved
-    for (const pending of all) pending.notifyObservers()
+    for (let i = 0; i < all.length; i++) all[i]!.notifyObservers()
   }
 
   private rejectMisled(): ReadonlyArray<PendingCommit> {

@@ -221,7 +221,8 @@ export const checksOf = (
   earlier: ReadonlyArray<PendingCommit>
 ): Pick<CommitRequest, "reads" | "ranges"> | Stale => {
   const reads: Array<ReadCheck> = []
-  for (const entry of pending.reads) {
+  for (let i = 0; i < pending.reads.length; i++) {
+    const entry = pending.reads[i]!
     const { key } = entry
     const dependency = dependencyOf(entry)
     invariant(
@@ -233,7 +234,8 @@ export const checksOf = (
     else return overwrittenBy({ key })
   }
   const ranges: Array<RangeCheck> = []
-  for (const range of pending.ranges) {
+  for (let i = 0; i < pending.ranges.length; i++) {
+    const range = pending.ranges[i]!
     const check = rangeCheckOf(pending, range, earlier.length)
     if (check === undefined) return { keys: [], ranges: [], local: true }
     ranges.push(check)

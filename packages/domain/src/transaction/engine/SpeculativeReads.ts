@@ -342,7 +342,8 @@ export class SpeculativeReads {
     invariant(pending.lineage === undefined || this.isReadable(pending), "no commit continues a lineage that has ended")
     if (this.unindexed.push(pending) > maxUnindexedCommits) this.indexWrites()
     this.recent.push(pending)
-    for (const write of pending.writes) {
+    for (let i = 0; i < pending.writes.length; i++) {
+      const write = pending.writes[i]!
       if (!("key" in write) || !this.rows.has(write.key)) continue
       const newest = this.unacknowledged.get(write.key)!
       if (!newest.isKnown) computeValue(newest, this.rows.get(write.key)?.cell)

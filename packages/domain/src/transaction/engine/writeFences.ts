@@ -55,7 +55,8 @@ interface Fenced {
 export const checkWriteFences = (attempt: Fenced, sync?: SyncLane): void => {
   const { journal, writeFences } = attempt
   if (writeFences === undefined) return
-  for (const { cell, key } of writeFences) {
+  for (let i = 0; i < writeFences.length; i++) {
+    const { cell, key } = writeFences[i]!
     if (sync === undefined && journal.find(key)?.read !== true) {
       journal.addRead(key, cell)
       continue
