@@ -54,7 +54,7 @@ for (const [name, server] of Object.entries(servers)) {
   )
 }
 
-it.live("the client of a server learns the limits of the new place", () =>
+it.live.each(["busy", "idle"])("the %s client of a server learns the limits of the new place", (client) =>
   Effect.gen(function* () {
     const here = yield* directory
     const from = Backends.layer(`file:${here}/first`)
@@ -63,7 +63,7 @@ it.live("the client of a server learns the limits of the new place", () =>
     const served = yield* Layer.build(servers.layer().pipe(Layer.provide(from), Layer.provide(places)))
     const { port } = Context.get(served, SocketServer).address as { port: number }
     yield* Effect.gen(function* () {
-      yield* visits.add(1)
+      if (client === "busy") yield* visits.add(1)
       yield* Move.run({ from, to, name: "next" })
       yield* visits.add(1)
       expect((yield* Store).capabilities.limits.valueBytes).toBe(100_000)

@@ -68,6 +68,7 @@ export interface Options {
  * - Errors: `Unavailable` if the server does not answer or serves no store. `Denied` if it refuses the caller, or has
  *   no protocol in common with it.
  * - Cost: 1 round trip to open. A batch of commits is 1 round trip, and so is a read that the cache can't answer.
+ *   If the store has ever moved or begun a new epoch, the first read in each epoch takes 1 more.
  */
 export const layer = (options: Options = {}): Layer.Layer<Backend, StoreError, RpcClient.Protocol> =>
   Layer.effect(Backend, make(options))
@@ -109,9 +110,9 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
   }
 
   // A new epoch may be a move to a place with other limits. An engine reads in each epoch before it writes.
-  let epoch: number | undefined
+  // The store may also move before the first read, so the first limits count only for the first epoch.
+  let epoch = 0
   const renewLimits = (response: ReadResponse): Effect.Effect<ReadResponse, StoreError> => {
-    epoch ??= epochOf(response.version)
     if (epochOf(response.version) <= epoch) return Effect.succeed(response)
     return Effect.map(open(), (opened) => {
       capabilities.limits = opened.limits
