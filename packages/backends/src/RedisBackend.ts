@@ -158,7 +158,11 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
     commit,
     changes: (request) => Stream.tapError(changes(request), warnIfDenied),
     outcome: (id) => outcome(commit, id),
-    raiseEpoch: (above) => Effect.flatMap(epochAfter(above), () => server.raiseEpoch(above, asStoreError)),
+    raiseEpoch: (above) =>
+      Effect.flatMap(epochAfter(above), () => server.raiseEpoch(above, asStoreError)).pipe(
+        // A move ends with a new epoch. If a crash lost its fence, the old place would take writes again.
+        Effect.andThen(Effect.promise(() => connection.health.requestSnapshot()))
+      ),
     readCache: cache
   })
   return backendLogs.set(backend, server.log)

@@ -80,7 +80,12 @@ export class Health {
       this.checkServer()
     ])
     const warnings: Array<string> = []
-    if (!this.hasSafeSettings)
+    // Each supported version has `maxmemory-clients`, so without it `CONFIG` is forbidden.
+    if (!this.hasSafeSettings && clientsLimit === undefined)
+      warnings.push(
+        "Weft can't check whether a crash or a failover of the server can lose acknowledged commits. Give its user +config|get +bgrewriteaof, or make sure of appendonly yes and appendfsync always yourself."
+      )
+    else if (!this.hasSafeSettings)
       warnings.push(
         "A crash or a failover of the server can lose acknowledged commits. Set appendonly yes, appendfsync always and no-appendfsync-on-rewrite no to keep them."
       )
@@ -94,6 +99,15 @@ export class Health {
       nodeTimeoutMillis: timeout === undefined ? undefined : Number(timeout),
       warnings
     }
+  }
+
+  /**
+   * A server that keeps only snapshots may not save for an hour. This asks it to begin now, and does not wait. Does nothing
+   * if the user lacks the right, or if the server is saving already.
+   */
+  async requestSnapshot(): Promise<void> {
+    const [appends, saves] = await Promise.all([readSetting(this.ask, "appendonly"), readSetting(this.ask, "save")])
+    if (appends === "no" && saves !== undefined) await this.ask(["BGSAVE"]).catch(() => "")
   }
 
   /** Called when a store has met this server. If it is another one than before, the check starts over. */

@@ -85,6 +85,10 @@ export const refuseUnfit = Effect.fnUntraced(function* (from: Service, to: Servi
       "The store shares transactions with your SQL (PostgresTx or add_job), and your tables would stay behind",
       "Force the move if these calls may fail from then on"
     )
+  if (from.capabilities.durability === "memory")
+    yield* Effect.logWarning(
+      "The old place may lose its last commits in a crash, and with them the fence of this move. A process with the old address would then use the old data. So give all processes the new address soon"
+    )
   const { limits } = to.capabilities
   const smaller = (["keyBytes", "valueBytes", "requestBytes", "requestWrites", "deleteRangeKeys"] as const)
     .filter((name) => limits[name] < from.capabilities.limits[name])

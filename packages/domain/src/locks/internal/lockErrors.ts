@@ -25,7 +25,7 @@ const placeOf = (what: string, nodes: ReadonlyArray<Key>): string => `${nodes.ma
 export const lost = (what: string, nodes: ReadonlyArray<Key> = []): Lock.LockError =>
   new Lock.LockError({
     reason: new Lock.LockLost({
-      message: `The ${nodes.length === 0 ? what : `lock on ${placeOf(what, nodes)}`} was lost, because its session ended: its lease ran out, its user lost a right, or the store may have lost commits. Nothing that ran under it after that was committed. Take it again`
+      message: `The ${nodes.length === 0 ? what : `lock on ${placeOf(what, nodes)}`} was lost, because its session ended: its lease ran out, its user lost a right, or the store has moved or may have lost commits. Nothing that ran under it after that was committed. Take it again`
     })
   })
 

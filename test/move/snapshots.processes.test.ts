@@ -1,0 +1,33 @@
+/** With its default settings, Redis saves a quiet store once an hour. A crash must not undo a move meanwhile. */
+import { assert, it } from "@effect/vitest"
+import { Effect, Logger, Schedule } from "effect"
+import * as RedisBackend from "@weft/backends/RedisBackend"
+import { DCounter, Move, Store } from "@weft/domain"
+import { ask, serverOf } from "../../packages/backends/test/redis/support.ts"
+import { withRedis } from "../../packages/backends/test/services/onRedis.ts"
+
+withRedis("a move from a Redis that keeps only snapshots", () =>
+  it.live("warns, and its fence survives a crash", () =>
+    Effect.gen(function* () {
+      const [old, next] = [yield* serverOf({ save: "3600 1" }), yield* serverOf()]
+      const [from, to] = [RedisBackend.layer({ url: old.url }), RedisBackend.layer({ url: next.url })]
+      const visit = Effect.provide(DCounter.make("visits").increment, Store.layer(from))
+      yield* visit
+      yield* ask(old, "SAVE")
+
+      const lines: Array<string> = []
+      const logger = Logger.layer([Logger.make(({ message }) => lines.push(String(message)))])
+      yield* Effect.provide(Move.run({ from, to, name: "next" }), logger)
+      assert.include(lines.join(), "the fence of this move")
+      // A server that saves nothing gets no file, which it would load at its next start.
+      assert.include(yield* ask(next, "INFO", "persistence"), "rdb_saves:0")
+
+      yield* Effect.repeat(ask(old, "INFO", "persistence"), {
+        until: (info) => info.includes("rdb_bgsave_in_progress:0"),
+        schedule: Schedule.spaced(20)
+      })
+      yield* Effect.promise(() => old.stop().then(() => old.start()))
+      assert.include((yield* Effect.flip(visit)).message, 'The store has moved to "next"')
+    })
+  )
+)
