@@ -71,7 +71,8 @@ export class WorkflowRun implements RunState {
   /** The labels of the new steps that the run has passed on the way to its compensations. */
   readonly skipped: Array<string> = []
   readonly decidedRaces = new Set<string>()
-  /** The store's time at the run's latest move. */
+  /** The store's time at the run's start, and at its latest move. */
+  readonly startMillis: number
   nowMillis: number
   #lastTurn: { readonly millis: number; readonly headStart?: HeadStart | undefined }
   readonly #names = new Set<string>()
@@ -88,7 +89,7 @@ export class WorkflowRun implements RunState {
     this.journal = journal
     this.history = new History(journal.turns)
     this.state = { _tag: journal.has("undo") ? "collecting" : journal.has("interrupt") ? "stopping" : "running" }
-    this.nowMillis = nowMillis
+    this.startMillis = this.nowMillis = nowMillis
     this.#lastTurn = { millis: nowMillis }
     for (const [name, { at, value }] of journal.all("begun"))
       if (value === "waiting") this.resumed.set(name, { cameMillis: at, givenMillis: nowMillis })

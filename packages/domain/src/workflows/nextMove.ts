@@ -9,7 +9,7 @@ import type { Branch, OuterStep } from "./Branch.ts"
 import { isInterruptible } from "./effectInternals.ts"
 import { type Entry, isFailure, isTimer, labelOf, type Path } from "./entries.ts"
 import { idOf, type StoredTurn } from "./History.ts"
-import { isCancelled, type Wait } from "./Wait.ts"
+import { type HeadStart, isCancelled, type Wait } from "./Wait.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
 
 export type Move =
@@ -242,10 +242,29 @@ const settle = (run: WorkflowRun, waits: ReadonlyArray<Wait>, isLogged: boolean)
   return undefined
 }
 
+/**
+ * A crash may have cut off a step before the journal knew that it waits for a signal. So if a signal has come before a
+ * timer, and no other branch has taken it, the step may ask for it first.
+ */
+const leadAfterCrash = (run: WorkflowRun, step: Wait, timer: Wait, at: number): HeadStart | undefined => {
+  const { history, journal, startMillis } = run
+  if (at > startMillis || step.work?._tag !== "plain") return undefined
+  const hasBegun = step.state._tag !== "idle"
+  // A replay passes the waits inside finished steps and races, so only their turns tell of these.
+  const given = new Set(journal.turns.flatMap(([how, path]) => (how === "given" ? path.slice(-1) : [])))
+  const isUsed = (label: string) => history.wasGiven(label) || given.has(`${label}#1`)
+  const mayBeItsOwn = ([name, entry]: readonly [string, Entry]) =>
+    entry.at < at && (hasBegun || !isUsed(labelOf("signal", name)))
+  if (![...journal.all("signal")].some(mayBeItsOwn)) return undefined
+  return { cameMillis: journal.get("clock", timer.name)?.at ?? at, givenMillis: startMillis }
+}
+
 /** Returns until when a step holds back an arrival that was overdue before the step could begin. */
 const headStartEnd = (run: WorkflowRun, step: Wait, arrival: Wait, at: number): number => {
   if (step.kind !== "step" || isTimer(step.name) || arrival.branch.step !== undefined) return 0
-  const lead = run.resumed.get(step.name) ?? (isTimer(arrival.name) ? step.headStart : undefined)
+  const lead =
+    run.resumed.get(step.name) ??
+    (isTimer(arrival.name) ? (step.headStart ?? leadAfterCrash(run, step, arrival, at)) : undefined)
   if (lead === undefined || at > lead.givenMillis || !(canStart(run, step) || isInFlight(run, step, at))) return 0
   return lead.givenMillis + Math.min(Math.max(at - lead.cameMillis, patienceMillis), run.shared.settleMillis)
 }

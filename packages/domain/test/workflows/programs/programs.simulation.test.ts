@@ -11,8 +11,11 @@ import { simulate } from "./simulate.ts"
 
 const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 20_000 : 150))
 const first = chooseSeed()
-/** 1701: after a resume, each replay started a child anew, and stopped it. 3103: broken code decides a race. */
-const knownSeeds = process.env["WEFT_HISTORIES"] === undefined ? [1701, 3103] : []
+/**
+ * 1701: after a resume, each replay started a child anew, and stopped it. 3103: broken code decides a race. 293026612: an
+ * outage cuts off a step before it asks for its signal.
+ */
+const knownSeeds = process.env["WEFT_HISTORIES"] === undefined ? [1701, 3103, 293026612] : []
 
 it(`${count} random programs keep the laws`, { timeout: 7_200_000 }, async () => {
   for (const seed of [...knownSeeds, ...Array.from({ length: count }, (_, i) => first + i)]) {
