@@ -36,7 +36,7 @@ import { CacheInterest } from "./CacheInterest.ts"
 import type { CacheRequest, CacheUpdate } from "./cacheUpdates.ts"
 import { rangeName } from "./rangeName.ts"
 
-/** Maximum number of cached ranges. Each changed key is compared with all of them. */
+/** Maximum number of cached ranges. */
 const maxRanges = 32
 
 /** Estimated memory of an entry of a range besides its key and value, in bytes. */
@@ -61,6 +61,8 @@ interface CachedRange {
   readonly channel: Channel
   readonly version: Version
   readonly entries: ReadonlyArray<Entry>
+  /** No key of the log up to this version is in the range. Most ranges are never used again, so only a use looks further. */
+  checkedUpTo: Version
   /** Whether it was used again since it was added, or since it was last the oldest. */
   isUsed: boolean
 }
@@ -70,12 +72,7 @@ const cachedRange = (range: Range, entries: ReadonlyArray<Entry>, version: Versi
   const last = entries.length === limit ? entries.at(-1)?.key : undefined
   const part =
     last === undefined ? { start, end } : reverse === true ? { start: last, end } : { start, end: successor(last) }
-  return { ...part, channel: channelOf(part), version, entries, isUsed: false }
-}
-
-const hasAny = ({ end, start }: CachedRange, keys: ReadonlyArray<Key>): boolean => {
-  for (let i = 0; i < keys.length; i++) if (start <= keys[i]! && keys[i]! < end) return true
-  return false
+  return { ...part, channel: channelOf(part), version, entries, checkedUpTo: version, isUsed: false }
 }
 
 const bytesOf = (entries: ReadonlyArray<Entry>): number =>
@@ -269,9 +266,6 @@ export class ReadCache implements Backend.ReadCache {
       // A key that was deleted unseen, such as that of a job, is hardly ever read again.
       if (cell.value !== absent || this.cells.has(key)) this.put(key, cell, version)
     }
-    this.ranges.forEach((range, name) => {
-      if (hasAny(range, keys)) this.ranges.delete(name)
-    })
     this.log.push(keys)
   }
 
@@ -322,6 +316,11 @@ export class ReadCache implements Backend.ReadCache {
     if (range !== this.lastRange?.range) this.lastRange = { range, name: rangeName(range) }
     const cached = this.ranges.get(this.lastRange.name)
     if (cached === undefined) return undefined
+    if (this.log.mayHaveChanged(cached, cached.checkedUpTo)) {
+      this.ranges.delete(this.lastRange.name)
+      return undefined
+    }
+    cached.checkedUpTo = this.log.version
     const { channel, version } = cached
     // A search for the next key often leaves its collection. That is no reason to hear all others.
     const isKnown =

@@ -49,6 +49,17 @@ it("a range that is used again and again outlasts many that are read once", () =
   expect(keys.filter((key) => cache.range(rangeAt(key)) !== undefined)).toEqual(keys.slice(169, 200))
 })
 
+it("a range is dropped if the log has forgotten commits since its last use", () => {
+  const cache = new ReadCache(maxBytes)
+  const ranges = [rangeAt("quiet"), rangeAt(keys[0]!)]
+  cache.addRead({ keys: [], ranges }, { version: 0, cells: [], ranges: [[], []] }, cache.ask())
+  keys.forEach((key, since) => {
+    cache.addCommits([], [], cacheUpdateOf([""], [[key]], since + 1), { since, channels: [""] })
+    expect(cache.range(ranges[0]!)).toEqual([])
+  })
+  expect(cache.range(ranges[1]!)).toBeUndefined()
+})
+
 const prefixes = [
   ["users", true],
   ["mails", true],

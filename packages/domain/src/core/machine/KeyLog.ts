@@ -1,5 +1,5 @@
 /** Remembers which keys the last commits of a store have changed, in a limited amount of memory. */
-import type { RecentKeys } from "../commits/Commit.ts"
+import type { Range, RecentKeys } from "../commits/Commit.ts"
 import type { Version } from "../commits/Version.ts"
 import type { Key } from "../keys/Key.ts"
 
@@ -89,6 +89,16 @@ export class KeyLog {
     const changed = new Set<Key>()
     for (const keys of commits) for (const key of keys) changed.add(key)
     return changed
+  }
+
+  /** Whether a commit after `since` has a key in a range, or is forgotten. */
+  mayHaveChanged({ end, start }: Range, since: Version): boolean {
+    if (!this.remembers(since)) return true
+    for (let version = since + 1; version <= this.version; version++) {
+      const keys = this.keysOf(version)
+      for (let i = 0; i < keys.length; i++) if (start <= keys[i]! && keys[i]! < end) return true
+    }
+    return false
   }
 
   private keysOf(version: Version): ReadonlyArray<Key> {
