@@ -208,11 +208,12 @@ export class Collection<A> {
     label: string,
     run: (tx: TxView) => B,
     opening = this.opening,
-    firstReads?: FirstReads
+    firstReads?: FirstReads,
+    kind?: "lookup"
   ): Effect.Effect<B, StoreError, any> {
     const { effects } = this.values
     if (effects !== undefined) return effects.operation(this.store, label, run, opening)
-    const operation = Operation.make(this.store, label, run, opening, firstReads)
+    const operation = Operation.make(this.store, label, run, opening, firstReads, kind)
     const { indexes } = this.#hooks
     if (indexes === undefined) return operation
     const again = () => Effect.andThen(indexes.catchUp(), this.operation(label, run, opening))

@@ -312,7 +312,8 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
       "get",
       (tx) => this.base.read(tx, this.cellKey(key)),
       this.base.opening,
-      () => ({ keys: [this.cellKey(key)], ranges: [] })
+      () => ({ keys: [this.cellKey(key)], ranges: [] }),
+      "lookup"
     )
 
   readonly getMany = (keys: Iterable<K>) => {

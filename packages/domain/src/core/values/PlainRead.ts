@@ -34,21 +34,21 @@ const inOrder = (declared: Node["fields"], found: Record<string, unknown>): Reco
 
 /** Each method returns `undefined` or NaN if it declines. */
 class Reader {
-  readonly #bytes: Uint8Array
+  private readonly bytes: Uint8Array
   at = headerBytes
 
   constructor(bytes: Uint8Array) {
-    this.#bytes = bytes
+    this.bytes = bytes
   }
 
   /** Reads a size, and returns where the part of that size ends. */
   endOfPart(): number {
-    const size = this.#uvarint()
+    const size = this.uvarint()
     return this.at + size
   }
 
   struct({ byId, fields: declared, template }: Node, end: number): unknown {
-    const bytes = this.#bytes
+    const bytes = this.bytes
     const fields: Record<string, unknown> = { ...template }
     let hasOptional = false
     for (const { isOptional, name, node, tag } of byId) {
@@ -59,7 +59,7 @@ class Reader {
       if (!isThere && isOptional) continue
       if (!isThere) return undefined
       this.at += tag.length
-      const value = this.#field(node, bytes[at]! & 7)
+      const value = this.field(node, bytes[at]! & 7)
       if (value === undefined || Number.isNaN(value) || !isValid(node, value)) return undefined
       fields[name] = value
     }
@@ -67,56 +67,56 @@ class Reader {
     return Object.freeze(hasOptional ? inOrder(declared, fields) : fields)
   }
 
-  #field(node: Node, payload: number): unknown {
+  private field(node: Node, payload: number): unknown {
     switch (node.byteKind) {
       case Kind.int:
-        return payload === PayloadKind.varint ? this.#integer() : undefined
+        return payload === PayloadKind.varint ? this.integer() : undefined
       case Kind.number:
-        if (payload === PayloadKind.varint) return this.#integer()
-        return payload === PayloadKind.decimal ? this.#decimal() : undefined
+        if (payload === PayloadKind.varint) return this.integer()
+        return payload === PayloadKind.decimal ? this.decimal() : undefined
       case Kind.boolean:
         return payload === PayloadKind.true ? true : payload === PayloadKind.false ? false : undefined
       case Kind.string:
-        return payload === PayloadKind.sized ? this.#string() : undefined
+        return payload === PayloadKind.sized ? this.string() : undefined
       case Kind.struct:
         return payload === PayloadKind.sized ? this.struct(node, this.endOfPart()) : undefined
       case Kind.array:
-        return payload === PayloadKind.sized ? this.#array(node.element!, this.endOfPart()) : undefined
+        return payload === PayloadKind.sized ? this.array(node.element!, this.endOfPart()) : undefined
       default:
         return undefined
     }
   }
 
-  #array(element: Node, end: number): unknown {
+  private array(element: Node, end: number): unknown {
     const { kind } = element
-    const length = this.#uvarint()
+    const length = this.uvarint()
     // Each element has at least one byte.
-    if (!(end <= this.#bytes.length && length <= end - this.at)) return undefined
+    if (!(end <= this.bytes.length && length <= end - this.at)) return undefined
     const items: Array<unknown> = []
     while (items.length < length) {
-      const item = kind === Kind.string ? this.#string() : kind === Kind.int ? this.#integer() : this.#boolean()
+      const item = kind === Kind.string ? this.string() : kind === Kind.int ? this.integer() : this.boolean()
       if (item === undefined || Number.isNaN(item) || !isValidLeaf(element, item)) return undefined
       items.push(item)
     }
     return this.at === end ? Object.freeze(items) : undefined
   }
 
-  #boolean(): boolean | undefined {
-    const byte = this.#bytes[this.at++]
+  private boolean(): boolean | undefined {
+    const byte = this.bytes[this.at++]
     return byte === 1 ? true : byte === 0 ? false : undefined
   }
 
-  #string(): string | undefined {
+  private string(): string | undefined {
     const end = this.endOfPart()
-    if (!(end <= this.#bytes.length)) return undefined
+    if (!(end <= this.bytes.length)) return undefined
     const start = this.at
     this.at = end
-    return this.#shortAscii(start, end) ?? utf8.decode(this.#bytes.subarray(start, end))
+    return this.shortAscii(start, end) ?? utf8.decode(this.bytes.subarray(start, end))
   }
 
-  #shortAscii(start: number, end: number): string | undefined {
+  private shortAscii(start: number, end: number): string | undefined {
     if (end - start > maxLoopBytes) return undefined
-    const bytes = this.#bytes
+    const bytes = this.bytes
     for (let at = start; at < end; at++) if (bytes[at]! > 0x7f) return undefined
     let text = ""
     let at = start
@@ -126,22 +126,22 @@ class Reader {
     return text
   }
 
-  #decimal(): number {
-    const mantissa = this.#integer()
-    const scale = this.#uvarint()
+  private decimal(): number {
+    const mantissa = this.integer()
+    const scale = this.uvarint()
     return scale > 0 && scale < powers.length ? mantissa / powers[scale]! : Number.NaN
   }
 
-  #integer(): number {
-    const n = this.#uvarint()
+  private integer(): number {
+    const n = this.uvarint()
     return n % 2 === 0 ? n / 2 : -((n - 1) / 2)
   }
 
   /** Takes up to seven bytes, which is always exact. */
-  #uvarint(): number {
+  private uvarint(): number {
     let n = 0
-    for (let scale = 1; scale < 2 ** 49 && this.at < this.#bytes.length; scale *= 0x80) {
-      const byte = this.#bytes[this.at++]!
+    for (let scale = 1; scale < 2 ** 49 && this.at < this.bytes.length; scale *= 0x80) {
+      const byte = this.bytes[this.at++]!
       n += (byte & 0x7f) * scale
       if (byte < 0x80) return n
     }

@@ -56,12 +56,14 @@ function OperationImpl(
   run: (tx: TxView) => unknown,
   opening: Opening<any> | undefined,
   durability: Durability | undefined,
-  firstReads?: FirstReads
+  firstReads?: FirstReads,
+  kind?: "lookup"
 ): void {
   this.store = store
   this.label = label
   this.run = run
   this.firstReads = firstReads
+  this.kind = kind
   this.opening = opening
   this.durability = durability
 }
@@ -74,7 +76,8 @@ const Impl = OperationImpl as unknown as new <A>(
   run: (tx: TxView) => A,
   opening: Opening<any> | undefined,
   durability: Durability | undefined,
-  firstReads?: FirstReads
+  firstReads?: FirstReads,
+  kind?: "lookup"
 ) => OperationEffect<A>
 
 /**
@@ -88,11 +91,12 @@ export const make = <Id, A>(
   label: string,
   run: (tx: TxView) => A,
   opening?: Opening<Id>,
-  firstReads?: FirstReads
+  firstReads?: FirstReads,
+  kind?: "lookup"
 ): Effect.Effect<A, StoreError, Id> =>
   // The cast is right: one class serves all stores, so its type has R = unknown. The key `store` says which store this
   // operation needs.
-  new Impl(store, label, run, opening, undefined, firstReads) as Effect.Effect<A, StoreError, any>
+  new Impl(store, label, run, opening, undefined, firstReads, kind) as Effect.Effect<A, StoreError, any>
 
 /**
  * Like `make`, for writes that may be lost in a power cut together with the process that made them. Where the store

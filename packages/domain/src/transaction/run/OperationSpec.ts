@@ -38,6 +38,8 @@ export interface OperationSpec<A> {
   readonly label: string
   readonly run: (tx: TxView) => A
   readonly firstReads: FirstReads | undefined
+  /** Set if `firstReads` names one key, and the operation only reads that (`lookUp.ts`). */
+  readonly kind: "lookup" | undefined
   /** What to do once per store before the first operation. */
   readonly opening: Opening<any> | undefined
   /**

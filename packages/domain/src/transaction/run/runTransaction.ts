@@ -18,6 +18,7 @@ import type { StoreKey } from "../engine/StoreKey.ts"
 import { withTimeout, type Progress } from "./timeLimit.ts"
 import { RunningTransaction, tallyOf, type TransactOptions } from "./RunningTransaction.ts"
 import { attemptOf, engineOf, inAttempt, inOtherEngine, refuseOtherVersion } from "./currentAttempt.ts"
+import { lookUp } from "./lookUp.ts"
 import { runInOneStep } from "./runInOneStep.ts"
 import { RunLoop } from "./RunLoop.ts"
 
@@ -30,7 +31,7 @@ type AnyEffect = Effect.Effect<any, any, any>
 
 /**
  * Runs a single operation as a transaction of its own. On a store in memory this is usually one synchronous call,
- * which needs no new context.
+ * which needs no new context. On other stores, a lookup is usually one read.
  */
 export const runAlone = (
   spec: OperationEffect<unknown>,
@@ -38,8 +39,10 @@ export const runAlone = (
   fiber: AnyFiber,
   options: TransactOptions = {}
 ): AnyEffect =>
-  (engine.sync === undefined ? undefined : runInOneStep(spec, engine, fiber)) ??
-  transactOn(spec, engine, fiber, spec, options)
+  (engine.sync === undefined ? lookUp(spec, engine, fiber, inRunLoop) : runInOneStep(spec, engine, fiber)) ??
+  inRunLoop(spec, engine, fiber, options)
+
+const inRunLoop: typeof runAlone = (spec, engine, fiber, options = {}) => transactOn(spec, engine, fiber, spec, options)
 
 /** Runs `self` as a transaction, or as a part of the current one. */
 export const transact = (self: AnyEffect, store: StoreKey<any>, options: TransactOptions): AnyEffect =>

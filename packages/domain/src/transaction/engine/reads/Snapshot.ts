@@ -16,28 +16,29 @@ import { Fetched, type ReadPoint } from "./Fetched.ts"
 export type SnapshotState = "empty" | "stored" | "held" | "cached" | "speculative"
 
 export class Snapshot implements ReadPoint {
-  #state: SnapshotState = "empty"
-  #version: Version = -1
-  #position = -1
-  #lineage: Lineage | undefined = undefined
-  #fetched: Fetched | undefined = undefined
+  // Each transaction makes a snapshot, and V8 defines and sets `#private` fields slowly until it has optimized fully.
+  private ownState: SnapshotState = "empty"
+  private ownVersion: Version = -1
+  private ownPosition = -1
+  private ownLineage: Lineage | undefined = undefined
+  private ownFetched: Fetched | undefined = undefined
 
   get state(): SnapshotState {
-    return this.#state
+    return this.ownState
   }
 
   /** The store's version in this snapshot. -1 while the snapshot is empty. */
   get version(): Version {
-    return this.#version
+    return this.ownVersion
   }
 
   get position(): number {
-    return this.#position
+    return this.ownPosition
   }
 
   /** The lineage of a speculative snapshot. */
   get lineage(): Lineage | undefined {
-    return this.#lineage
+    return this.ownLineage
   }
 
   /**
@@ -45,17 +46,17 @@ export class Snapshot implements ReadPoint {
    * commits of this process can have outdated the rest.
    */
   get fetched(): Fetched {
-    return (this.#fetched ??= new Fetched())
+    return (this.ownFetched ??= new Fetched())
   }
 
   /** Like `fetched`, but `undefined` if the attempt has never needed the store. */
   get fetchedIfAny(): Fetched | undefined {
-    return this.#fetched
+    return this.ownFetched
   }
 
   /** Whether the store must confirm the reads before a result without writes is returned. */
   get needsCheck(): boolean {
-    return this.#state === "cached" || this.#state === "speculative"
+    return this.ownState === "cached" || this.ownState === "speculative"
   }
 
   /**
@@ -64,22 +65,22 @@ export class Snapshot implements ReadPoint {
    * given, all fetched data is dropped.
    */
   moveToStored(version: Version, position: number, changed?: ReadonlyArray<string>): void {
-    this.#state = "stored"
-    this.#version = version
-    this.#position = position
-    this.#lineage = undefined
-    this.#fetched?.invalidate(changed)
+    this.ownState = "stored"
+    this.ownVersion = version
+    this.ownPosition = position
+    this.ownLineage = undefined
+    this.ownFetched?.invalidate(changed)
   }
 
   /** Changes the state from `stored` to `held`. */
   hold(version: Version): void {
-    this.#state = "held"
-    this.#version = version
+    this.ownState = "held"
+    this.ownVersion = version
   }
 
   /** Changes the state from `held` to `stored`. */
   release(): void {
-    this.#state = "stored"
+    this.ownState = "stored"
   }
 
   /**
@@ -87,15 +88,15 @@ export class Snapshot implements ReadPoint {
    * snapshot keeps its state, and may only move over commits of this process that have changed none of its reads.
    */
   advance(version: Version, position: number): void {
-    if (this.#state === "empty") this.#state = "cached"
-    this.#version = version
-    this.#position = position
+    if (this.ownState === "empty") this.ownState = "cached"
+    this.ownVersion = version
+    this.ownPosition = position
   }
 
   /** Changes the state to `speculative`. The snapshot must be at the newest state of the lineage. */
   speculate(lineage: Lineage): void {
-    this.#state = "speculative"
-    this.#lineage = lineage
+    this.ownState = "speculative"
+    this.ownLineage = lineage
   }
 
   /**
@@ -103,12 +104,12 @@ export class Snapshot implements ReadPoint {
    * matter.
    */
   confirm(): void {
-    if (this.#state === "cached") this.#state = "stored"
+    if (this.ownState === "cached") this.ownState = "stored"
   }
 
   /** The attempt relies on something that it has seen at a later version, so its reads need a check. */
   doubt(): void {
-    if (this.#state === "stored") this.#state = "cached"
+    if (this.ownState === "stored") this.ownState = "cached"
   }
 
   /**
@@ -116,6 +117,6 @@ export class Snapshot implements ReadPoint {
    * have changed that data. Lowering the position makes the next move compare them with the read set.
    */
   include({ position }: ReadPoint): void {
-    if (position < this.#position) this.#position = position
+    if (position < this.ownPosition) this.ownPosition = position
   }
 }
