@@ -36,6 +36,7 @@ import { CallIds } from "./CallIds.ts"
 import { type Client, make as makeClient, type Route } from "./calls.ts"
 import { type ClientSession, type Connection, makeSessions } from "./ClientSession.ts"
 import type { Headers, Sent } from "./connection.ts"
+import { copyOf } from "./copyOf.ts"
 import { type DatedCalls, datedCalls } from "./datedCalls.ts"
 import { fixedPayload } from "./fixedPayload.ts"
 import { outsideRemoteLocks, streamHeaders, withSessionHeaders } from "./fences.ts"
@@ -146,7 +147,9 @@ export const make = (
       return isUpkeep ? outsideRemoteLocks(Effect.withFiber(start)) : open.call(tag, start)
     }
 
-    const feed: RemoteShape["feed"] = (tag, payload, resume) => {
+    const feed: RemoteShape["feed"] = (tag, given, resume) => {
+      // Each new connection sends the payload again, and the caller may have changed its object by then.
+      const payload = copyOf(given)
       const headers = Effect.withFiber(outsideTransaction(tag, (fiber) => streamHeaders(fiber, connection)))
       const opened = open.stream(
         tag,

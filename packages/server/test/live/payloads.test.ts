@@ -1,10 +1,12 @@
 /** A call keeps the payload with which it began, although its caller changes the object. */
-import { Effect, Fiber, Layer, Option, Schema, SchemaGetter } from "effect"
+import { Effect, Fiber, Layer, Option, Schema, SchemaGetter, Stream } from "effect"
 import { AtomRegistry } from "effect/reactivity"
 import { expect, it } from "vitest"
+import { DMap } from "@weft/domain"
 import { until } from "@weft/domain/testing/until"
 import * as Api from "../../src/Api.ts"
 import * as Atoms from "../../src/Atoms.ts"
+import * as Collections from "../../src/Collections.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
 import { run } from "../support/served.ts"
 import { world } from "./world.ts"
@@ -59,6 +61,23 @@ it("calls and mutations that wait for a connection", () =>
       change()
       yield* failOver
       expect(yield* Effect.forEach(fibers, Fiber.join)).toEqual([text, text, text, ["a"]])
+    })
+  ))
+
+it("a stream that waits for a connection", () =>
+  run(
+    Effect.gen(function* () {
+      const record = { stock: DMap.make("stock", { key: Schema.String, value: Schema.Int }) }
+      const { disconnect, failOver, live, use } = yield* (yield* world(record)).client()
+      const { stock } = Collections.remote(record)
+      yield* use(Effect.andThen(stock.set("a", 1), stock.set("b", 2)))
+      yield* disconnect
+      yield* until(() => live.snapshot().connection !== "connected")
+      const range = { prefix: "a" }
+      const fiber = Effect.runFork(use(Stream.runCollect(stock.stream(range))))
+      range.prefix = "b"
+      yield* failOver
+      expect(yield* Fiber.join(fiber)).toEqual([["a", 1]])
     })
   ))
 
