@@ -28,7 +28,8 @@ const privateClasses =
 const ownState =
   "lastKey loggedWarnings classNames databaseIds nestingKeys loaded usedBytes absent descriptions " +
   "codecs last problems waits checkTimer known notPlain knownFits lastSession warned frozen kinds maps " +
-  "recordsByValue maskPrefixes orders isFinished noKeys noCells noEntries noStamps scripts made lastSent"
+  "recordsByValue maskPrefixes orders isFinished noKeys noCells noEntries noStamps scripts made lastSent " +
+  "quietUntilMillis"
 
 const noneOf = (names: string): string => `(?!(${names.replaceAll(" ", "|")})\\b)`
 

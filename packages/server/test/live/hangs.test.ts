@@ -1,5 +1,5 @@
 /** Code of the application that never ends. */
-import { Clock, Duration, Effect, Exit, Latch, Schema, Scope } from "effect"
+import { Clock, Duration, Effect, Exit, Latch, Logger, References, Schema, Scope } from "effect"
 import { expect, it } from "vitest"
 import { DCounter, Tx } from "@weft/domain"
 import { until } from "@weft/domain/testing/until"
@@ -33,7 +33,11 @@ it.each(["authorize", "run"])("a live query whose `%s` hangs starts again, with 
       const options = { payload: {}, success: Schema.Boolean, authorize: step("authorize"), run: step("run") }
       const record = { board: ServerQuery.make("board", options) }
       const times = [firstRestartMillis, 2 * firstRestartMillis]
-      const { client, holdEnds, pass } = yield* start(record, times)
+      const lines: Array<string> = []
+      const { client, holdEnds, pass } = yield* start(record, times).pipe(
+        Effect.provide(Logger.layer([Logger.make(({ message }) => lines.push(String(message)))])),
+        Effect.provideService(References.MinimumLogLevel, "Warn")
+      )
       const { live, valueOf } = yield* client()
       const board = Collections.remote(record).board.with({})
       live.subscribe(board)
@@ -42,6 +46,7 @@ it.each(["authorize", "run"])("a live query whose `%s` hangs starts again, with 
       for (const [i, millis] of times.entries()) yield* until(pass(millis), () => counts.begun === i + 2)
       yield* until(() => valueOf(board) === true)
       expect(counts).toEqual({ begun: 3, interrupted: 2 })
+      expect(lines.filter((line) => line.includes('"board" has had no result'))).toHaveLength(1)
     })
   )
 )

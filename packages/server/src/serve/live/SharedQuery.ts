@@ -35,6 +35,10 @@ const maxAgeForNewReaderMillis = 1000
 /** A run that is late for so long starts again, in milliseconds. Each restart doubles the time, so a slow query still ends. */
 export const firstRestartMillis = 30_000
 
+/** An outage restarts a query for each of its payloads. So each query warns only once in so many milliseconds. */
+const warningPauseMillis = 600_000
+const quietUntilMillis = new WeakMap<object, number>()
+
 /** What a query gives at each version from `from` to `until`. */
 export class Result {
   from: number
@@ -264,7 +268,17 @@ export class SharedQuery {
     )
     if (this.#inTime !== inTime || fiber.pollUnsafe() !== undefined || this.followers.size === 0) return
     // A request to another service may never get a response. No commit and no new reader would end that run.
-    const restart = Effect.map(Effect.sleep(restartMillis), () => this.#start(2 * restartMillis))
+    const warn = Effect.suspend(() => this.#warnOfRestart(restartMillis))
+    const restart = Effect.map(Effect.delay(warn, restartMillis), () => this.#start(2 * restartMillis))
     this.#timer = this.#fork(Effect.andThen(Effect.delay(inTime.open, maxHoldMillis), restart))
+  }
+
+  #warnOfRestart(lateMillis: number): Effect.Effect<void> {
+    const { served } = this
+    if (this.#nowMillis() < (quietUntilMillis.get(served) ?? -Infinity)) return Effect.void
+    quietUntilMillis.set(served, this.#nowMillis() + warningPauseMillis)
+    return Effect.logWarning(
+      `The live query "${served.name}" has had no result for ${lateMillis} ms, and starts again. Its readers get no update meanwhile. If the store is up, give what its authorize and run wait for an Effect.timeout`
+    )
   }
 }
