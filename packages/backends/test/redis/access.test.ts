@@ -71,6 +71,17 @@ onRedis("access to Redis", ({ fresh, server: shared }) => {
     })
   )
 
+  it.live("a store warns if its user may not read the server's settings", () =>
+    Effect.gen(function* () {
+      const server = yield* serverOf()
+      const warning = Effect.map(open({ url: asUser(server.url) }), ({ store }) => store.capabilities.warning ?? "")
+      yield* ask(server, ...setUser)
+      assert.include(yield* Effect.scoped(warning), "+config|get")
+      yield* ask(server, "ACL", "SETUSER", "weft", "+config|get")
+      assert.notInclude(yield* Effect.scoped(warning), "+config|get")
+    })
+  )
+
   it.live("a right that is taken away later fails streams, and a waiting taker still gets its item", () =>
     Effect.gen(function* () {
       const server = yield* serverOf()
