@@ -68,7 +68,7 @@ export interface Options {
  * - Errors: `Unavailable` if the server does not answer or serves no store. `Denied` if it refuses the caller, or has
  *   no protocol in common with it.
  * - Cost: 1 round trip to open. A batch of commits is 1 round trip, and so is a read that the cache can't answer.
- *   If the store has ever moved or begun a new epoch, the first read in each epoch takes 1 more.
+ *   The first read in a new epoch takes 1 more, and so may the first read that a server gets.
  */
 export const layer = (options: Options = {}): Layer.Layer<Backend, StoreError, RpcClient.Protocol> =>
   Layer.effect(Backend, make(options))
@@ -95,7 +95,7 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
   const { sendCommits, sendOpen, sendRead } = callsOf(client, cache, clock)
   // A server without these RPCs answers with a defect.
   const open = () => ask({ tag: "Store.open", explain: notAStore }, sendOpen)
-  const { limits, protocol: _protocol, ...supported } = yield* open()
+  const { epoch: firstEpoch, limits, protocol: _protocol, ...supported } = yield* open()
   identity = supported.identity
   const seen = seenVersions(supported.reads === "local", leave)
 
@@ -110,8 +110,7 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
   }
 
   // A new epoch may be a move to a place with other limits. An engine reads in each epoch before it writes.
-  // The store may also move before the first read, so the first limits count only for the first epoch.
-  let epoch = 0
+  let epoch = firstEpoch
   const renewLimits = (response: ReadResponse): Effect.Effect<ReadResponse, StoreError> => {
     if (epochOf(response.version) <= epoch) return Effect.succeed(response)
     return Effect.map(open(), (opened) => {

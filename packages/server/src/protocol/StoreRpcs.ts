@@ -171,9 +171,13 @@ const AnyChange = wire<OnWire<Change>>(
   ])
 )
 
-const StoreCapabilities = wire<Omit<Capabilities, "clock"> & { readonly protocol: number; readonly nowMillis: number }>(
+const StoreCapabilities = wire<
+  Omit<Capabilities, "clock"> & { readonly protocol: number; readonly nowMillis: number; readonly epoch: number }
+>(
   Schema.Struct({
     protocol: Schema.Number,
+    // The limits hold at least up to this epoch.
+    epoch: Schema.Number,
     nowMillis,
     name: Schema.String,
     durability: Schema.Literals(["memory", "disk", "quorum"]),

@@ -10,6 +10,7 @@ import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import * as Rpc from "effect/rpc/Rpc"
+import * as RpcClient from "effect/rpc/RpcClient"
 import * as RpcGroup from "effect/rpc/RpcGroup"
 import { describe, expect, it } from "vitest"
 import { DMap, DRef, Store } from "@weft/domain"
@@ -218,3 +219,22 @@ describe("a server that a client does not understand", () => {
     })
   })
 })
+
+it("a new client of a store beyond its first epoch opens it with one call", () =>
+  Effect.gen(function* () {
+    yield* Effect.flatMap(Backend, (store) => store.raiseEpoch!(0))
+    const port = yield* listen(server, "binary")
+    const openAndRead = Effect.gen(function* () {
+      const tags: Array<string> = []
+      const inner = yield* RpcClient.Protocol
+      const send: typeof inner.send = (client, message) => {
+        if (message._tag === "Request") tags.push(message.tag)
+        return inner.send(client, message)
+      }
+      const store = yield* Effect.provideService(RemoteBackend.make(), RpcClient.Protocol, { ...inner, send })
+      yield* store.read({ keys: [], ranges: [] })
+      return tags
+    }).pipe(Effect.scoped, Effect.provide(protocol(port, "binary")))
+    yield* openAndRead
+    expect(yield* openAndRead).toEqual(["Store.open", "Store.read"])
+  }).pipe(Effect.provide(MemoryBackend.layer()), Effect.scoped, Effect.runPromise))

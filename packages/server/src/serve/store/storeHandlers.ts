@@ -11,7 +11,8 @@ import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { Backend } from "@weft/domain/Backend"
 import type { CacheRequest, CacheUpdate } from "@weft/domain/BackendKit"
 import type { ChangesRequest, CommitRequest, ReadRequest } from "@weft/domain/core/commits/Commit"
-import type { Version } from "@weft/domain/core/commits/Version"
+import { epochOf, type Version } from "@weft/domain/core/commits/Version"
+import { fence } from "@weft/domain/core/MoveCells"
 import { cacheUpdateOf, storeMillis } from "@weft/domain/internal"
 import { denied, invalidInput } from "@weft/domain/internal/errors"
 import { make as storeError, type StoreError } from "@weft/domain/StoreError"
@@ -55,22 +56,19 @@ export const layerStoreHandlers: Handlers = StoreRpcs.toLayer(
       const error = isWellFormed ? otherStoreError(headers, shared.capabilities) : malformed
       return error === undefined ? Effect.withFiber((fiber) => use(ownStore(fiber), fiber)) : Effect.fail(error)
     }
+    let epoch = 0
     return StoreRpcs.of({
-      "Store.open": ({ oldest, protocol: newest }) =>
-        Effect.withFiber((fiber) =>
-          Effect.mapBoth(agree({ oldest: oldest ?? newest, newest }), {
-            onFailure: storeError,
-            onSuccess: (protocol) => ({ ...capabilitiesOf(shared, fiber), protocol, nowMillis: timeOf(shared, fiber) })
-          })
-        ),
+      "Store.open": ({ oldest, protocol: newest }) => open(shared, epoch, oldest ?? newest, newest),
       "Store.read": ({ request, cache }, call) =>
         withoutDefects(
           "Store.read",
           withStore(call, isRead(request) && hasKeysAsChannels(cache), (own, fiber) => {
             const { bytes } = fiber.getRef(ChunkPace)
-            const response = Effect.map(read(own, fiber, request, cache), (whole) =>
-              fitsOneChunk(whole, bytes()) ? readCodec.encode(whole) : held.hold(call.client, whole)
-            )
+            const response = Effect.map(read(own, fiber, request, cache), (whole) => {
+              // The server has followed each move up to the epoch of its response. Only a mover's read passes a fence.
+              if (request.keys[0] !== fence) epoch = epochOf(whole.version)
+              return fitsOneChunk(whole, bytes()) ? readCodec.encode(whole) : held.hold(call.client, whole)
+            })
             return answerWhenRead(response, true)
           })
         ),
@@ -120,6 +118,15 @@ export const layerHandlers: Handlers = Layer.provide(
   Layer.fresh(layerStoreHandlers),
   Layer.effect(ConnectionStore, Effect.flatMap(Backend, withJoinedCommits))
 ).pipe(Layer.provide(layerForwarding()))
+
+/** `oldest` and `newest` are the client's protocols. */
+const open = (shared: Store, epoch: number, oldest: number, newest: number) =>
+  Effect.withFiber((fiber) =>
+    Effect.mapBoth(agree({ oldest, newest }), {
+      onFailure: storeError,
+      onSuccess: (protocol) => ({ ...capabilitiesOf(shared, fiber), protocol, epoch, nowMillis: timeOf(shared, fiber) })
+    })
+  )
 
 /** The wrappers of a connection have copied the capabilities, and the store may have moved since. */
 const capabilitiesOf = (shared: Store, fiber: AnyFiber): Store["capabilities"] => {
