@@ -61,7 +61,7 @@ interface CachedRange {
   readonly channel: Channel
   readonly version: Version
   readonly entries: ReadonlyArray<Entry>
-  /** No key of the log up to this version is in the range. Most ranges are never used again, so only a use looks further. */
+  /** No key of the log up to this version is in the range. Most ranges are never used again, so commits leave it alone. */
   checkedUpTo: Version
   /** Whether it was used again since it was added, or since it was last the oldest. */
   isUsed: boolean
@@ -193,6 +193,7 @@ export class ReadCache implements Backend.ReadCache {
   private putRange(name: string, range: CachedRange): void {
     const { ranges } = this
     range.isUsed = ranges.has(name)
+    if (!range.isUsed && ranges.size >= maxRanges) ranges.forEach((old, oldName) => this.dropIfChanged(oldName, old))
     while (!range.isUsed && ranges.size >= maxRanges) {
       const [oldestName, oldest] = ranges.entries().next().value!
       ranges.delete(oldestName)
@@ -315,18 +316,20 @@ export class ReadCache implements Backend.ReadCache {
   private currentRange(range: Range): CachedRange | undefined {
     if (range !== this.lastRange?.range) this.lastRange = { range, name: rangeName(range) }
     const cached = this.ranges.get(this.lastRange.name)
-    if (cached === undefined) return undefined
-    if (this.log.mayHaveChanged(cached, cached.checkedUpTo)) {
-      this.ranges.delete(this.lastRange.name)
-      return undefined
-    }
-    cached.checkedUpTo = this.log.version
+    if (cached === undefined || this.dropIfChanged(this.lastRange.name, cached)) return undefined
     const { channel, version } = cached
     // A search for the next key often leaves its collection. That is no reason to hear all others.
     const isKnown =
       channel === everything ? this.interest.hasAllSince(version) : this.interest.hasSince(channel, version)
     cached.isUsed ||= isKnown
     return isKnown ? cached : undefined
+  }
+
+  /** Returns whether it has dropped the range. */
+  private dropIfChanged(name: string, range: CachedRange): boolean {
+    if (this.log.mayHaveChanged(range, range.checkedUpTo)) return this.ranges.delete(name)
+    range.checkedUpTo = this.log.version
+    return false
   }
 
   private cellAt(key: Key, at: Version): Cell | "unknown" | undefined {

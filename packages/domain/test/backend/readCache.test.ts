@@ -60,6 +60,18 @@ it("a range is dropped if the log has forgotten commits since its last use", () 
   expect(cache.range(ranges[1]!)).toBeUndefined()
 })
 
+it("ranges that have changed don't push out one that has not", () => {
+  const cache = new ReadCache()
+  const add = (key: string, version: number) =>
+    cache.addRead({ keys: [], ranges: [rangeAt(key)] }, { version, cells: [], ranges: [[]] }, cache.ask())
+  add("quiet", 0)
+  keys.slice(0, 200).forEach((key, since) => {
+    add(key, since)
+    cache.addCommits([], [], cacheUpdateOf([""], [[key]], since + 1), { since, channels: [""] })
+  })
+  expect(cache.range(rangeAt("quiet"))).toEqual([])
+})
+
 const prefixes = [
   ["users", true],
   ["mails", true],
