@@ -62,7 +62,9 @@ export const lookUp = (
 }
 
 const fetch = (lookup: Lookup): Result =>
-  read(lookup, { keys: [lookup.key], ranges: [] }, ({ cells, version }) => run(lookup, cells[0], version))
+  read(lookup, { keys: [lookup.key], ranges: [] }, ({ cells, version }) =>
+    finish(lookup, run(lookup, cells[0], version))
+  )
 
 /** If the read cache has the cell, asks the store only for its version. Fetches the cell if it may have changed. */
 const confirmCached = (lookup: Lookup): Result | undefined => {
@@ -74,11 +76,18 @@ const confirmCached = (lookup: Lookup): Result | undefined => {
   if (cell === "unknown") return undefined
   const channels = [prefixOf(key)]
   if (cache.willHear?.(channels) === false) return undefined
+  // The operation runs first. By the time of a late reply, the cell may have expired although its key was renewed in time.
+  const result = run(lookup, cell, before)
+  if (result === undefined) return startOver(lookup)
   return read(lookup, noReads, ({ version }) => {
-    if (version === before) return run(lookup, cell, version)
+    if (version === before) return finish(lookup, result)
+    attempt.engine.groupCommit!.noticeVersion(version)
+    if (attempt.opened !== attempt.engine.opened) return startOver(lookup)
     const commits = version > before ? (cache.recentKeys?.(before, version, channels) ?? []) : []
     const isUnchanged = commits.length > 0 && !commits.some((keys) => keys.includes(key))
-    return isUnchanged ? run(lookup, cell, version) : fetch(lookup)
+    return isUnchanged
+      ? finish(lookup, result)
+      : fetch({ ...lookup, attempt: new Attempt(attempt.engine, attempt.transaction) })
   })
 }
 
@@ -88,28 +97,33 @@ const read = (lookup: Lookup, request: ReadRequest, onSuccess: (reply: ReadReply
     onFailure: (cause) => fail(lookup, cause)
   })
 
-/** Runs the operation on the cell that its key has at `version`. */
-const run = (lookup: Lookup, cell: Cell | undefined, version: Version): Result => {
+/** Runs the operation on the cell that its key has at `version`. Returns `undefined` if it needs the run loop. */
+const run = (lookup: Lookup, cell: Cell | undefined, version: Version): Result | undefined => {
   const { attempt, key, position, spec } = lookup
   const { engine, journal, snapshot } = attempt
   engine.groupCommit!.noticeVersion(version)
   // The store has begun a new epoch, and may have lost the collection's Schemas.
-  if (attempt.opened !== engine.opened) return startOver(lookup)
+  if (attempt.opened !== engine.opened) return undefined
   snapshot.moveToStored(version, position)
   journal.addRead(key, cell)
-  let value: unknown
   try {
     attempt.begin()
-    value = spec.run(attempt)
+    const value = spec.run(attempt)
+    // The store confirms only this key.
+    return journal.entries.length === 1 && journal.ranges === undefined ? Exit.succeed(value) : undefined
   } catch {
     // The operation fails, or needs more, such as the Schema of a value that another release has written.
-    return startOver(lookup)
+    return undefined
   }
-  if (snapshot.needsCheck) return startOver(lookup)
+}
+
+const finish = (lookup: Lookup, result: Result | undefined): Result => {
+  if (result === undefined) return startOver(lookup)
+  const { engine } = lookup.attempt
   engine.stats.attempts++
   engine.stats.readOnly++
   engine.metrics.counted()
-  return Exit.succeed(value)
+  return result
 }
 
 const fail = (lookup: Lookup, cause: Cause.Cause<StoreError>): Result => {

@@ -71,10 +71,10 @@ describe.each<readonly [string, Around]>([
   ["by itself", (get) => get],
   ["in a transaction", (get) => Tx.transact(get)]
 ])("a get %s", (_, around) => {
-  it("does not read a store that was replaced with the Schemas of the old one", () =>
+  it.each([false, true])("does not read a replaced store with the Schemas of the old one (cache: %s)", (hasCache) =>
     simulate(function* () {
       const server = MemoryBackend.make()
-      const [reader, other] = [yield* farStore(server)(), yield* farStore(server)()]
+      const [reader, other] = [yield* farStore(server)({ hasCache }), yield* farStore(server)()]
       yield* reader.run(Effect.andThen(numbers.set(1, 1), numbers.get(1)))
       const base = server.sync!.version
       const writer = yield* DirectWriter.make(server)
@@ -84,7 +84,8 @@ describe.each<readonly [string, Around]>([
       expect(yield* Effect.flip(reader.run(around(numbers.get(1))))).toMatchObject({
         reason: { _tag: "SchemaMismatch" }
       })
-    }))
+    })
+  )
 
   it("reads a value whose Schema another release has stored since", () =>
     simulate(function* () {
@@ -99,6 +100,33 @@ describe.each<readonly [string, Around]>([
       expect(yield* get).toEqual(Option.some({ name: "b" }))
       const { calls } = older.counts
       yield* get
+      expect(older.counts.calls - calls).toBe(1)
+    }))
+
+  it("finds a cached key that was renewed in time, however late the reply is", () =>
+    simulate(function* () {
+      const open = farStore()
+      const delays: Array<number> = []
+      const [reader, other] = [yield* open({ hasCache: true, millis: () => delays.shift() ?? 1 }), yield* open()]
+      yield* other.run(numbers.set(1, 7, { timeToLive: 500 }))
+      yield* reader.run(Effect.andThen(numbers.get(1), Effect.sleep(50)))
+      delays.push(1, 800)
+      yield* Effect.forkChild(Effect.delay(other.run(numbers.set(1, 7, { timeToLive: 9000 })), 50))
+      expect(yield* reader.run(around(numbers.get(1)))).toEqual(Option.some(7))
+    }))
+
+  it("fails after one call on a cached value that it can't decode", () =>
+    simulate(function* () {
+      const open = farStore()
+      const [older, newer] = [yield* open({ hasCache: true }), yield* open()]
+      const rolesOf = (...names: Array<string>) => DMap.make("roles", { ...types, value: Schema.Literals(names) })
+      const before = rolesOf("a", "b")
+      yield* older.run(before.set(1, "a"))
+      yield* newer.run(rolesOf("a", "b", "c").set(1, "c"))
+      const get = Effect.flip(older.run(around(before.get(1))))
+      yield* get
+      const { calls } = older.counts
+      expect(yield* get).toMatchObject({ reason: { _tag: "Undecodable" } })
       expect(older.counts.calls - calls).toBe(1)
     }))
 
