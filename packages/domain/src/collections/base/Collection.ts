@@ -348,10 +348,7 @@ export class Collection<A> {
  */
 export const isExpiredNow = (tx: TxView, value: Value): boolean => {
   const expiry = expiryOf(value)
-  if (expiry === undefined) return false
-  if (expiry <= tx.nowMillis()) return true
-  tx.wakeAt(expiry)
-  return false
+  return expiry !== undefined && tx.hasExpired(expiry)
 }
 
 /** Makes the codec for a collection's values. */

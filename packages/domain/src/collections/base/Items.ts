@@ -110,15 +110,11 @@ export const size = (base: Collection<any>, tx: TxView): number => {
   // This is the first read of the expiry index. If no item has an expiry time, that index is empty, and this read is
   // all it costs.
   const next = nextExpiry(base, tx, base.index)
-  if (next === undefined) return all
-  if (next > tx.nowMillis()) {
-    tx.wakeAt(next)
-    return all
-  }
+  if (next === undefined || !tx.hasExpired(next)) return all
   const later = nextExpiry(base, tx, expiredEnd(base, tx))
   if (later !== undefined) tx.wakeAt(later)
   tx.scheduleEviction(base.expiring!, next, "foreignWrite")
-  return all - expiredItems(base, tx, undefined).filter(({ stored }) => stored !== undefined).length
+  return all - expiredItems(base, tx, undefined).filter(({ stored }) => stored && isExpiredNow(tx, stored)).length
 }
 
 /** The first expiry time in the expiry index after `from`. */

@@ -57,10 +57,7 @@ export class CountersImpl<K> implements ByKey<K, any> {
   /** A counter expires without a commit. So for one that expires later, this asks to wake the transaction then. */
   #isLive(tx: TxView, counter: Counter): boolean {
     const period = this.#cells.periodOf(tx, counter)
-    if (period === undefined) return true
-    if (period.endMillis <= tx.nowMillis()) return false
-    tx.wakeAt(period.endMillis)
-    return true
+    return period === undefined || !tx.hasExpired(period.endMillis)
   }
 
   /** `isAlone` says that the operation is a transaction of its own. */

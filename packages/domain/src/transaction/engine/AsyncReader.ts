@@ -11,6 +11,7 @@ import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { ReadCache } from "../../backend/Backend.ts"
 import { rangeName } from "../../backend/rangeName.ts"
+import { monotonicMillis } from "../../backend/StoreClock.ts"
 import type { Cell, Entry, Range } from "../../core/commits/Commit.ts"
 import type { JournalEntry } from "../../core/commits/Journal.ts"
 import { epochOf, type Version } from "../../core/commits/Version.ts"
@@ -76,6 +77,7 @@ export class AsyncReader implements Reader {
     if (snapshot.state === "empty") {
       const queued = this.keyQueues.takeFirst(key, attempt.transaction)
       if (queued !== undefined) attempt.suspend(queued)
+      attempt.firstReadMillis ??= monotonicMillis(this.engine.clock)
       return
     }
     // If the snapshot is newer than the lineage, another process may have committed, and `noticeVersion` then ends the

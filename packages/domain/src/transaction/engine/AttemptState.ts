@@ -66,6 +66,10 @@ export abstract class AttemptState {
   distrustsCache = false
   /** Whether the attempt has read a value of which this process sees only a part. */
   hasPartialReads = false
+  /** On an asynchronous store: the monotonic time before the first read, in milliseconds. The snapshot is no older. */
+  firstReadMillis: number | undefined = undefined
+  /** Whether something has expired that may have been renewed since the snapshot (`TxView.hasExpired`). */
+  declare mayMissRenewal: true | undefined
   /** Whether the body ran to its end, so that all its reads are known. */
   hasBodyEnded = false
   active = true

@@ -38,6 +38,7 @@ import { maxAppendIndex } from "../../core/commits/Limits.ts"
 import type { Reader } from "../engine/SyncReader.ts"
 import { itemsOf, noItems, readMerged } from "./readMerged.ts"
 import { failedAddition, keyTooLong, notCounter, overflow, tooManyAppends, valueTooLarge } from "./refusals.ts"
+import { mayMissCommitsBefore } from "./renewals.ts"
 import { hasEndedBySignal, hasSignal, restart, restartExit, suspend, TransactionSignal } from "../engine/signals.ts"
 import { concat } from "../engine/reads/Fetched.ts"
 import { IsReleasing, type WriteFence } from "../engine/writeFences.ts"
@@ -85,6 +86,8 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
   private nextFreeIndex = 0
   /** What `nowMillis` returns, or -1 before its first call. */
   clockMillis = -1
+  /** Set by `readTimeFirst`. */
+  declare private hasReadTimeFirst: true | undefined
   /** Whether the attempt has asked the store for its time. */
   declare private hasAskedTime: true | undefined
   /**
@@ -637,6 +640,22 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
   wakeAt(millis: number): void {
     if (this.parent !== undefined) this.parent.wakeAt(millis)
     else if (millis < this.wakeMillis) this.wakeMillis = millis
+  }
+
+  hasExpired(expiryMillis: number): boolean {
+    if (this.parent !== undefined) return this.parent.hasExpired(expiryMillis)
+    const hasExpired = expiryMillis <= this.nowMillis()
+    if (!hasExpired) this.wakeAt(expiryMillis)
+    else if (!this.hasReadTimeFirst && mayMissCommitsBefore(this.transaction, this, expiryMillis))
+      this.mayMissRenewal = true
+    return hasExpired
+  }
+
+  /** Fixes the time before the first read, so that nothing can expire after the snapshot. */
+  readTimeFirst(): void {
+    if (this.mustAskTime) return
+    this.nowMillis()
+    this.hasReadTimeFirst = true
   }
 
   scheduleEviction(expiring: ExpiringCollection, millis: number, cause: EvictionCause): void {

@@ -19,6 +19,7 @@ import { isPauseNear } from "./withoutYield.ts"
 import { enterAttempt } from "../sharing/sharedWork.ts"
 import { afterLockCheck } from "./afterLockCheck.ts"
 import { type Fence, fencesOf } from "./LockFences.ts"
+import { doubtSnapshot } from "./renewals.ts"
 import { OnWait } from "./OnWait.ts"
 import { waitForChange, waitsForNothing } from "./waitForChange.ts"
 import { isPromise, returnedPromise } from "./promises.ts"
@@ -44,6 +45,9 @@ export class RunLoop<A, E, R> {
   begin(): Rest<A, R> {
     const { transaction } = this
     const attempt = new Attempt(transaction.engine, transaction)
+    const last = transaction.attempt
+    // Where entries expire all the time, each attempt of a reader would need a check, and would fail it.
+    if (last?.mayMissRenewal === true && !last.journal.hasWrites) attempt.readTimeFirst()
     transaction.beginAttempt(attempt)
     return Effect.matchCauseEffect(this.run(attempt), {
       onSuccess: (value) =>
@@ -96,6 +100,8 @@ export class RunLoop<A, E, R> {
     // This attempt is neither stale nor blocked, so the signal is that of another one. The next attempt would get it again.
     if (Exit.isFailure(exit) && isSignal(exit.cause))
       return Exit.die(new ForeignSignal(attempt.label, Cause.squash(exit.cause)))
+    if (attempt.mayMissRenewal === true) doubtSnapshot(engine, attempt)
+    if (attempt.stale !== undefined) return this.retry(attempt)
     if (engine.groupCommit !== undefined) return this.commitToAsyncStore(attempt, exit)
     if (Exit.isFailure(exit)) return exit
     // If the scheduler paused this fiber right after the commit, an interruption could lose taken items or skip the

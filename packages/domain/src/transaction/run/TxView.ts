@@ -151,6 +151,11 @@ export interface TxView {
    * that become visible at a certain time.
    */
   readonly wakeAt: (millis: number) => void
+  /**
+   * Whether an expiry time that the attempt has read has passed. If not, calls `wakeAt`. If it may have passed only after
+   * the read, another transaction may have renewed it in time. The engine then checks the reads before it returns a result.
+   */
+  readonly hasExpired: (expiryMillis: number) => boolean
   /** Whether the transaction may wait after this operation. If not, the operation need not read a time for `wakeAt`. */
   readonly mayWait: boolean
   /**

@@ -9,6 +9,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import { IsPatient } from "../../backend/Outages.ts"
+import { monotonicMillis } from "../../backend/StoreClock.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Cell, ReadReply, ReadRequest } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
@@ -61,10 +62,13 @@ export const lookUp = (
   return confirmCached(lookup) ?? fetch(lookup)
 }
 
-const fetch = (lookup: Lookup): Result =>
-  read(lookup, { keys: [lookup.key], ranges: [] }, ({ cells, version }) =>
+const fetch = (lookup: Lookup): Result => {
+  const { attempt, key } = lookup
+  attempt.firstReadMillis = monotonicMillis(attempt.engine.clock)
+  return read(lookup, { keys: [key], ranges: [] }, ({ cells, version }) =>
     finish(lookup, run(lookup, cells[0], version))
   )
+}
 
 /** If the read cache has the cell, asks the store only for its version. Fetches the cell if it may have changed. */
 const confirmCached = (lookup: Lookup): Result | undefined => {
@@ -109,6 +113,7 @@ const run = (lookup: Lookup, cell: Cell | undefined, version: Version): Result |
   try {
     attempt.begin()
     const value = spec.run(attempt)
+    if (attempt.mayMissRenewal === true) return undefined
     // The store confirms only this key.
     return journal.entries.length === 1 && journal.ranges === undefined ? Exit.succeed(value) : undefined
   } catch {

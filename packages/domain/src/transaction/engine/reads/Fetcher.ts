@@ -11,6 +11,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type { ReadReply, ReadRequest } from "../../../backend/Backend.ts"
 import { rangeName } from "../../../backend/rangeName.ts"
+import { monotonicMillis } from "../../../backend/StoreClock.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Range, RecentKeys } from "../../../core/commits/Commit.ts"
 import type { Journal } from "../../../core/commits/Journal.ts"
@@ -135,6 +136,7 @@ export class Fetcher {
     const { keys, ranges } = reads
     const position = this.groupCommit.settledPosition
     const lastQueued = this.speculativeReads.position
+    attempt.firstReadMillis = monotonicMillis(this.engine.clock)
     return Effect.flatMap(this.request(attempt, reads), (reply) => {
       this.groupCommit.noticeVersion(reply.version)
       attempt.snapshot.moveToStored(reply.version, position)
