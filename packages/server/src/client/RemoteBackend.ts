@@ -19,7 +19,6 @@ import * as Layer from "effect/Layer"
 import type * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
 import * as RpcClient from "effect/rpc/RpcClient"
-import { RpcClientDefect, RpcClientError } from "effect/rpc/RpcClientError"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { Backend, type ChangesRequest } from "@weft/domain/Backend"
 import { type CacheRequest, checkFormat, ReadBatcher, ReadCache, StoreClock } from "@weft/domain/BackendKit"
@@ -35,6 +34,7 @@ import { commitUnknown, limitExceeded, unavailable } from "@weft/domain/internal
 import type { StoreError } from "@weft/domain/StoreError"
 import { backendLogs, makeBackendLog } from "@weft/domain/internal/client"
 import { type Call, connect, type Connected, type Sent } from "./connection.ts"
+import { seenVersions } from "./seenVersions.ts"
 import { notAnswered } from "./retry.ts"
 import { checkFailover } from "../protocol/pings.ts"
 import { bytesOfCommit, maxFrameBytes } from "../protocol/messageSize.ts"
@@ -97,7 +97,7 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
   const open = () => ask({ tag: "Store.open", explain: notAStore }, sendOpen)
   const { epoch: firstEpoch, limits, protocol: _protocol, ...supported } = yield* open()
   identity = supported.identity
-  const seen = seenVersions(supported.reads === "local", leave)
+  const seen = seenVersions(supported, leave)
 
   const capabilities = {
     ...supported,
@@ -121,7 +121,7 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
   }
   const send = (request: ReadRequest, asked: CacheRequest) =>
     Effect.flatMap(
-      ask({ tag: "Store.read" }, (sent) => seen.refuseOlder(sendRead(request, asked, sent))),
+      ask({ tag: "Store.read" }, (sent) => seen.checkRead(sendRead(request, asked, sent))),
       renewLimits
     )
 
@@ -129,7 +129,7 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
     capabilities,
     read: yield* ReadBatcher.make({ cache, send, maxCalls: maxReadCalls, maxQueueMillis: supported.maxQueueMillis }),
     readCache: cache,
-    commit: committer(connection, (requests, sent) => seen.noteCommits(sendCommits(requests, sent))),
+    commit: committer(connection, (requests, sent) => seen.checkCommits(sendCommits(requests, sent))),
     changes: (request) => changesOf(connection, request),
     raiseEpoch: (above) => ask({ tag: "Store.raiseEpoch" }, (sent) => client("Store.raiseEpoch", { above }, sent)),
     outcome: (id) => ask({ tag: "Store.outcome" }, (sent) => client("Store.outcome", { id }, sent))
@@ -225,39 +225,6 @@ const clearingOnLoss = (
       return receive(message)
     })
 })
-
-/** Counts as a lost response, so the read is sent again. */
-const serverBehind = new RpcClientError({
-  reason: new RpcClientDefect({ message: "the server is behind the last one", cause: undefined })
-})
-
-/**
- * The newest version that a client has seen. If servers read locally, the next one may be behind the last one. The client
- * must not go back with it, so it tries the others.
- */
-const seenVersions = (isLocal: boolean, leave = Effect.void) => {
-  let newest = -1
-  const note = (version: number): void => void (newest = Math.max(newest, version))
-  return {
-    noteCommits: <E>(asked: Effect.Effect<ReadonlyArray<Reply>, E>): Effect.Effect<ReadonlyArray<Reply>, E> => {
-      if (!isLocal) return asked
-      return Effect.map(asked, (replies) => {
-        for (const reply of replies) if (reply._tag === "Committed") note(reply.version)
-        return replies
-      })
-    },
-    refuseOlder: <E>(asked: Effect.Effect<ReadResponse, E>): Effect.Effect<ReadResponse, E | RpcClientError> => {
-      if (!isLocal) return asked
-      return Effect.suspend(() => {
-        const seenBefore = newest
-        return Effect.tap(asked, ({ version }) => {
-          note(version)
-          return version < seenBefore ? Effect.andThen(leave, Effect.fail(serverBehind)) : Effect.void
-        })
-      })
-    }
-  }
-}
 
 /** Longest batch of commits in bytes. The rest of a message is for names and numbers. */
 const maxBatchBytes = maxFrameBytes / 2
