@@ -108,7 +108,7 @@ export interface Claims<out P = Path> {
 }
 
 export interface RequestOptions {
-  /** How long to wait. Without it, the request waits until the lock is free. */
+  /** How long to wait once the request is queued. Without it, the request waits until the lock is free. */
   readonly timeout?: Duration.Input | undefined
   /** Name to show in `status` and in errors. Default: the fiber's number. */
   readonly owner?: string | undefined
