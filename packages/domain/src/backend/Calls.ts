@@ -1,5 +1,5 @@
 /**
- * Starts the calls of a store, and knows whether a request usually has company.
+ * Starts the calls of a store, and knows how much company a request usually has.
  *
  * Concurrent requests share a call if the first one waits for a turn of the event loop. A lone request would wait for
  * nothing, so its caller starts the call at once.
@@ -11,7 +11,7 @@ import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 
-/** With each observation, `recentPeak` falls to this share at most. So a pair is forgotten after 3 lone requests. */
+/** With each observation, `company` falls to this share at most. So a pair is forgotten after 3 lone requests. */
 const companyDecay = 7 / 8
 
 export class Calls {
@@ -25,9 +25,9 @@ export class Calls {
     this.fork = Effect.runForkWith(context)
   }
 
-  /** Whether requests have lately been open one at a time. */
-  get isUsuallyAlone(): boolean {
-    return Math.round(this.recentPeak) === 1
+  /** How many requests were lately open at once. */
+  get company(): number {
+    return Math.round(this.recentPeak)
   }
 
   /** Notes how many requests wait or are in flight now. */

@@ -96,7 +96,7 @@ class Batcher {
       if (!this.isScheduled && throttle !== undefined) this.sinceMillis = throttle.now()
       throttle?.backlog.arrive(1)
       const read: QueuedRead = { request, sinceMillis: this.sinceMillis, resume }
-      if (this.calls.isUsuallyAlone && this.readsInFlight + queue.size === 0) return this.send([read])
+      if (this.calls.company === 1 && this.readsInFlight + queue.size === 0) return this.send([read])
       queue.add(read)
       this.schedule()
       return Effect.sync(() => {

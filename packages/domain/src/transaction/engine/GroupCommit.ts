@@ -46,6 +46,12 @@ import { invariant } from "../../core/invariant.ts"
 /** Backoff after an overloaded server has refused a batch, in milliseconds. */
 const overloadBackoffMillis = 50
 
+/** Half of the usual company is worth a call of its own from so many commits on. */
+const minHalfLength = 4
+
+/** If a batch has depended on one in flight, the next so many batches are not halved. */
+const wholeBatches = 256
+
 const hasId = ({ sequence }: PendingCommit): boolean => sequence >= 0
 
 const hasMisledReaders = ({ status, wasRead }: PendingCommit): boolean => status === "failed" && wasRead
@@ -62,6 +68,8 @@ export class GroupCommit {
   private noticedVersion: Version = -1
   private isRecording = false
   private mustBackOff = false
+  /** No batch is halved until `stats.batches` has reached this. */
+  private halvesFrom = 0
   /** Whether the running code is inside `flush`, in the middle of a transaction's step. */
   private isCallerSending = false
   private readonly calls: Calls
@@ -273,15 +281,29 @@ export class GroupCommit {
 
   // Sending -----------------------------------------------------------------------------------------------------------
 
-  /** Sends a commit without company at once. Leaves all others to the fiber of `run`. */
+  /** Sends the queue at once if a wait would gain nothing. Otherwise leaves it to the fiber of `run`. */
   flush(): void {
-    const isAlone = this.calls.isUsuallyAlone && this.openCount === 1
-    if (isAlone && !this.mustBackOff && !this.isCallerSending && !this.engine.isClosed) {
+    if (this.isComplete && !this.mustBackOff && !this.isCallerSending && !this.engine.isClosed) {
       this.isCallerSending = true
       this.stopAtDefect(() => this.sendBatch())
       this.isCallerSending = false
     }
     if (!this.isRecording) this.wakeIfDue()
+  }
+
+  /**
+   * Whether the queue has a lone commit, or half of the usual company. If all callers shared one batch, the store and
+   * this process would work in turns. But a second batch only pays if it needs no sync, need not wait for the first,
+   * and no other process keeps the store busy.
+   */
+  private get isComplete(): boolean {
+    const { company } = this.calls
+    if (company === 1) return this.openCount === 1
+    const { length } = this.queue
+    if (length < minHalfLength || length !== Math.ceil(company / 2)) return false
+    const { backend, foreignVersion, lastVersion, stats } = this.engine
+    const isCallCheap = backend.capabilities.durability === "memory" && backend.hasTurn === undefined
+    return isCallCheap && stats.batches >= this.halvesFrom && lastVersion - foreignVersion > 2 * company
   }
 
   /** Sends the batches that no caller sends, as long as the store is open. */
@@ -346,6 +368,7 @@ export class GroupCommit {
     const earlier = footprint && this.inFlight.findLast((batch) => footprint.dependsOn(batch.footprint))
     if (earlier !== undefined) {
       earlier.blocksQueue = true
+      this.halvesFrom = this.engine.stats.batches + wholeBatches
       return
     }
     const { commits, refused, requests } = this.makeRequests(front)

@@ -2,6 +2,7 @@
 import { Array, Effect, Exit, Fiber, Layer, Metric, Option, Schema, Scope } from "effect"
 import { RateLimiter } from "effect/persistence"
 import { describe, expect, it } from "vitest"
+import type { Backend } from "../../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as WeftRateLimiter from "../../../src/effect/WeftRateLimiter.ts"
 import { DCounter, DJobs, DMap, DQueue, Lock, type Store } from "../../../src/index.ts"
@@ -185,14 +186,21 @@ describe("16 callers", () => {
       }
     }))
 
-  it("share one batch", () =>
+  it.each<
+    readonly [string, Backend["Service"]["capabilities"]["durability"], Effect.Effect<unknown, unknown, Store>, number]
+  >([
+    ["add jobs in two halves", "memory", mails.add(1), 8],
+    ["share one sync", "disk", mails.add(1), 16],
+    ["share one batch if a second one has waited for the first", "memory", numbers.set(1, 1), 16]
+  ])("%s", (_, durability, request, expected) =>
     simulate(function* () {
-      const request = mails.add(1)
-      const { run, stats } = yield* FarStore.openProcess(FarStore.remote(MemoryBackend.make()))
+      const far = FarStore.remote(MemoryBackend.make())
+      const { run, stats } = yield* FarStore.openProcess({ ...far, capabilities: { ...far.capabilities, durability } })
       const burst = run(Effect.replicateEffect(request, 16, atOnce))
       yield* Effect.replicateEffect(burst, 6)
       const { batches } = stats
       yield* run(Effect.replicateEffect(Effect.replicateEffect(request, 20), 16, atOnce))
-      expect(Math.round((16 * 20) / (stats.batches - batches))).toBe(16)
-    }))
+      expect(Math.round((16 * 20) / (stats.batches - batches))).toBe(expected)
+    })
+  )
 })
