@@ -31,7 +31,7 @@ export const sampled: ReadonlyArray<string> = [
   "test/tuples/redis.laws.test.ts"
 ]
 
-const oneIn = 5
+const oneIn = 8
 
 /** Long files that a short run does not have. */
 export const leftOut: ReadonlyArray<string> = [
@@ -45,6 +45,7 @@ export const leftOut: ReadonlyArray<string> = [
   "packages/backends/test/ceph/surprises.ceph.test.ts",
   "packages/backends/test/file/crash/crash.chaos.test.ts",
   "packages/backends/test/file/faults/faults.chaos.test.ts",
+  "packages/backends/test/file/faults/full.chaos.test.ts",
   "packages/backends/test/file/faults/syncFails.chaos.test.ts",
   "packages/backends/test/file/lockChaos/locks.chaos.test.ts",
   "packages/backends/test/file/processes/checkpoints.processes.test.ts",
@@ -62,6 +63,7 @@ export const leftOut: ReadonlyArray<string> = [
   "packages/backends/test/postgres/killedRelay.processes.test.ts",
   "packages/backends/test/postgres/operations/connections.chaos.test.ts",
   "packages/backends/test/postgres/operations/durability.chaos.test.ts",
+  "packages/backends/test/postgres/operations/epochs.chaos.test.ts",
   "packages/backends/test/postgres/operations/growth.chaos.test.ts",
   "packages/backends/test/postgres/operations/isolation.chaos.test.ts",
   "packages/backends/test/postgres/operations/resets.chaos.test.ts",
@@ -123,6 +125,7 @@ export const leftOut: ReadonlyArray<string> = [
   "test/move/bank.ceph.test.ts",
   "test/move/bank.chaos.test.ts",
   "test/move/growing.processes.test.ts",
+  "test/move/servers.processes.test.ts",
   "test/multicast.processes.test.ts",
   "test/onCall.browser.test.ts",
   "test/operator.browser.test.ts",
