@@ -89,3 +89,15 @@ it.each(["in memory", "on a network"])(
       expect(runs).toBe(2)
     })
 )
+
+it("a slow transaction that writes only in its retry gives the entry its whole time to live", () =>
+  simulate(function* () {
+    const open = farStore()
+    const [writer, holder] = [yield* open(), yield* open()]
+    yield* writer.run(others.set(0, 0))
+    yield* holder.run(others.set(1, 1, { timeToLive: 500 }))
+    yield* Effect.forkChild(Effect.delay(holder.run(others.set(1, 1, { timeToLive: 9000 })), 100))
+    const touch = Effect.when(others.set(1, 2, { timeToLive: 500 }), others.has(1))
+    yield* writer.run(Tx.transact(Effect.all([others.get(0), Effect.sleep(800), touch])))
+    expect(yield* writer.run(others.get(1))).toEqual(Option.some(2))
+  }))

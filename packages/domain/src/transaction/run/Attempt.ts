@@ -201,6 +201,8 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
       const { changeCount } = this.journal
       const value = operation(this)
       if (this.journal.changeCount !== changeCount) {
+        // A time to live would count from the start of the body, and could be over before the commit.
+        if (this.root.hasReadTimeFirst === true) this.restart()
         if (opening !== undefined) this.noteWriteTo(opening)
         this.checkWrite(fiber)
       }

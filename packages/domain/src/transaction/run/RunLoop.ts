@@ -47,7 +47,7 @@ export class RunLoop<A, E, R> {
     const attempt = new Attempt(transaction.engine, transaction)
     const last = transaction.attempt
     // Where entries expire all the time, each attempt of a reader would need a check, and would fail it.
-    if (last?.mayMissRenewal === true && !last.journal.hasWrites) attempt.readTimeFirst()
+    if (last?.mayMissRenewal === true && last.stale !== undefined && !last.journal.hasWrites) attempt.readTimeFirst()
     transaction.beginAttempt(attempt)
     return Effect.matchCauseEffect(this.run(attempt), {
       onSuccess: (value) =>
