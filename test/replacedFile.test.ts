@@ -4,6 +4,8 @@ import { Context, Effect, Layer, Option, References, Schema } from "effect"
 import { expect } from "vitest"
 import * as FileBackend from "@weft/backends/FileBackend"
 import { Backend, DMap, Store } from "@weft/domain"
+import type { ReadReply } from "@weft/domain/core/commits/Commit"
+import * as Move from "@weft/domain/Move"
 import * as RemoteBackend from "../packages/server/src/client/RemoteBackend.ts"
 import { listen, protocol, proxy, storeServer } from "../packages/server/test/support/connection.ts"
 import { directory } from "../packages/server/test/support/serveProcess.ts"
@@ -40,5 +42,28 @@ it.live.each(["read", "write"] as const)("a client refuses the new file from its
     for (const call of Object.values(calls)) expect(yield* Effect.flip(client(call))).toMatchObject(refusal)
     yield* next.backend.raiseEpoch!((yield* next.backend.read({ keys: [], ranges: [] })).version)
     expect(yield* client(numbers.get(1))).toEqual(Option.some(2))
+  }).pipe(Effect.provideService(References.MinimumLogLevel, "None"))
+)
+
+it.live("after a move to a store with local reads, a client does not refuse a server that is behind", () =>
+  Effect.gen(function* () {
+    const here = yield* directory
+    const [old, next] = [yield* serve(`${here}/old`), yield* serve(`${here}/next`)]
+    const nothing = { keys: [], ranges: [] }
+    const lateReplies: Array<ReadReply> = []
+    const to = Layer.succeed(Backend, {
+      ...next.backend,
+      capabilities: { ...next.backend.capabilities, reads: "local" },
+      read: (request) => Effect.map(next.backend.read(request), (reply) => lateReplies.pop() ?? reply)
+    })
+    const from = Layer.succeed(Backend, old.backend)
+    const port = yield* Effect.provide(listen(storeServer), [from, Layer.succeed(Move.Places, () => to)])
+    const client = yield* Effect.provideContext(RemoteBackend.make(), yield* Layer.build(protocol(port, "binary")))
+    yield* Move.run({ from, to, name: "next" })
+    const before = yield* client.read(nothing)
+    yield* Effect.provide(numbers.set(1, 1), Store.layer(to))
+    const { version } = yield* client.read(nothing)
+    lateReplies.push(before)
+    expect((yield* client.read(nothing)).version).toBeGreaterThanOrEqual(version)
   }).pipe(Effect.provideService(References.MinimumLogLevel, "None"))
 )

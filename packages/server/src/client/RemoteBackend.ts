@@ -97,7 +97,6 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
   const open = () => ask({ tag: "Store.open", explain: notAStore }, sendOpen)
   const { epoch: firstEpoch, limits, protocol: _protocol, ...supported } = yield* open()
   identity = supported.identity
-  const seen = seenVersions(supported, leave)
 
   const capabilities = {
     ...supported,
@@ -108,13 +107,15 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
     // The server checks the fence for its clients, which have neither the right to read it nor the next address.
     followsMoves: true
   }
+  const seen = seenVersions(capabilities, leave)
 
-  // A new epoch may be a move to a place with other limits. An engine reads in each epoch before it writes.
+  // A new epoch may be a move to a place with other limits, or local reads. An engine reads in each epoch before it writes.
   let epoch = firstEpoch
   const renewLimits = (response: ReadResponse): Effect.Effect<ReadResponse, StoreError> => {
     if (epochOf(response.version) <= epoch) return Effect.succeed(response)
     return Effect.map(open(), (opened) => {
       capabilities.limits = opened.limits
+      capabilities.reads = opened.reads
       epoch = epochOf(response.version)
       return response
     })

@@ -29,7 +29,7 @@ const storeReplaced = (version: Version, seen: Version): StoreError =>
 type Replies = ReadonlyArray<Reply>
 
 /** Both methods take a call that their caller sends at once. `leave` ends the connection. */
-export const seenVersions = ({ identity, reads }: Pick<Capabilities, "identity" | "reads">, leave = Effect.void) => {
+export const seenVersions = (store: Pick<Capabilities, "identity" | "reads">, leave = Effect.void) => {
   let newest = -1
   let replaced: StoreError | undefined
   const note = (version: Version): void => {
@@ -51,8 +51,8 @@ export const seenVersions = ({ identity, reads }: Pick<Capabilities, "identity" 
       return Effect.flatMap(asked, (response): Effect.Effect<ReadResponse, RpcClientError | StoreError> => {
         const { version } = response
         if (version >= seenBefore) note(version)
-        else if (reads === "local") return Effect.andThen(leave, Effect.fail(serverBehind))
-        else if (identity === undefined) replaced = storeReplaced(version, seenBefore)
+        else if (store.reads === "local") return Effect.andThen(leave, Effect.fail(serverBehind))
+        else if (store.identity === undefined) replaced = storeReplaced(version, seenBefore)
         return replaced === undefined ? Effect.succeed(response) : Effect.fail(replaced)
       })
     }

@@ -130,8 +130,8 @@ const open = (shared: Store, epoch: number, oldest: number, newest: number) =>
 
 /** The wrappers of a connection have copied the capabilities, and the store may have moved since. */
 const capabilitiesOf = (shared: Store, fiber: AnyFiber): Store["capabilities"] => {
-  const { durability, hasInbox, limits, name, warning } = shared.capabilities
-  return { ...ownStore(fiber).capabilities, durability, hasInbox, limits, name, warning }
+  const { durability, hasInbox, limits, name, reads, warning } = shared.capabilities
+  return { ...ownStore(fiber).capabilities, durability, hasInbox, limits, name, reads, warning }
 }
 
 const encodedChanges = (store: Effect.Effect<Store, StoreError>, request: ChangesRequest) => {
