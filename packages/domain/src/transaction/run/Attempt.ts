@@ -648,8 +648,7 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     if (this.parent !== undefined) return this.parent.hasExpired(expiryMillis)
     const hasExpired = expiryMillis <= this.nowMillis()
     if (!hasExpired) this.wakeAt(expiryMillis)
-    else if (!this.hasReadTimeFirst && mayMissCommitsBefore(this.transaction, this, expiryMillis))
-      this.mayMissRenewal = true
+    else if (!this.hasReadTimeFirst && mayMissCommitsBefore(this, expiryMillis)) this.mayMissRenewal = true
     return hasExpired
   }
 

@@ -11,15 +11,14 @@ import type { RunningTransaction } from "./RunningTransaction.ts"
 
 /** Whether the snapshot may lack a commit that was made before a past time of the store. */
 export const mayMissCommitsBefore = (
-  transaction: RunningTransaction,
-  attempt: AttemptState,
+  attempt: AttemptState & { readonly engine: Engine; readonly transaction: RunningTransaction },
   millis: number
 ): boolean => {
-  const { backend, clock, sync } = transaction.engine
+  const { backend, clock, sync } = attempt.engine
   if (sync !== undefined) return sync.version !== attempt.version
   if (attempt.firstReadMillis === undefined) return false
   const ageMillis = Math.floor(monotonicMillis(clock) - attempt.firstReadMillis)
-  return millis > storeMillis(backend.capabilities, transaction.clock()) - ageMillis
+  return millis > storeMillis(backend.capabilities, attempt.transaction.clock()) - ageMillis
 }
 
 /** Has the reads of an attempt checked even if it writes nothing. A store in memory checks them at once. */
