@@ -113,7 +113,7 @@ const run = (lookup: Lookup, cell: Cell | undefined, version: Version): Result |
   try {
     attempt.begin()
     const value = spec.run(attempt)
-    if (attempt.mayMissRenewal === true) return undefined
+    if (attempt.mayMissRenewal === true || journal.hasWrites) return undefined
     // The store confirms only this key.
     return journal.entries.length === 1 && journal.ranges === undefined ? Exit.succeed(value) : undefined
   } catch {

@@ -9,8 +9,9 @@ import { unavailable } from "../../../src/backend/errors.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import { asPatient } from "../../../src/backend/Outages.ts"
 import { maxRecentCommits } from "../../../src/core/machine/KeyLog.ts"
-import { DMap, Lock, type Store, Tx } from "../../../src/index.ts"
+import { DMap, Lock, Store, Tx } from "../../../src/index.ts"
 import { DirectWriter } from "../../../src/transaction/moves/DirectWriter.ts"
+import * as Operation from "../../../src/transaction/run/Operation.ts"
 import * as FarStore from "../../../testing/FarStore.ts"
 import * as FaultyBackend from "../../../testing/FaultyBackend.ts"
 import { chooseSeed, Prng } from "../../../testing/Prng.ts"
@@ -176,3 +177,11 @@ it.each([0, maxRecentCommits])("a get sees a change of its cached key %i commits
     expect(reader.stats.attempts - attempts).toBe(1)
   })
 )
+
+it("an operation that writes commits although it was made as a lookup", () =>
+  simulate(function* () {
+    const { run } = yield* farStore()()
+    const reads = () => ({ keys: ["count"], ranges: [] })
+    yield* run(Operation.make(Store, "add", (tx) => tx.add("count", 1), undefined, reads, "lookup"))
+    expect(yield* run(Operation.make(Store, "get", (tx) => tx.counter("count")))).toBe(1)
+  }))
