@@ -16,6 +16,7 @@ import { TestClock } from "effect/testing"
 import { describe, it } from "vitest"
 import { Backend } from "../src/backend/Backend.ts"
 import { Store } from "../src/transaction/Store.ts"
+import { overlapLaw } from "./collections/overlapLaw.ts"
 import { subjects } from "./collections/subjects/subjects.ts"
 import { archiveLaws } from "./collections/archiveLaws.ts"
 import { exactExportLaws } from "./collections/exactExportLaws.ts"
@@ -113,6 +114,10 @@ export const suite = <E>(name: string, options: Options<E>): void => {
     for (const law of idleLaws) {
       it(law.name, { timeout }, () => Effect.runPromise(Effect.provide(law.run, options.layer())))
     }
+    it(overlapLaw.name, { timeout }, () => {
+      const onOneConnection = Backend.use((backend) => overlapLaw.run(Layer.succeed(Backend, backend)))
+      return Effect.runPromise(Effect.provide(onOneConnection, options.layer()))
+    })
     it(closingLaw.name, { timeout }, () => Effect.runPromise(closingLaw.run(() => Store.layer(options.layer()))))
     for (const law of [
       ...archiveLaws,

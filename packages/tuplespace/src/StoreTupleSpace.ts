@@ -33,6 +33,7 @@ import {
   isInTransaction,
   outsideTransactions,
   patiently,
+  readWithFence,
   recoverAbandoned,
   storeIn
 } from "@weft/domain/internal"
@@ -227,7 +228,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
   private search<A>(tx: TxView, run: () => A): A {
     const fence = this.base.registration.fenceIn(tx.store)
     if (fence.refusal !== undefined) throw fence.refusal
-    return tx.readWithFence(fence, () => blockingTakes.catchPredicateErrors(this.name, run))
+    return readWithFence(tx, fence, () => blockingTakes.catchPredicateErrors(this.name, run))
   }
 
   readonly readAll = <const P>(template: P): Effect.Effect<ReadonlyArray<Match<T, P>>, StoreError, Id> =>

@@ -76,7 +76,7 @@ export const countRangeReads = (context: Context.Context<Store>): Effect.Effect<
   if (sync !== undefined) return undefined
   const range = reader.range.bind(reader)
   let count = 0
-  const countAndRead: typeof range = (attempt, wanted) => {
+  const countAndRead = (attempt: never, wanted: never) => {
     count++
     return range(attempt, wanted)
   }

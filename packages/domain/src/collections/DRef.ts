@@ -8,6 +8,7 @@ import type * as Duration from "effect/Duration"
 import type * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
+import { scheduleEviction } from "../due/scheduleEviction.ts"
 import * as Changes from "./base/Changes.ts"
 import { codecOf, Collection, type SetOptions } from "./base/Collection.ts"
 import { withExpiry } from "../core/values/ValueMetadata.ts"
@@ -209,7 +210,7 @@ class Impl<A> implements DRef<A, any> {
     const expiry = this.#base.expiryAfterUpdate(tx, before, options?.timeToLive)
     if (expiry === undefined) return tx.set(items, encoded)
     tx.set(items, withExpiry(encoded, expiry))
-    tx.scheduleEviction(this.#base.expiring!, expiry, "ownWrite")
+    scheduleEviction(tx, this.#base.expiring!, expiry, "ownWrite")
   }
 
   get getVersioned() {

@@ -18,7 +18,7 @@ import * as Cells from "../core/ReminderCells.ts"
 import { shared } from "../core/SystemKeys.ts"
 import { isOfCells } from "../sessions/afterSession.ts"
 import type { Chore } from "../transaction/engine/DueWork.ts"
-import type { Engine } from "../transaction/engine/Engine.ts"
+import { engineIn } from "../transaction/engine/Engine.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import * as Operation from "../transaction/run/Operation.ts"
 import type { TxView } from "../transaction/run/TxView.ts"
@@ -49,7 +49,7 @@ const writtenBy = (engine: object): Map<Key, Reminder> => {
 
 /** Makes sure that some process sweeps a subject after a time. Reads nothing. */
 export const remind = (tx: TxView, store: StoreKey<any>, subject: Key, expiryMillis: number): void => {
-  const engine = tx.store as Engine
+  const engine = engineIn(tx)
   const now = tx.nowMillis()
   const millis = Cells.timeFor(expiryMillis, now)
   const last = writtenBy(engine).get(subject)

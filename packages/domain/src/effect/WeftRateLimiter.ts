@@ -20,6 +20,7 @@ import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as RateLimiter from "effect/persistence/RateLimiter"
 import * as Schema from "effect/Schema"
+import { nowMillisAfter } from "../transaction/engine/FutureTimes.ts"
 import { Store } from "../transaction/Store.ts"
 import * as DMap from "../collections/map/DMap.ts"
 import type { StoreError } from "../backend/StoreError.ts"
@@ -73,7 +74,7 @@ const updateState = <S, A>(
         const [storeMillis, atMillis] = yield* Operation.make(
           Store,
           "now",
-          (tx) => [tx.nowMillis(), tx.nowMillisAfter(`${states.name}/${key}`, before?.atMillis)] as const
+          (tx) => [tx.nowMillis(), nowMillisAfter(tx, `${states.name}/${key}`, before?.atMillis)] as const
         )
         const { answer, next } = rule(before?.state, atMillis)
         if (next === undefined) return answer

@@ -14,6 +14,7 @@ import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import * as Semaphore from "effect/Semaphore"
 import type { Key, Part } from "../core/keys/Key.ts"
+import { assume, assumeEmpty } from "../transaction/reads/guesses.ts"
 import { despiteDeadHolders } from "./internal/despiteDeadHolders.ts"
 import type { Range } from "../core/commits/Commit.ts"
 import * as Cells from "../core/locks/LockCells.ts"
@@ -288,8 +289,8 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
     ranges: ReadonlyArray<Range>
   ): ReadonlyArray<Range> {
     // For a client, the server has fetched the ranges already, together with the client's earlier requests.
-    if (client !== undefined || this.contended.has(engine) || !tx.assumeEmpty(ranges)) return ranges
-    if (session.existsCell !== undefined) tx.assume(session.existsKey, session.existsCell)
+    if (client !== undefined || this.contended.has(engine) || !assumeEmpty(tx, ranges)) return ranges
+    if (session.existsCell !== undefined) assume(tx, session.existsKey, session.existsCell)
     return []
   }
 

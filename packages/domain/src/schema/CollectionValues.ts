@@ -20,6 +20,7 @@ import { contains, type Shape } from "../core/values/Shape.ts"
 import { Value } from "../core/values/Value.ts"
 import { schemaNumberOf, withSchemaNumber } from "../core/values/ValueCodec.ts"
 import { hasSameContent, withMetadataOf, withoutMetadata } from "../core/values/ValueMetadata.ts"
+import { addWriteFence } from "../transaction/engine/writeFences.ts"
 import type { TxView } from "../transaction/run/TxView.ts"
 import { type Codec, undecodableValue } from "./Codec.ts"
 import { CodecEffects } from "./CodecEffects.ts"
@@ -67,7 +68,7 @@ export class CollectionValues<A> {
   registerSchema(tx: TxView): number {
     const schemas = this.#registration.schemasIn(tx.store)
     // An operation of another collection may write this one, as when it moves a value.
-    tx.addWriteFence(schemas.fence)
+    addWriteFence(tx, schemas.fence)
     return schemas.number ?? this.#registration.register(tx, schemas)
   }
 

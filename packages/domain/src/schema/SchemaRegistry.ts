@@ -21,7 +21,8 @@ import type { Value } from "../core/values/Value.ts"
 import { maxSchemaNumber, schemaNumberOf } from "../core/values/ValueCodec.ts"
 import { hasSameContent } from "../core/values/ValueMetadata.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
-import type { WriteFence } from "../transaction/engine/writeFences.ts"
+import { noteWrite, reopen, type WriteFence } from "../transaction/engine/writeFences.ts"
+import { getUsuallyAbsent } from "../transaction/reads/guesses.ts"
 import * as Operation from "../transaction/run/Operation.ts"
 import type { Opening } from "../transaction/run/OperationSpec.ts"
 import type { TxView } from "../transaction/run/TxView.ts"
@@ -205,12 +206,20 @@ export class Registration {
 
   readonly fenceIn = (store: object): WriteFence => this.schemasIn(store).fence
 
+  readonly afterWrite = (tx: TxView): void => noteWrite(tx, this.fenceIn(tx.store))
+
   /**
    * Makes the opening for `migrate` and its like. It reads the stored schemas again, and accepts old values even if
    * `mustMigrateFirst` is set.
    */
   openingTo(purpose: Exclude<Purpose, "use">): Opening<any> {
-    return { name: this.name, kind: this.kind, open: this.#open(purpose), fenceIn: this.fenceIn, openedIn: undefined }
+    return {
+      name: this.name,
+      kind: this.kind,
+      open: this.#open(purpose),
+      afterWrite: this.afterWrite,
+      openedIn: undefined
+    }
   }
 
   /**
@@ -255,7 +264,7 @@ export class Registration {
       const { usuallyAbsent } = this
       const key = generationKey(this.name)
       Records.prefetchStored(tx, this.name, usuallyAbsent === undefined ? [key] : [key, usuallyAbsent])
-      if (usuallyAbsent !== undefined) tx.getUsuallyAbsent(usuallyAbsent)
+      if (usuallyAbsent !== undefined) getUsuallyAbsent(tx, usuallyAbsent)
       const comparison = this.#compare(tx)
       const verdicts = comparison.stored.records.map((record) => this.#verdictOn(comparison, record))
       const value = tx.get(key)
@@ -526,7 +535,7 @@ export class Registration {
     if (tx.versionOf(record.key) === 0 || history.dropped.includes(number)) return reading
     // These values need a migration that the store does not know yet, and only an opening records it.
     if (comparison.unrecorded([verdict]).isInvisible && this.#options.mustMigrateFirst !== true)
-      tx.reopen(schemas.fence)
+      reopen(tx, schemas.fence)
     schemas.readings.set(number, reading)
     return reading
   }

@@ -15,6 +15,9 @@ import { Codec } from "./Codec.ts"
 import { restoreSchema } from "./restoreSchema.ts"
 import { sharedByCopies } from "../backend/copies.ts"
 
+/** The attempts that have read a value of which this process sees only a part. */
+export const partialReaders: WeakSet<object> = sharedByCopies("partialReaders", () => new WeakSet())
+
 /** Reads values of one schema number. `codec` is the collection's own. */
 export type ValueReader = (value: Value, key: Key, codec: Codec<any>) => unknown
 
@@ -101,7 +104,7 @@ class NewerReads {
   /** Records that a transaction has seen a part of the value of a key. A later write of that key is an update. */
   note(tx: TxView, key: Key, seen: Omit<Sighting, "isCopied" | "isRemoved">): void {
     this.isAny = true
-    tx.root.hasPartialReads = true
+    partialReaders.add(tx.root)
     const sightings = this.#byAttempt.get(tx.root) ?? new Map<Key, Sighting>()
     this.#byAttempt.set(tx.root, sightings)
     // A transaction that reads a value again may have copied it already.

@@ -23,7 +23,7 @@ import { timeoutsOf } from "../core/sessions/Timeouts.ts"
 import { shared } from "../core/SystemKeys.ts"
 import { handlingReminders } from "../due/reminders.ts"
 import { closeMillis } from "../transaction/engine/DueWork.ts"
-import type { Engine } from "../transaction/engine/Engine.ts"
+import { type Engine, engineIn } from "../transaction/engine/Engine.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import { inBackground } from "../transaction/engine/timers.ts"
 import type { TxView } from "../transaction/run/TxView.ts"
@@ -278,4 +278,4 @@ export const watchOf = (engine: Engine, store: StoreKey<any>): SessionWatch => {
 
 /** Call it in a take that does not wait, because dead processes may hold the items. Adds nothing to the transaction. */
 export const recoverAbandoned = (tx: TxView, store: StoreKey<any>): void =>
-  watchOf(tx.store as Engine, store).whileAnyExists()
+  watchOf(engineIn(tx), store).whileAnyExists()

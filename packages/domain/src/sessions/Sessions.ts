@@ -24,6 +24,7 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Scope from "effect/Scope"
+import { assume } from "../transaction/reads/guesses.ts"
 import { refuseDuringRestore } from "../transaction/restoreMarker.ts"
 import type { Cell } from "../core/commits/Commit.ts"
 import { epochOf, type Version } from "../core/commits/Version.ts"
@@ -201,7 +202,7 @@ const sendHeartbeats = <Id>(
   const heartbeat = Effect.clockWith((clock) => {
     const count = ++sent
     return Operation.make(store, "session.heartbeat", (tx) => {
-      tx.assume(session.existsKey, session.existsCell)
+      assume(tx, session.existsKey, session.existsCell)
       return sessionOps.heartbeat(tx, session.id, count, engine.nowMillis(clock))
     })
   })

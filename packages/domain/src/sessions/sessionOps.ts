@@ -31,7 +31,7 @@ export const tokenOrigin = (tx: TxView, nowMicros: number): TokenRules.TokenOrig
   tx.prefetch([TokenRules.originKey], [anySession])
   const value = tx.get(TokenRules.originKey)
   const before = value && TokenRules.originOf(value)
-  const version = tx.snapshotVersion
+  const version = tx.version
   const isOfEpoch = before !== undefined && epochOf(before.version) === epochOf(version)
   if (isOfEpoch && (user !== undefined || tx.range(anySession).length > 0)) return before
   if (user !== undefined) throw retry

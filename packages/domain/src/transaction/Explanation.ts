@@ -3,12 +3,12 @@ import type * as Option from "effect/Option"
 import type { Range, Write } from "../core/commits/Commit.ts"
 import { generationsKey } from "../core/commits/Generations.ts"
 import type { RangeRead } from "../core/commits/Journal.ts"
+import type { Reads } from "../core/commits/Reads.ts"
 import { asRange, curesOf, keyInWords } from "../core/keyNames.ts"
 import { type Key, prefixEnd } from "../core/keys/Key.ts"
 import { encode } from "../core/keys/KeyCodec.ts"
 import { format } from "../core/keys/KeyDecode.ts"
 import { perCollection, restoreMarker, shared } from "../core/SystemKeys.ts"
-import type { Reads } from "./engine/reads/Fetched.ts"
 
 /** What a transaction would do. The strings are for people, and their wording may change. */
 export interface Explanation<out A> {

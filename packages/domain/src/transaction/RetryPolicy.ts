@@ -8,13 +8,17 @@
  * Your own schedule decides after every conflict, in this process or with another. If it gives a delay, the next attempt
  * begins after exactly that time: the transaction holds nothing meanwhile, and neither queues nor gets priority. If it
  * gives none, the transaction takes its turn as by default, without the backoff. It begins anew after each `Tx.retry`.
+ *
+ * A body also runs again if Weft's own cache was outdated, or a Schema has changed. That is no conflict, and asks no policy.
  */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Schedule from "effect/Schedule"
-import { type Conflict, type Policy, ProgramPolicy } from "./engine/Policy.ts"
+import { scheduleOf } from "./contention/policies.ts"
+import { ProgramPolicy } from "./engine/Policy.ts"
+import type { Conflict, Policy } from "./kernel/TransactOptions.ts"
 
-export type { Builder, Conflict, Policy } from "./engine/Policy.ts"
+export type { Builder, Conflict, Policy } from "./kernel/TransactOptions.ts"
 
 /**
  * Sets the policy of all transactions that have no option `retry`, also of single operations such as `map.modify`. Provide
@@ -35,5 +39,4 @@ export const linear = (options?: { readonly times?: number }): Policy => {
 }
 
 /** Returns the schedule of a policy. */
-export const toSchedule = (policy: Policy): Schedule.Schedule<unknown, Conflict> =>
-  Schedule.isSchedule(policy) ? policy : policy((schedule) => schedule)
+export const toSchedule = (policy: Policy): Schedule.Schedule<unknown, Conflict> => scheduleOf(policy)

@@ -169,7 +169,7 @@ const statics = <Id>(key: () => StoreKey<Id>): StoreStatics<Id> => {
         key(),
         { label: "Store.snapshot" }
       ),
-    runLocked: (self) => transact(self, key(), { label: "Store.runLocked", locked: true })
+    runLocked: (self) => transact(self, key(), { label: "Store.runLocked", isExclusive: true })
   }
 }
 

@@ -18,6 +18,7 @@ import type * as Request from "effect/Request"
 import type { RequestResolver } from "effect/RequestResolver"
 import * as Stream from "effect/Stream"
 import type { NoExcessProperties } from "effect/Types"
+import type { Ending } from "./kernel/Ending.ts"
 import type { Attempt } from "./run/Attempt.ts"
 import { branch } from "./run/branch.ts"
 import { explain as explainOn } from "./run/explain.ts"
@@ -556,19 +557,22 @@ export const outside = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A,
 export const resolver = <A extends Request.Any>(self: RequestResolver<A>): RequestResolver<A> => perTransaction(self)
 
 /**
- * Returns the number of this attempt, counted from 1, and why the previous one ended.
+ * Returns the number of this attempt, counted from 1, and why the previous one ended: by a `conflict`, by `Tx.retry`, or
+ * by a `restart` that Weft has needed for itself, for example because its cache was outdated.
  *
  * - Conflicts: none.
  * - Cost: no read.
  */
 export const attempt: Effect.Effect<
-  { readonly number: number; readonly reason: "conflict" | "retry" | undefined },
+  { readonly number: number; readonly reason: "conflict" | "retry" | "restart" | undefined },
   never,
   Transaction
 > = Effect.withFiber((fiber: Fiber.Fiber<any, any>) => {
-  const { number, reason } = current(fiber).transaction
-  return Effect.succeed({ number, reason })
+  const { lastEnding, number } = current(fiber).transaction
+  return Effect.succeed({ number, reason: lastEnding && reasonOf(lastEnding) })
 })
+
+const reasonOf = ({ _tag }: Ending) => (_tag === "Conflict" ? "conflict" : _tag === "Wait" ? "retry" : "restart")
 
 /** The attempt that a fiber belongs to. Dies with `TransactionEnded` if it is over. */
 const current = (fiber: Fiber.Fiber<any, any>): Attempt => {

@@ -1,7 +1,7 @@
 /** The errors that a transaction can have only with the option `retry` or `timeout`. Nothing was written. */
 import * as Schema from "effect/Schema"
 import { format } from "../core/keys/KeyDecode.ts"
-import type { Conflict } from "./RetryPolicy.ts"
+import type { Conflict } from "./kernel/TransactOptions.ts"
 
 const ConflictSchema: Schema.Codec<Conflict, unknown> = Schema.Struct({
   keys: Schema.Array(

@@ -18,6 +18,9 @@ import type { Cell } from "../core/commits/Commit.ts"
 import type { RangeRead } from "../core/commits/Journal.ts"
 import type { Key } from "../core/keys/Key.ts"
 import type { Version } from "../core/commits/Version.ts"
+import { partialReaders } from "../schema/newerValues.ts"
+import { engineIn } from "./engine/Engine.ts"
+import { mayGuess } from "./reads/guesses.ts"
 import type { Attempt } from "./run/Attempt.ts"
 import { deepFreeze } from "../core/values/Sharing.ts"
 import { withLifetime } from "./run/lifetime.ts"
@@ -191,16 +194,16 @@ const computedOf = <A>({ attempt, clock, value, version }: QueryResult<A>): Comp
  * Returns whether the attempt uses the copy.
  */
 const useCopy = (attempt: Attempt, computed: ComputedView<unknown>): boolean => {
-  const { engine, journal, transaction } = attempt
-  if (engine.groupCommit === undefined || attempt.parent !== undefined) return false
-  if (computed.attempt.hasPartialReads) return false
-  if (transaction.number > 1 || journal.hasWrites || attempt.fetch !== undefined) return false
-  const { speculativeReads } = engine.groupCommit
+  if (!mayGuess(attempt) || partialReaders.has(computed.attempt)) return false
+  const { journal, snapshot } = attempt
+  if (journal.hasWrites || snapshot.fetch !== undefined) return false
+  const { speculativeReads } = engineIn(attempt).groupCommit!
   if (attempt.version >= 0 && attempt.version !== computed.version) return false
   if (attempt.mustAskTime || attempt.nowMillis() >= computed.untilMillis) return false
   if (computed.cells.some(({ key }) => speculativeReads.isWritten(key, `${key}\0`))) return false
   if (computed.ranges.some(({ end, start }) => speculativeReads.isWritten(start, end))) return false
-  if (attempt.snapshot.state === "empty") attempt.snapshot.advance(computed.version, speculativeReads.position)
+  if (snapshot.state === "empty") snapshot.advance(computed.version, speculativeReads.position)
+  snapshot.hasAssumptions = true
   attempt.wakeAt(computed.untilMillis)
   for (const { cell, key } of computed.cells) journal.addRead(key, cell)
   for (const range of computed.ranges) journal.addRange(range)

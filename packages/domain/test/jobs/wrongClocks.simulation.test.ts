@@ -14,6 +14,7 @@ import { describe, expect, it } from "vitest"
 import * as WeftRateLimiter from "../../src/effect/WeftRateLimiter.ts"
 import { Operation, retry } from "../../src/extension.ts"
 import { DJobs, DMap, Store } from "../../src/index.ts"
+import { isAfterWait } from "../../src/transaction/run/waits.ts"
 import { Sim } from "../../testing/Sim.ts"
 import { makeProcesses, type Process, type Skew, trueMillis } from "./model/processes.ts"
 
@@ -212,7 +213,7 @@ it("a wait is no longer if the clock comes back just before it begins", () =>
     Effect.gen(function* () {
       const { run, state } = yield* open(2 * hour)
       const wait = Operation.make(Store, "wait", (tx) => {
-        if (tx.isAfterWait) return
+        if (isAfterWait(tx)) return
         tx.wakeAt(tx.nowMillis() + second)
         state.aheadMillis = 0
         throw retry

@@ -2,6 +2,7 @@
 import { Cause, Duration, Effect, Option, Schedule, Schema } from "effect"
 import { describe, expect, it } from "vitest"
 import { DQueue, DRef, RetryPolicy, Store, Tx } from "../../src/index.ts"
+import type { Contender } from "../../src/transaction/contention/Contender.ts"
 import { attemptOf } from "../../src/transaction/run/runTransaction.ts"
 import { type Elsewhere, places, runOn } from "./twoStores.ts"
 
@@ -75,7 +76,7 @@ describe.each(places)("options %s", (place) => {
   it("`escalate: false` holds for the whole transaction", () =>
     runOn(place, function* (elsewhere) {
       const stopsOthers = Effect.withFiber((fiber) =>
-        Effect.succeed(attemptOf(fiber)!.transaction.sharedKey !== undefined)
+        Effect.succeed((attemptOf(fiber)!.transaction.contender as Contender | undefined)?.sharedKey !== undefined)
       )
       for (const escalate of [false, true]) {
         const slow = Effect.delay(losing(elsewhere, 2).body, "200 millis")

@@ -10,9 +10,10 @@ import type { Cell, CommitRequest, Entry, KeyChange, Range } from "../../src/cor
 import type { Key } from "../../src/core/keys/Key.ts"
 import * as Limits from "../../src/core/commits/Limits.ts"
 import type { Version } from "../../src/core/commits/Version.ts"
+import { Snapshot } from "../../src/transaction/engine/reads/Snapshot.ts"
+import type { Reader } from "../../src/transaction/kernel/EngineParts.ts"
 import { Attempt } from "../../src/transaction/run/Attempt.ts"
 import type { Engine } from "../../src/transaction/engine/Engine.ts"
-import type { Reader } from "../../src/transaction/engine/SyncReader.ts"
 import type { RunningTransaction } from "../../src/transaction/run/RunningTransaction.ts"
 import { retry, type TxView } from "../../src/transaction/run/TxView.ts"
 
@@ -83,18 +84,18 @@ const readerOf = (store: ModelStore): Reader => ({
     entry.known = true
   },
   range: (_, range) => store.range(range),
-  awaitVersion: () => {},
-  prefetch: () => {}
+  openSnapshot: () => new Snapshot(),
+  closeSnapshot: () => {}
 })
 
 // An attempt uses only the reader, the limits and the capabilities of its engine.
 const engineOf = (store: ModelStore): Engine =>
   ({ reader: readerOf(store), limits, backend: { capabilities: {} } }) as unknown as Engine
 
-const transactionAt = (nowMillis: number): RunningTransaction => {
+const transactionAt = (store: ModelStore, nowMillis: number): RunningTransaction => {
   const clock = () => ({ currentTimeMillisUnsafe: () => nowMillis })
   // An attempt uses only these two fields of its transaction.
-  return { isPrioritized: false, clock } as unknown as RunningTransaction
+  return { engine: engineOf(store), clock } as unknown as RunningTransaction
 }
 
 /** Runs an operation on a store. `nowMillis` is its wall clock. */
@@ -103,7 +104,7 @@ export const runOperation = <A>(
   operation: (tx: TxView) => A,
   nowMillis: number = 0
 ): OperationResult<A | undefined> => {
-  const attempt = new Attempt(engineOf(store), transactionAt(nowMillis))
+  const attempt = new Attempt(transactionAt(store, nowMillis))
   let value: A | undefined
   let isWaiting = false
   try {

@@ -16,10 +16,11 @@ import {
   buildingValue,
   entryValue,
   newerReads,
-  requeueTuple,
   readyValue,
-  tryRead,
-  reporterOf
+  reporterOf,
+  requeueTuple,
+  scheduleEviction,
+  tryRead
 } from "@weft/domain/internal"
 import { deliveriesOf, withExpiry } from "@weft/domain/core/values/ValueMetadata"
 import { type Key, prefixEnd, successor } from "@weft/domain/core/keys/Key"
@@ -169,7 +170,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
   /** Tuples that expire within the same second share a search. */
   #scheduleSearch(tx: TxView, expiry: number, cause: "ownWrite" | "foreignWrite"): void {
     const { expiring } = this.base
-    if (expiring !== undefined) tx.scheduleEviction(expiring, Math.ceil(expiry / 1000) * 1000, cause)
+    if (expiring !== undefined) scheduleEviction(tx, expiring, Math.ceil(expiry / 1000) * 1000, cause)
   }
 
   /**

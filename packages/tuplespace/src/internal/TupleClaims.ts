@@ -10,6 +10,7 @@ import * as Exit from "effect/Exit"
 import { releaseInBackground, shapeOf, type TxView, versionedOf } from "@weft/domain/extension"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { stampBytes } from "@weft/domain/core/keys/KeyCodec"
+import { hasLostToOtherProcess } from "@weft/domain/internal"
 import * as Sessions from "@weft/domain/internal/Sessions"
 import type { StoreError } from "@weft/domain/StoreError"
 import { type Compiled, keyOfPlainTemplate } from "../core/Template.ts"
@@ -96,7 +97,7 @@ export class TupleClaims<T extends ReadonlyArray<unknown>> {
       const known = this.#contended.get(name)
       if (known !== undefined) return byClaim(known)
       const unlessContended = this.#taking(request, (tx) => {
-        if (tx.hasLostToOtherProcess) return undefined
+        if (hasLostToOtherProcess(tx)) return undefined
         const max = wanted()
         const taken = byRead(tx, max)
         return taken.length === 0 && request.skipsClaimed !== true && isBusy(tx, claimants, max) ? undefined : taken

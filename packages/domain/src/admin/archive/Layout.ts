@@ -6,6 +6,7 @@ import * as Schema from "effect/Schema"
 import { type Key, type Part, prefixEnd, Stamp, successor } from "../../core/keys/Key.ts"
 import { expiryOf, withExpiry } from "../../core/values/ValueMetadata.ts"
 import type { Value } from "../../core/values/Value.ts"
+import { scheduleEviction } from "../../due/scheduleEviction.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../../collections/base/Collection.ts"
 import type { KeySpan } from "../../transaction/scan.ts"
@@ -64,7 +65,7 @@ export const expiryPart = (value: Value): Line => {
 /** Adds the expiry time of a line to its value. The store then removes it in time. */
 export const withLineExpiry = (base: Collection<any>, tx: TxView, value: Value, { expiresMillis }: Line): Value => {
   if (expiresMillis === undefined) return value
-  tx.scheduleEviction(base.expiring!, expiresMillis, "ownWrite")
+  scheduleEviction(tx, base.expiring!, expiresMillis, "ownWrite")
   return withExpiry(value, expiresMillis)
 }
 

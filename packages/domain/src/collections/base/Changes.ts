@@ -7,6 +7,7 @@ import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import * as Stream from "effect/Stream"
+import { scheduleEviction } from "../../due/scheduleEviction.ts"
 import type { Collection } from "./Collection.ts"
 import { OnPosition } from "./OnPosition.ts"
 import type { Change as StoreChange, CommitId, CommitRecord, KeyChange } from "../../core/commits/Commit.ts"
@@ -273,7 +274,7 @@ const stream = <K, V>(
         .filter(({ key }) => key >= start && key < end)
         .flatMap((change, index) => {
           const expiry = change.after === undefined ? undefined : expiryOf(change.after.value)
-          if (expiry !== undefined && expiring !== undefined) tx.scheduleEviction(expiring, expiry, "foreignWrite")
+          if (expiry !== undefined && expiring !== undefined) scheduleEviction(tx, expiring, expiry, "foreignWrite")
           return index <= handledIndex ? [] : changeOf(committed, tx, record, writer, change, index)
         })
     )

@@ -17,6 +17,7 @@ import { typeId } from "../../core/typeId.ts"
 import { Value } from "../../core/values/Value.ts"
 import { encodeString } from "../../core/values/ValueCodec.ts"
 import { expiryOf, withExpiry } from "../../core/values/ValueMetadata.ts"
+import { type ExpiringCollection, scheduleEviction } from "../../due/scheduleEviction.ts"
 import { Codec } from "../../schema/Codec.ts"
 import { CollectionValues, type Migrates } from "../../schema/CollectionValues.ts"
 import type { KeyOf } from "../../schema/Key.ts"
@@ -25,10 +26,12 @@ import { newerReads } from "../../schema/newerValues.ts"
 import { generationKey } from "../../schema/generation.ts"
 import { Registration, type RegistrationOptions } from "../../schema/SchemaRegistry.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
+import { readWithFence } from "../../transaction/engine/writeFences.ts"
 import { millisOf, millisOption } from "../../transaction/run/durations.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import type { FirstReads, Opening } from "../../transaction/run/OperationSpec.ts"
-import type { ExpiringCollection, Item, TxView } from "../../transaction/run/TxView.ts"
+import { hasExpired } from "../../transaction/run/renewals.ts"
+import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import type { KeySpan } from "../../transaction/scan.ts"
 import { Store } from "../../transaction/Store.ts"
 
@@ -181,7 +184,7 @@ export class Collection<A> {
             name,
             kind,
             open: Effect.flatMap(this.registration.open, indexes.open),
-            fenceIn: this.registration.fenceIn,
+            afterWrite: this.registration.afterWrite,
             openedIn: undefined
           }
     this.beforeChange = hooks.beforeChange
@@ -208,12 +211,11 @@ export class Collection<A> {
     label: string,
     run: (tx: TxView) => B,
     opening = this.opening,
-    firstReads?: FirstReads,
-    kind?: "lookup"
+    firstReads?: FirstReads
   ): Effect.Effect<B, StoreError, any> {
     const { effects } = this.values
     if (effects !== undefined) return effects.operation(this.store, label, run, opening)
-    const operation = Operation.make(this.store, label, run, opening, firstReads, kind)
+    const operation = Operation.make(this.store, label, run, opening, firstReads)
     const { indexes } = this.#hooks
     if (indexes === undefined) return operation
     const again = () => Effect.andThen(indexes.catchUp(), this.operation(label, run, opening))
@@ -225,7 +227,7 @@ export class Collection<A> {
    * cells may belong to another collection, and only values have a schema number that tells. So it reads the generation.
    */
   checkedOperation<B>(label: string, run: (tx: TxView) => B): Effect.Effect<B, StoreError, any> {
-    return this.operation(label, (tx) => tx.readWithFence(this.registration.fenceIn(tx.store), run))
+    return this.operation(label, (tx) => readWithFence(tx, this.registration.fenceIn(tx.store), run))
   }
 
   /** For `Migrations.migrate`: encodes old values under the current schema. Returns a function that writes them. */
@@ -288,7 +290,7 @@ export class Collection<A> {
     if (stored !== undefined) this.#removeExpiryEntry(tx, key, stored)
     if (expiry === undefined) return
     tx.set(this.expiryKey(expiry, key), presenceMarker)
-    tx.scheduleEviction(this.expiring!, expiry, "ownWrite")
+    scheduleEviction(tx, this.expiring!, expiry, "ownWrite")
   }
 
   /** Removes an item of a map or set. */
@@ -337,7 +339,7 @@ export class Collection<A> {
   /** Whether a value has expired. If so, schedules its removal. */
   isExpired(tx: TxView, value: Value): boolean {
     if (!isExpiredNow(tx, value)) return false
-    if (this.expiring !== undefined) tx.scheduleEviction(this.expiring, expiryOf(value)!, "foreignWrite")
+    if (this.expiring !== undefined) scheduleEviction(tx, this.expiring, expiryOf(value)!, "foreignWrite")
     return true
   }
 }
@@ -348,7 +350,7 @@ export class Collection<A> {
  */
 export const isExpiredNow = (tx: TxView, value: Value): boolean => {
   const expiry = expiryOf(value)
-  return expiry !== undefined && tx.hasExpired(expiry)
+  return expiry !== undefined && hasExpired(tx, expiry)
 }
 
 /** Makes the codec for a collection's values. */

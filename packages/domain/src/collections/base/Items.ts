@@ -3,6 +3,8 @@
  * cells.
  */
 import * as Effect from "effect/Effect"
+import { scheduleEviction } from "../../due/scheduleEviction.ts"
+import { hasExpired } from "../../transaction/run/renewals.ts"
 import { type Collection, isExpiredNow, type Removal } from "./Collection.ts"
 import type { Range } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
@@ -110,10 +112,10 @@ export const size = (base: Collection<any>, tx: TxView): number => {
   // This is the first read of the expiry index. If no item has an expiry time, that index is empty, and this read is
   // all it costs.
   const next = nextExpiry(base, tx, base.index)
-  if (next === undefined || !tx.hasExpired(next)) return all
+  if (next === undefined || !hasExpired(tx, next)) return all
   const later = nextExpiry(base, tx, expiredEnd(base, tx))
   if (later !== undefined) tx.wakeAt(later)
-  tx.scheduleEviction(base.expiring!, next, "foreignWrite")
+  scheduleEviction(tx, base.expiring!, next, "foreignWrite")
   return all - expiredItems(base, tx, undefined).filter(({ stored }) => stored && isExpiredNow(tx, stored)).length
 }
 

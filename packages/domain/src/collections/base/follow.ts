@@ -21,6 +21,7 @@ import type { Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Value } from "../../core/values/Value.ts"
 import { expiryOf } from "../../core/values/ValueMetadata.ts"
+import { scheduleEviction } from "../../due/scheduleEviction.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
 import type { KeyOf } from "../../schema/Key.ts"
 import { type Bounds, rangeOf } from "../../schema/KeyRange.ts"
@@ -155,7 +156,7 @@ class Follower<K, V> {
     const base = this.#base
     const expiry = expiryOf(stored)
     // The process that wrote the entry may have ended. So this process removes the entry, too, if it has the right.
-    if (expiry !== undefined && base.expiring !== undefined) tx.scheduleEviction(base.expiring, expiry, "foreignWrite")
+    if (expiry !== undefined && base.expiring !== undefined) scheduleEviction(tx, base.expiring, expiry, "foreignWrite")
     const key = tryRead(() => this.#key.decode(at, base.items.length))
     const entry = Result.flatMap(key, (key) =>
       Result.map(base.values.decodePastOrError(tx, stored, at, version), (value) => [key, value] as const)

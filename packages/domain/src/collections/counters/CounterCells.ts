@@ -15,6 +15,8 @@ import type { Cell } from "../../core/commits/Commit.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
 import type { Value } from "../../core/values/Value.ts"
+import { scheduleEviction } from "../../due/scheduleEviction.ts"
+import { acknowledgedCell } from "../../transaction/reads/guesses.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { inSmallSteps } from "../../transaction/StepLimit.ts"
 import { Collection, type CollectionOptions, presenceMarker } from "../base/Collection.ts"
@@ -67,7 +69,7 @@ export class CounterCells<P extends Period = Period> {
     if (value === counter.known?.cell.value) return counter.known?.period
     // The cast is right, because only `setPeriod` writes these cells.
     const period = value && (jsonOf(value) as P)
-    const cell = tx.acknowledgedCell(counter.period)
+    const cell = acknowledgedCell(tx, counter.period)
     counter.known = period !== undefined && cell !== undefined && cell.value === value ? { period, cell } : undefined
     return period
   }
@@ -81,7 +83,7 @@ export class CounterCells<P extends Period = Period> {
     if (before?.endMillis === period.endMillis) return value
     if (before !== undefined) tx.delete(this.#expiryKey(counter, before))
     tx.set(this.#expiryKey(counter, period), presenceMarker)
-    tx.scheduleEviction(this.base.expiring!, Math.ceil(period.endMillis), "ownWrite")
+    scheduleEviction(tx, this.base.expiring!, Math.ceil(period.endMillis), "ownWrite")
     return value
   }
 

@@ -11,6 +11,8 @@ import { toCounter } from "../../core/values/Value.ts"
 import type { KeyOf } from "../../schema/Key.ts"
 import { type Range, rangeOf } from "../../schema/KeyRange.ts"
 import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
+import { assume } from "../../transaction/reads/guesses.ts"
+import { hasExpired } from "../../transaction/run/renewals.ts"
 import { attemptOf } from "../../transaction/run/runTransaction.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import { versioned } from "../../transaction/run/withVersion.ts"
@@ -57,7 +59,7 @@ export class CountersImpl<K> implements ByKey<K, any> {
   /** A counter expires without a commit. So for one that expires later, this asks to wake the transaction then. */
   #isLive(tx: TxView, counter: Counter): boolean {
     const period = this.#cells.periodOf(tx, counter)
-    return period === undefined || !tx.hasExpired(period.endMillis)
+    return period === undefined || !hasExpired(tx, period.endMillis)
   }
 
   /** `isAlone` says that the operation is a transaction of its own. */
@@ -69,7 +71,7 @@ export class CountersImpl<K> implements ByKey<K, any> {
     const { known } = counter
     // Another process has probably begun a period that is missing or over, and the commit would conflict.
     const isLikely = known === undefined ? endMillis === undefined : known.period.endMillis > tx.nowMillis()
-    if (isAlone && isLikely) tx.assume(counter.period, known?.cell)
+    if (isAlone && isLikely) assume(tx, counter.period, known?.cell)
     const period = cells.periodOf(tx, counter)
     const isOver = period !== undefined && period.endMillis <= tx.nowMillis()
     if (isOver) cells.remove(tx, counter)

@@ -312,8 +312,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
       "get",
       (tx) => this.base.read(tx, this.cellKey(key)),
       this.base.opening,
-      () => ({ keys: [this.cellKey(key)], ranges: [] }),
-      "lookup"
+      () => ({ keys: [this.cellKey(key)], ranges: [] })
     )
 
   readonly getMany = (keys: Iterable<K>) => {

@@ -20,6 +20,7 @@ import * as Lineage from "../../core/values/Lineage.ts"
 import * as Shape from "../../core/values/Shape.ts"
 import { Value } from "../../core/values/Value.ts"
 import { decodeString, encodeString } from "../../core/values/ValueCodec.ts"
+import { getUsuallyAbsent } from "../../transaction/reads/guesses.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../base/Collection.ts"
 import type { TotalOptions } from "./MapTypes.ts"
@@ -109,7 +110,7 @@ export class IndexRecords {
 
   /** Like `list`, for a writer that declares no index. Most maps have no index, and then this costs no round trip. */
   listToWrite(tx: TxView): ReadonlyArray<Generation> {
-    return this.#decode(tx.getUsuallyAbsent(this.listKey))
+    return this.#decode(getUsuallyAbsent(tx, this.listKey))
   }
 
   #decode(value: Value | undefined): ReadonlyArray<Generation> {

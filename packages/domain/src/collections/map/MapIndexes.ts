@@ -112,7 +112,7 @@ export class MapIndexes<K, V> {
   catchUp(total?: string): Effect.Effect<void, StoreError, any> {
     const wanted = this.declared.filter(({ definition: { isTotal, name } }) => (isTotal ? name : undefined) === total)
     const complete = outsideTransactions(this.#complete(wanted, true))
-    const restart = this.operation((tx) => tx.restart())
+    const restart = this.operation((tx) => tx.restart(`an index of ${JSON.stringify(this.base.name)} was not complete`))
     return Effect.withFiber((fiber) => (attemptOf(fiber) === undefined ? complete : Effect.andThen(complete, restart)))
   }
 

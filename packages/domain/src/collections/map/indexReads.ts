@@ -3,8 +3,9 @@ import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
+import type { Reads } from "../../core/commits/Reads.ts"
 import type { Key } from "../../core/keys/Key.ts"
-import type { Reads } from "../../transaction/engine/reads/Fetched.ts"
+import { scheduleEviction } from "../../due/scheduleEviction.ts"
 import { attemptOf } from "../../transaction/run/runTransaction.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { type Range, rangeOf } from "../../schema/KeyRange.ts"
@@ -86,7 +87,7 @@ export const read = <K, V, P extends Plan, A>(
       if (hasUndone && writes === "defer") {
         // If this fails or leaves something, a later read schedules it again.
         const step = Effect.as(Effect.ignore(operation(maxIndexWrites, "keep")), undefined)
-        tx.scheduleEviction({ key: index.changedEntries, store: indexes.base.store, step }, Infinity, "foreignWrite")
+        scheduleEviction(tx, { key: index.changedEntries, store: indexes.base.store, step }, Infinity, "foreignWrite")
       }
       return result
     }

@@ -11,6 +11,8 @@
  * In a priority queue, the key of an available item has the priority before the stamp, so that these items sort by
  * priority. The keys in all sections also end with the priority, so an item keeps it when it moves between sections.
  */
+import { scheduleEviction } from "../../due/scheduleEviction.ts"
+import { waitInQueue } from "../../transaction/run/waits.ts"
 import { type Collection, isExpiredNow } from "../base/Collection.ts"
 import type { Range } from "../../core/commits/Commit.ts"
 import * as ValueMetadata from "../../core/values/ValueMetadata.ts"
@@ -123,7 +125,7 @@ export class QueueCells {
       return
     }
     this.#searchedMillis.set(tx.store, now)
-    tx.scheduleEviction(this.#base.expiring!, now, "foreignWrite")
+    scheduleEviction(tx, this.#base.expiring!, now, "foreignWrite")
   }
 
   /**
@@ -295,8 +297,8 @@ export class QueueCells {
    */
   wait(tx: TxView, waitsFor?: object): never {
     this.wakeWhenDue(tx)
-    tx.scheduleEviction(this.observing!, Number.POSITIVE_INFINITY, "foreignWrite")
-    if (waitsFor !== undefined) tx.waitInQueue(waitsFor)
+    scheduleEviction(tx, this.observing!, Number.POSITIVE_INFINITY, "foreignWrite")
+    if (waitsFor !== undefined) waitInQueue(tx, waitsFor)
     throw retry
   }
 

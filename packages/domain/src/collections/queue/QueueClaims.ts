@@ -30,10 +30,12 @@ import { prefixEnd } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import type { MoveBack } from "../../core/sessions/SessionCells.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
+import { hasLostToOtherProcess } from "../../transaction/contention/Contender.ts"
 import type { Engine } from "../../transaction/engine/Engine.ts"
 import { eventually, releaseInBackground } from "../../transaction/run/eventually.ts"
 import { shapeOf } from "../../transaction/run/GroupTake.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
+import { isAfterWait } from "../../transaction/run/waits.ts"
 import type { Collection } from "../base/Collection.ts"
 import { moveBack, type QueueCells } from "./QueueCells.ts"
 
@@ -105,10 +107,10 @@ export class QueueClaims {
     let wokenMillis: number | undefined
     const read = this.#base.operation(request.label, (tx) => {
       const max = request.wanted()
-      if (tx.isAfterWait) {
+      if (isAfterWait(tx)) {
         if (this.#standBackMillis.has(engine)) return "standBack"
         wokenMillis = tx.nowMillis()
-      } else if (wokenMillis !== undefined && tx.hasLostToOtherProcess) {
+      } else if (wokenMillis !== undefined && hasLostToOtherProcess(tx)) {
         // This take was woken, and has lost the item to another process. The winner was faster, so it needs less time
         // than this attempt took. Twice that time is enough to stand back.
         this.#standBackMillis.set(engine, Math.min(2 * (tx.nowMillis() - wokenMillis), maxStandBackMillis))
@@ -119,7 +121,7 @@ export class QueueClaims {
       const isContended =
         mayClaim &&
         max > 0 &&
-        tx.hasLostToOtherProcess &&
+        hasLostToOtherProcess(tx) &&
         this.#cells.findAvailable(tx, max, (range) => tx.range(range)).length === max
       return isContended ? "claim" : takeByRead(tx, request, max)
     })

@@ -4,6 +4,8 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Result from "effect/Result"
 import * as Stream from "effect/Stream"
+import { scheduleEviction } from "../../due/scheduleEviction.ts"
+import { mayWait, waitInQueue } from "../../transaction/run/waits.ts"
 import * as Changes from "../base/Changes.ts"
 import { recoverAbandoned } from "../../sessions/SessionWatch.ts"
 import type { Collection } from "../base/Collection.ts"
@@ -89,7 +91,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     const encoded = this.base.values.encode(tx, value, this.cells.items)
     const expiry = this.base.expiry(tx, options?.timeToLive)
     if (expiry === undefined) return encoded
-    tx.scheduleEviction(this.base.expiring!, expiry, "ownWrite")
+    scheduleEviction(tx, this.base.expiring!, expiry, "ownWrite")
     return ValueMetadata.withExpiry(encoded, expiry)
   }
 
@@ -110,7 +112,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     let reserved = cells.reserve(tx, encoded.length)
     if (reserved < encoded.length && strategy === "suspend") {
       if (encoded.length > cells.capacity.max) throw this.#neverFits(encoded.length)
-      if (encoded.length === 1) tx.waitInQueue(this.offer)
+      if (encoded.length === 1) waitInQueue(tx, this.offer)
       throw retry
     }
     let first = 0
@@ -295,7 +297,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   #peekItems(tx: TxView, limit: number): ReadonlyArray<Item> {
     const live = (range: Range) =>
       Items.liveItems(this.base, tx, range.limit === Number.POSITIVE_INFINITY ? { ...range, limit: undefined } : range)
-    if (tx.mayWait) this.cells.wakeWhenDue(tx)
+    if (mayWait(tx)) this.cells.wakeWhenDue(tx)
     return this.cells.findAvailable(tx, limit, live)
   }
 
@@ -428,7 +430,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     this.base.operation("delayed", (tx) => {
       const { delayed } = this.cells
       const range = { start: this.cells.dueEnd(tx), end: prefixEnd(delayed), limit: checkLimit(limit) }
-      if (tx.mayWait) this.cells.wakeWhenDue(tx)
+      if (mayWait(tx)) this.cells.wakeWhenDue(tx)
       return this.#toUndelivered(tx, tx.range(range))
     })
 

@@ -19,6 +19,7 @@ import { encodePart, placeholderStamp } from "../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import { fromCounter, toCounter } from "../../core/values/Value.ts"
 import { withExpiry } from "../../core/values/ValueMetadata.ts"
+import { scheduleEviction } from "../../due/scheduleEviction.ts"
 import { type StoreKey, storeIn } from "../../transaction/engine/StoreKey.ts"
 import { wholeNumber } from "../../transaction/run/numbers.ts"
 import { type Item, retry, type TxView } from "../../transaction/run/TxView.ts"
@@ -304,7 +305,7 @@ class Impl<A> implements DTopic<A, any> {
       for (const value of encoded) {
         tx.append(items, tx.nextIndex(), tag, expiry === undefined ? value : withExpiry(value, expiry))
       }
-      if (expiry !== undefined && given.length > 0) tx.scheduleEviction(expiring!, expiry, "ownWrite")
+      if (expiry !== undefined && given.length > 0) scheduleEviction(tx, expiring!, expiry, "ownWrite")
     })
   }
 
@@ -644,7 +645,7 @@ class Impl<A> implements DTopic<A, any> {
             this.#retention.removeFirst(tx, found)
             // This was the last step. The trimmed messages may have been long-lived, with expired messages behind them.
             // These are at the front now, so an eviction can remove them.
-            if (found.length < limit) tx.scheduleEviction(expiring!, tx.nowMillis(), "ownWrite")
+            if (found.length < limit) scheduleEviction(tx, expiring!, tx.nowMillis(), "ownWrite")
             return found.length < limit
           })
         )

@@ -15,6 +15,8 @@ import { type Counter, CounterCells, maxKnownCounters, type Period } from "../..
 import { isOpen, type Step, takeFromWindow, type Window, type WindowRequest } from "../../core/effect/rateLimits.ts"
 import { fromCounter, type Value } from "../../core/values/Value.ts"
 import { KeyOf } from "../../schema/Key.ts"
+import { nowMillisAfter } from "../../transaction/engine/FutureTimes.ts"
+import { assume } from "../../transaction/reads/guesses.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { withVersion } from "../../transaction/run/withVersion.ts"
 import { Store } from "../../transaction/Store.ts"
@@ -96,13 +98,13 @@ export class FixedWindows {
   #step(tx: TxView, limit: Limit, request: WindowRequest): Answered | Counted {
     const { counter } = limit
     const { count, known } = counter
-    const knownNowMillis = tx.nowMillisAfter(count, known?.period.atMillis)
+    const knownNowMillis = nowMillisAfter(tx, count, known?.period.atMillis)
     const isFull = limit.fullUntilMillis > knownNowMillis
     if (request.tokens !== 1 || request.limit === undefined || isFull) return this.#read(tx, limit, request)
     // Another process has probably replaced a window that is over, and the commit would conflict.
-    if (known !== undefined && isOpen(known.period, knownNowMillis, request)) tx.assume(counter.period, known.cell)
+    if (known !== undefined && isOpen(known.period, knownNowMillis, request)) assume(tx, counter.period, known.cell)
     const window = this.#cells.periodOf(tx, counter)
-    const nowMillis = tx.nowMillisAfter(count, window?.atMillis)
+    const nowMillis = nowMillisAfter(tx, count, window?.atMillis)
     // The counter of a window that is over is of no use, and was not fetched.
     if (window === undefined || !isOpen(window, nowMillis, request))
       return this.#write(tx, limit, takeFromWindow(undefined, nowMillis, request), nowMillis)
@@ -130,7 +132,7 @@ export class FixedWindows {
     const { counter } = limit
     tx.prefetch([counter.period, counter.count], [])
     const stored = this.#cells.periodOf(tx, counter)
-    const nowMillis = tx.nowMillisAfter(counter.count, stored?.atMillis)
+    const nowMillis = nowMillisAfter(tx, counter.count, stored?.atMillis)
     const before = stored && { endMillis: stored.endMillis, tokens: (stored.rest ?? 0) + tx.counter(counter.count) }
     return this.#write(tx, limit, takeFromWindow(before, nowMillis, request), nowMillis)
   }

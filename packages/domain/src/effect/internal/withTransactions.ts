@@ -16,6 +16,7 @@ import * as Workflow from "effect/workflow/Workflow"
 import { StoreError } from "../../backend/StoreError.ts"
 import { isSignal } from "../../transaction/engine/signals.ts"
 import { independently } from "../../transaction/external/strayWrites.ts"
+import type { Ending } from "../../transaction/kernel/Ending.ts"
 import { isPromise, returnedPromise } from "../../transaction/run/promises.ts"
 import { transact } from "../../transaction/run/runTransaction.ts"
 import { Store } from "../../transaction/Store.ts"
@@ -104,10 +105,14 @@ const attemptOf = Effect.fnUntraced(function* <A, E, R>(handler: Effect.Effect<A
  * After a plain interruption, Effect would store the signal that began the wait as the response. After a defect, Effect
  * leaves the request for the next run of the entity.
  */
-const aroundWait = (wait: Effect.Effect<void, unknown>) =>
-  Effect.catchCauseIf(Effect.interruptible(wait), Cause.hasInterruptsOnly, () =>
-    Effect.die(new Error("A handler was interrupted while it waited for a change. Nothing was written. It runs again"))
-  )
+const aroundWait = (wait: Effect.Effect<void, unknown>, { _tag }: Ending) =>
+  _tag !== "Wait"
+    ? wait
+    : Effect.catchCauseIf(Effect.interruptible(wait), Cause.hasInterruptsOnly, () =>
+        Effect.die(
+          new Error("A handler was interrupted while it waited for a change. Nothing was written. It runs again")
+        )
+      )
 
 /** If Effect had another key for `AfterCommit`, callers would get responses before their commit. */
 const checkAfterCommit = (storage: Storage): Effect.Effect<void> =>
@@ -145,7 +150,7 @@ const transactional = (storage: Storage, store: Store.Shape): Storage => ({
     }),
   withTransaction: <A, E, R>(handler: Effect.Effect<A, E, R>) =>
     AfterCommit.use((outer) => {
-      const committed = transact(attemptOf(handler), Store, { aroundWait, refuse: refuseRepeat }).pipe(
+      const committed = transact(attemptOf(handler), Store, { participant: { aroundWait }, refuse: refuseRepeat }).pipe(
         independently,
         Effect.provideService(Store, store),
         Effect.catchIf(StoreError.is, Effect.die)

@@ -61,7 +61,7 @@ export class CatchUp implements CatchesUp {
     const result = read()
     if (!known.looks.finds(tx, waiting)) return result
     if (id !== undefined && !known.looks.finds(tx, InboxCells.idRange(queue, id))) return result
-    return restartAfter(tx, waiting.start, this.#relay(tx, queue, known))
+    return restartAfter(tx, this.#relay(tx, queue, known))
   }
 
   observe<A>(tx: TxView, read: () => A, subject?: Subject): A {

@@ -20,6 +20,7 @@ import { Value } from "../../core/values/Value.ts"
 import { withSchemaNumber } from "../../core/values/ValueCodec.ts"
 import { hasSameContent } from "../../core/values/ValueMetadata.ts"
 import type { StoreKey, StoreShape } from "../../transaction/engine/StoreKey.ts"
+import { assume } from "../../transaction/reads/guesses.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { StepLimit } from "../../transaction/StepLimit.ts"
@@ -212,8 +213,8 @@ export class Inbox {
         Result.isSuccess(job) || !hasSameContent(InboxCells.withError(cell.value, job.failure), cell.value)
     )
     for (const { cell, job, key } of changed) {
-      tx.assume(key, cell)
-      if (Result.isSuccess(job) && !job.success.hasOwnId) tx.assume(cells.jobs + encodePart(job.success.id), undefined)
+      assume(tx, key, cell)
+      if (Result.isSuccess(job) && !job.success.hasOwnId) assume(tx, cells.jobs + encodePart(job.success.id), undefined)
     }
     const keys = changed.map(({ key }) => key)
     tx.prefetch(keys, [])

@@ -108,7 +108,7 @@ class Bulk<A> {
       tx.prefetch([], lasts)
       const ends = lasts.map((range) => tx.range(range)[0]?.key.slice(range.start.length) ?? "")
       const counts = { examined: 0, changed: 0, changedBefore: 0, putOff: 0, unreadable: 0 }
-      const began = { since: startMillis(tx), version: tx.snapshotVersion, ends: this.#action === "retry" ? ends : [] }
+      const began = { since: startMillis(tx), version: tx.version, ends: this.#action === "retry" ? ends : [] }
       return { call: this.#call, ...began, list: 0, limit: stretchEntries.first, ...counts }
     })
   }

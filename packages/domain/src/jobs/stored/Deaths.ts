@@ -10,6 +10,7 @@ import type { Key } from "../../core/keys/Key.ts"
 import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
 import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
 import type { Value } from "../../core/values/Value.ts"
+import { getUsuallyAbsent } from "../../transaction/reads/guesses.ts"
 import { limitsOf } from "../../transaction/run/refusals.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { attemptsOf, marker } from "./JobCells.ts"
@@ -65,7 +66,7 @@ export class Deaths {
   }
 
   areWanted(tx: TxView): boolean {
-    return this.#hasOnDead || tx.getUsuallyAbsent(this.wanted) !== undefined
+    return this.#hasOnDead || getUsuallyAbsent(tx, this.wanted) !== undefined
   }
 
   record(tx: TxView, id: string, dead: JobRecord, value: Value): void {

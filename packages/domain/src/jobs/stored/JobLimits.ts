@@ -9,6 +9,7 @@
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
 import { fromCounter, toCounter } from "../../core/values/Value.ts"
+import { nowMillisAfter } from "../../transaction/engine/FutureTimes.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { controlsKey, controlsOf } from "./controls.ts"
 
@@ -123,7 +124,7 @@ export class JobLimits {
   /** Returns the time by which the rate limit counts. */
   #now(tx: TxView): number {
     const newest = tx.get(this.#startTimeKey(tx.counter(this.#startCount) - 1))
-    return tx.nowMillisAfter(this.#startCount, newest && toCounter(newest))
+    return nowMillisAfter(tx, this.#startCount, newest && toCounter(newest))
   }
 
   #startTimeKey(number: number): Key {

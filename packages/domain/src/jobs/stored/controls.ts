@@ -7,6 +7,7 @@ import { encode } from "../../core/keys/KeyCodec.ts"
 import { signalPart } from "../../core/keys/Signals.ts"
 import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
 import type { Value } from "../../core/values/Value.ts"
+import { nowMillisAfter } from "../../transaction/engine/FutureTimes.ts"
 import { millisOf } from "../../transaction/run/durations.ts"
 import { wholeNumber } from "../../transaction/run/numbers.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
@@ -30,7 +31,7 @@ export const controlsOf = (tx: TxView, key: Key): Controls => {
   const stored = tx.get(key)
   if (stored === undefined) return none
   const { heldUntilMillis = 0, writtenMillis, ...rest } = storedControls(stored)
-  const leftMillis = heldUntilMillis - tx.nowMillisAfter(key + writtenMillis, writtenMillis)
+  const leftMillis = heldUntilMillis - nowMillisAfter(tx, key + writtenMillis, writtenMillis)
   return leftMillis > 0 ? { ...rest, heldUntilMillis: tx.nowMillis() + leftMillis } : rest
 }
 

@@ -17,6 +17,7 @@ import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
 import { decode } from "../../core/keys/KeyDecode.ts"
 import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
 import { fromCounter } from "../../core/values/Value.ts"
+import { nowMillisAfter } from "../../transaction/engine/FutureTimes.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { Rate } from "../types/JobSchemas.ts"
 import { missesDeadline } from "./deadlines.ts"
@@ -65,7 +66,7 @@ const marker = fromCounter(0)
  * the gate, so a limit holds if clocks differ, and a clock that comes back does not stop the group.
  */
 export const nowOf = (tx: TxView, { groups }: JobCells, group: string, { written }: Gate): number =>
-  tx.nowMillisAfter(groups.gateKey(group), written)
+  nowMillisAfter(tx, groups.gateKey(group), written)
 
 /** Returns a gate without what has ended. */
 export const read = (tx: TxView, cells: JobCells, group: string): Gate => {

@@ -13,6 +13,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { Collection } from "../../collections/base/Collection.ts"
 import type { Cell, Entry } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
+import { futureTimesOf } from "../../transaction/engine/FutureTimes.ts"
 import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { controlsKey, controlsOf, storedControls, writeControls } from "../stored/controls.ts"
@@ -88,7 +89,7 @@ export class ClockRepair {
       const goesOn = next !== undefined && (pass.isWhole || aheadMillis > 0)
       this.#pass = goesOn ? { ...pass, from: next } : undefined
       const { engine }: StoreShape = yield* this.#base.store
-      engine.futureTimes.report(now + aheadMillis, yield* Clock.Clock)
+      futureTimesOf(engine).report(now + aheadMillis, yield* Clock.Clock)
       return true
     })
   }

@@ -39,6 +39,7 @@ import type { Cell, Entry } from "../../core/commits/Commit.ts"
 import { maxTakenBytes } from "../../core/commits/Limits.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
+import { assume } from "../../transaction/reads/guesses.ts"
 import { addHolderSession } from "../../transaction/run/cutOff.ts"
 import { releaseInBackground } from "../../transaction/run/eventually.ts"
 import { OnWait } from "../../transaction/run/OnWait.ts"
@@ -235,9 +236,9 @@ export class Dispatcher<A, B> {
     const { count, session, succeeded } = round
     const started = (round.started ??= startMillis(tx))
     const isKnown = this.#known?.session === session
-    if (isKnown && count > 0) tx.assume(session.existsKey, this.#known!.exists)
-    if (count > 0 && this.#controls !== "limited") tx.assume(limits.controls, this.#controls)
-    for (const { job } of succeeded) if (job.entry !== undefined) tx.assume(job.key, job.entry)
+    if (isKnown && count > 0) assume(tx, session.existsKey, this.#known!.exists)
+    if (count > 0 && this.#controls !== "limited") assume(tx, limits.controls, this.#controls)
+    for (const { job } of succeeded) if (job.entry !== undefined) assume(tx, job.key, job.entry)
     const ofJobs = succeeded.map(({ job }) => job.key)
     tx.prefetch(count > 0 ? [session.existsKey, limits.controls, ...ofJobs] : ofJobs, [])
     cells.prefetchEnds(

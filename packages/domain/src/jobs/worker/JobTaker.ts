@@ -6,6 +6,7 @@ import type { Cell, Entry } from "../../core/commits/Commit.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
+import { waitInQueue } from "../../transaction/run/waits.ts"
 import { decodeValue, type JobQueue } from "../operations/JobQueue.ts"
 import { unreadableCheckpoint } from "../stored/checkpoints.ts"
 import { missesDeadline } from "../stored/deadlines.ts"
@@ -51,7 +52,7 @@ export class JobTaker<A> {
       if (due > 0) return [{ isPrepared: true }]
       const next = cells.nextTimeAfter(tx, "delayed", tx.nowMillis())
       if (next !== undefined) tx.wakeAt(next)
-      tx.waitInQueue(cells)
+      waitInQueue(tx, cells)
     }
     if (jobs.length > 0) sweepLater(tx, this.#queue.base.store, cells.name)
     const late = jobs.filter(({ record }) => missesDeadline(record, tx.nowMillis()))

@@ -8,6 +8,7 @@ import * as Cells from "../../core/locks/LockCells.ts"
 import * as Rules from "../../core/locks/LockRules.ts"
 import type { NodeMode } from "../../core/locks/LockRules.ts"
 import { cleanupValue, type Unlock } from "../../core/sessions/SessionCells.ts"
+import { assume } from "../../transaction/reads/guesses.ts"
 import type * as Lock from "../LockTree.ts"
 import * as ClientRequests from "../../sessions/ClientRequests.ts"
 import { enqueue, type Requester } from "./requestUnderSession.ts"
@@ -123,7 +124,7 @@ export class HeldLock<Id> extends HeldRecord<Id> {
     const { recordKey, requested, stamp } = this
     // Only an upgrade or a downgrade writes the record again. Until then it has the version of its stamp, and needs no read.
     if (this.nodes === requested.nodes && !this.isLost)
-      tx.assume(recordKey, { value: cleanupValue(requested), version: Cells.versionOf(stamp) })
+      assume(tx, recordKey, { value: cleanupValue(requested), version: Cells.versionOf(stamp) })
     lockOps.release(tx, recordKey)
   }
 

@@ -14,18 +14,20 @@ import { rangeName } from "../../backend/rangeName.ts"
 import { monotonicMillis } from "../../backend/StoreClock.ts"
 import type { Cell, Entry, Range } from "../../core/commits/Commit.ts"
 import type { JournalEntry } from "../../core/commits/Journal.ts"
+import { rangeOf, readPartOf, type Reads } from "../../core/commits/Reads.ts"
 import { epochOf, type Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
-import type { AttemptState } from "./AttemptState.ts"
+import { type ContendedEngine, takeFirstKey } from "../contention/Contender.ts"
+import type { Abort, Loss } from "../kernel/Ending.ts"
+import type { Reader } from "../kernel/EngineParts.ts"
+import { type AsyncAttempt, AsyncSnapshot, isAsync } from "../reads/AsyncSnapshot.ts"
+import type { Attempt } from "../run/Attempt.ts"
 import type { GroupCommit } from "./GroupCommit.ts"
-import type { KeyQueues } from "./KeyQueues.ts"
 import { dependencyOf, overwrittenBy, type PendingCommit } from "./PendingCommit.ts"
 import { expectedAfter, maxExpectedRanges } from "./reads/expectedReads.ts"
-import { type Origin, rangeOf, readPartOf, type Reads } from "./reads/Fetched.ts"
+import { type Origin } from "./reads/Fetched.ts"
 import { Fetcher, firstAfter, knownPartOf } from "./reads/Fetcher.ts"
 import type { SpeculativeReads } from "./SpeculativeReads.ts"
-import type { StoreClient } from "./StoreClient.ts"
-import type { Reader } from "./SyncReader.ts"
 import { openObstacleOf } from "./UnacknowledgedWrites.ts"
 import { typeId } from "../../core/typeId.ts"
 
@@ -40,28 +42,62 @@ const maxNearRanges = 2
 
 export class AsyncReader implements Reader {
   static readonly is = typeId(this, "AsyncReader")
+  /** Keys that `getUsuallyAbsent` has found absent. */
+  readonly absentKeys = new Set<Key>()
   readonly fetcher: Fetcher
-  private readonly engine: StoreClient
+  private readonly engine: ContendedEngine
   private readonly readCache: ReadCache | undefined
-  private readonly keyQueues: KeyQueues
   private readonly groupCommit: GroupCommit
-  private readonly speculativeReads: SpeculativeReads
+  readonly speculativeReads: SpeculativeReads
 
-  constructor(engine: StoreClient, keyQueues: KeyQueues, groupCommit: GroupCommit) {
+  constructor(engine: ContendedEngine, groupCommit: GroupCommit) {
     this.fetcher = new Fetcher(engine, groupCommit)
     this.engine = engine
     this.readCache = engine.backend.readCache
-    this.keyQueues = keyQueues
     this.groupCommit = groupCommit
     this.speculativeReads = groupCommit.speculativeReads
   }
 
-  /** Prepares a retry: its first request to the store will also fetch all that the `last` attempt has read. */
-  prepareRetry(attempt: AttemptState, last: AttemptState): void {
-    attempt.snapshot.fetched.expected = expectedAfter(last)
-    // The last attempt lost to another process, so the read cache probably has outdated values of the same keys. The
-    // retry asks the store first. A store on this host is an exception, because its cache has caught up by now.
-    attempt.distrustsCache = last.stale?.local === false && this.engine.backend.capabilities.reach !== "host"
+  /** The first request of a retry also fetches all that the `last` attempt has read. */
+  openSnapshot(last: AsyncAttempt | undefined): AsyncSnapshot {
+    const snapshot = new AsyncSnapshot()
+    if (last === undefined) return snapshot
+    snapshot.fetched.expected = expectedAfter(last)
+    snapshot.distrustsCache = last.ending !== undefined && this.distrustsCacheAfter(last.ending)
+    return snapshot
+  }
+
+  private distrustsCacheAfter(ending: Abort): boolean {
+    if (ending._tag === "Restart" || ending._tag === "Refused") return true
+    // The last attempt lost to another process, so the read cache probably has outdated values of the same keys. A store on
+    // this host is an exception, because its cache has caught up by now.
+    return ending.local ? ending._tag === "WrongGuess" : this.engine.backend.capabilities.reach !== "host"
+  }
+
+  closeSnapshot(): void {}
+
+  hasGuessed({ journal, snapshot }: AsyncAttempt, { cause, keys, local }: Loss): boolean {
+    if (cause !== undefined) return false
+    if (snapshot.hasAssumptions || keys.some(({ key }) => this.absentKeys.has(key))) return true
+    // `local` is an estimate. But a commit of this process that has overwritten a read is a conflict for certain.
+    return snapshot.needsCheck && (!local || this.speculativeReads.findOverwritten(journal, snapshot) === undefined)
+  }
+
+  awaitDependencies(attempt: Attempt): Effect.Effect<void, StoreError> {
+    return attempt.snapshot.state === "speculative" && isAsync(attempt)
+      ? this.fetcher.returnToStore(attempt)
+      : Effect.void
+  }
+
+  /** Returns the version at which the store has confirmed an attempt's reads, or `undefined` if one has changed. */
+  check(attempt: Attempt): Effect.Effect<Version | undefined, StoreError> {
+    // The cast is right, because this reader has opened the snapshots of all attempts of its engine.
+    return this.fetcher.check(attempt as AsyncAttempt)
+  }
+
+  /** Checks that what an attempt has read from the cache is still current. If not, aborts the attempt. */
+  checkCached(attempt: AsyncAttempt): Effect.Effect<void, StoreError> {
+    return this.fetcher.checkCached(attempt)
   }
 
   /**
@@ -71,13 +107,14 @@ export class AsyncReader implements Reader {
    * The read cache answers best at its own version. If commits of this process have moved the cache past the attempt's
    * snapshot, this moves the snapshot there, too.
    */
-  private beginRead(attempt: AttemptState, key: Key): void {
-    const { fetch, snapshot } = attempt
+  private beginRead(attempt: AsyncAttempt, key: Key): void {
+    const { snapshot } = attempt
+    const { fetch } = snapshot
     if (fetch?.isSent === true) attempt.suspend(fetch.ended)
     if (snapshot.state === "empty") {
-      const queued = this.keyQueues.takeFirst(key, attempt.transaction)
+      const queued = takeFirstKey(this.engine, attempt.transaction, key)
       if (queued !== undefined) attempt.suspend(queued)
-      attempt.firstReadMillis ??= monotonicMillis(this.engine.clock)
+      snapshot.firstReadMillis ??= monotonicMillis(this.engine.clock)
       return
     }
     // If the snapshot is newer than the lineage, another process may have committed, and `noticeVersion` then ends the
@@ -90,7 +127,7 @@ export class AsyncReader implements Reader {
 
   // Keys -------------------------------------------------------------------------------------------------------------
 
-  cell(attempt: AttemptState, entry: JournalEntry): void {
+  cell(attempt: AsyncAttempt, entry: JournalEntry): void {
     const { key } = entry
     this.beginRead(attempt, key)
     const { speculativeReads } = this
@@ -128,7 +165,7 @@ export class AsyncReader implements Reader {
    * Returns the stored cell of a key at the snapshot's version, from what the attempt has fetched or from the read
    * cache. Returns `"unknown"` if the store must be asked. `isWritten` says that a pending commit overwrites the key.
    */
-  private storedCell(attempt: AttemptState, key: Key, isWritten: boolean): Cell | undefined | "unknown" {
+  private storedCell(attempt: AsyncAttempt, key: Key, isWritten: boolean): Cell | undefined | "unknown" {
     const fetched = attempt.snapshot.fetchedIfAny?.cells.get(key)
     if (fetched !== undefined && this.useFetched(attempt, rangeOf(key), fetched.origin, isWritten)) return fetched.cell
     if (isWritten) return "unknown"
@@ -139,7 +176,7 @@ export class AsyncReader implements Reader {
     return cached
   }
 
-  private speculativeCell(attempt: AttemptState, key: Key): Cell | undefined {
+  private speculativeCell(attempt: AsyncAttempt, key: Key): Cell | undefined {
     const { rows, unacknowledged } = this.speculativeReads
     if (unacknowledged.get(key) === undefined) {
       const cached = this.cachedCell(attempt, key, this.cacheVersion(attempt))
@@ -153,7 +190,7 @@ export class AsyncReader implements Reader {
    * Whether the rows that all speculative attempts share have a key. If they lack the key, first tries to add it from
    * what this attempt has fetched, or from the read cache.
    */
-  private hasRow(attempt: AttemptState, key: Key): boolean {
+  private hasRow(attempt: AsyncAttempt, key: Key): boolean {
     const { speculativeReads } = this
     const { rows } = speculativeReads
     if (rows.has(key)) return true
@@ -169,7 +206,7 @@ export class AsyncReader implements Reader {
     return rows.has(key)
   }
 
-  awaitVersion(attempt: AttemptState, entry: JournalEntry): void {
+  awaitVersion(attempt: AsyncAttempt, entry: JournalEntry): void {
     const dependency = dependencyOf(entry)
     if (dependency === undefined) return
     if (!dependency.isResolved) this.awaitUnreadable(attempt, dependency, rangeOf(entry.key))
@@ -178,9 +215,9 @@ export class AsyncReader implements Reader {
 
   // Ranges -----------------------------------------------------------------------------------------------------------
 
-  range(attempt: AttemptState, range: Range): ReadonlyArray<Entry> {
+  range(attempt: AsyncAttempt, range: Range): ReadonlyArray<Entry> {
     this.beginRead(attempt, range.reverse === true ? range.end : range.start)
-    const asked = (attempt.rangesAsked ??= [])
+    const asked = (attempt.snapshot.rangesAsked ??= [])
     if (asked.length < maxExpectedRanges) asked.push(range)
     const { speculativeReads } = this
     const isSpeculative = attempt.snapshot.state === "speculative"
@@ -213,7 +250,7 @@ export class AsyncReader implements Reader {
    * of an earlier fetch, provided that `useFetched` allows them.
    */
   private storedRange(
-    attempt: AttemptState,
+    attempt: AsyncAttempt,
     range: Range,
     cantSpeculate: boolean
   ): ReadonlyArray<Entry> | "written" | undefined {
@@ -238,7 +275,7 @@ export class AsyncReader implements Reader {
    * Returns a range from the rows that all speculative attempts share. Fills their gaps from what this attempt has
    * fetched, and from the read cache. Returns `undefined` if a gap remains.
    */
-  private rowsOf(attempt: AttemptState, range: Range): ReadonlyArray<Entry> | undefined {
+  private rowsOf(attempt: AsyncAttempt, range: Range): ReadonlyArray<Entry> | undefined {
     const { speculativeReads } = this
     const { rows } = speculativeReads
     let found = rows.range(range)
@@ -272,7 +309,7 @@ export class AsyncReader implements Reader {
    * refused. The exception is data that an operation has waited for, while the snapshot is still at the version of that
    * fetch (`Origin.wasAwaited`).
    */
-  private useFetched({ snapshot }: AttemptState, range: Range, origin: Origin, isWritten: boolean): boolean {
+  private useFetched({ snapshot }: AsyncAttempt, range: Range, origin: Origin, isWritten: boolean): boolean {
     const { position, version, wasAwaited } = origin
     const isSafe = version === snapshot.version && (wasAwaited || (!isWritten && this.engine.lastVersion <= version))
     if (!isSafe && this.speculativeReads.mayHaveChanged(range, version, position)) return false
@@ -295,8 +332,8 @@ export class AsyncReader implements Reader {
    * Returns the version of the read cache, or -1 if the attempt must not use the cache: there is none, it is too old,
    * or the attempt is a retry that must ask the store first.
    */
-  private cacheVersion({ distrustsCache, snapshot }: AttemptState): Version {
-    if (this.readCache === undefined || (distrustsCache && snapshot.state === "empty")) return -1
+  private cacheVersion({ snapshot }: AsyncAttempt): Version {
+    if (this.readCache === undefined || (snapshot.distrustsCache && snapshot.state === "empty")) return -1
     const version = this.readCache.version()
     return version < this.engine.changedVersion || version < snapshot.version ? -1 : version
   }
@@ -305,7 +342,7 @@ export class AsyncReader implements Reader {
    * Returns a cell from the read cache, whose version is `version`. The cache may be newer than the snapshot. A cached
    * cell is still right for the snapshot if it was last written at or before the snapshot's version.
    */
-  private cachedCell({ snapshot }: AttemptState, key: Key, version: Version): Cell | undefined | "unknown" {
+  private cachedCell({ snapshot }: AsyncAttempt, key: Key, version: Version): Cell | undefined | "unknown" {
     if (version < 0) return "unknown"
     const cell = this.readCache!.cell(key)
     if (snapshot.state === "empty" || version === snapshot.version) return cell
@@ -313,7 +350,7 @@ export class AsyncReader implements Reader {
     return isOlder && epochOf(version) === epochOf(snapshot.version) ? cell : "unknown"
   }
 
-  private cachedRange({ snapshot }: AttemptState, range: Range, version: Version): ReadonlyArray<Entry> | undefined {
+  private cachedRange({ snapshot }: AsyncAttempt, range: Range, version: Version): ReadonlyArray<Entry> | undefined {
     const isUsable = version >= 0 && (snapshot.state === "empty" || version === snapshot.version)
     return isUsable ? this.readCache!.range(range) : undefined
   }
@@ -325,7 +362,7 @@ export class AsyncReader implements Reader {
    * `confirmations` is the cache's count before this read. If the count has risen, the cache has asked the store and
    * found its version current. The snapshot then needs no further check.
    */
-  private useCache(attempt: AttemptState, version: Version, confirmations: number | undefined): void {
+  private useCache(attempt: AsyncAttempt, version: Version, confirmations: number | undefined): void {
     const { snapshot } = attempt
     if (snapshot.state === "empty") {
       snapshot.advance(version, this.speculativeReads.position)
@@ -335,9 +372,9 @@ export class AsyncReader implements Reader {
     if (version === snapshot.version && this.readCache!.confirmations?.() !== confirmations) snapshot.confirm()
   }
 
-  private restartInNewEpoch(attempt: AttemptState): void {
+  private restartInNewEpoch(attempt: AsyncAttempt): void {
     this.fetcher.leaveOldEpoch(attempt, attempt.version)
-    if (attempt.stale !== undefined) attempt.abandon(attempt.stale)
+    if (attempt.ending !== undefined) attempt.abandon(attempt.ending)
   }
 
   // Speculative reads ------------------------------------------------------------------------------------------------
@@ -346,8 +383,9 @@ export class AsyncReader implements Reader {
    * Whether a retry can make its first read from the speculative rows. Other transactions may be queued for its keys,
    * and a fetch would make all of them wait for a round trip.
    */
-  private startsWithRows(attempt: AttemptState, first: Key | Range): boolean {
-    if (attempt.snapshot.state !== "empty" || attempt.transaction.number === 1 || attempt.distrustsCache) return false
+  private startsWithRows(attempt: AsyncAttempt, first: Key | Range): boolean {
+    if (attempt.snapshot.state !== "empty" || attempt.transaction.number === 1 || attempt.snapshot.distrustsCache)
+      return false
     const { rows } = this.speculativeReads
     return typeof first === "string" ? rows.has(first) : rows.range(first) !== undefined
   }
@@ -356,14 +394,14 @@ export class AsyncReader implements Reader {
    * Moves the snapshot forward over the commits of this process, and abandons the attempt if one of them overwrites a
    * read. Returns `false` if the snapshot can't move, usually because another process has committed in between.
    */
-  private moveToNewest(attempt: AttemptState): boolean {
+  private moveToNewest(attempt: AsyncAttempt): boolean {
     const reached = this.speculativeReads.moveToNewest(attempt)
     if (typeof reached === "object") attempt.abandon(overwrittenBy(reached))
     return reached === "moved"
   }
 
   /** Moves the snapshot to the newest speculative state. Returns `false` if the attempt must ask the store instead. */
-  private speculate(attempt: AttemptState): boolean {
+  private speculate(attempt: AsyncAttempt): boolean {
     const { groupCommit, speculativeReads } = this
     // A read has shown the attempt a version beyond the lineage. That may be the version of a commit of this process
     // whose reply is still on its way. The outcome of that commit will tell.
@@ -379,7 +417,7 @@ export class AsyncReader implements Reader {
    * Suspends the operation until the speculative rows may have a range. Waits for a pending commit that hides the rows,
    * or joins a request that loads them, or sends a request. `key` is set if the range is a single key.
    */
-  private awaitRows(attempt: AttemptState, key: Key | undefined, range: Range): never {
+  private awaitRows(attempt: AsyncAttempt, key: Key | undefined, range: Range): never {
     const missing = this.fetcher.missingPart(range)
     const unreadable = this.speculativeReads.findUnreadable(missing.start, missing.end)
     if (unreadable !== undefined) this.awaitUnreadable(attempt, unreadable, missing)
@@ -395,14 +433,14 @@ export class AsyncReader implements Reader {
    * Beside a busy writer, the next such commit is pending by then, and the reader could wait for ever. So too many
    * waits count as a conflict. Conflicts earn the reader priority, and priority stops the writers.
    */
-  private awaitUnreadable(attempt: AttemptState, pending: PendingCommit, { end, start }: Range): never {
-    const awaited = (attempt.awaitedCommits ??= new Set()).add(pending.position)
-    if (awaited.size > maxAwaitedCommits && !attempt.transaction.isPrioritized)
+  private awaitUnreadable(attempt: AsyncAttempt, pending: PendingCommit, { end, start }: Range): never {
+    const awaited = (attempt.snapshot.awaitedCommits ??= new Set()).add(pending.position)
+    if (awaited.size > maxAwaitedCommits && attempt.transaction.contender?.isPrioritized !== true)
       attempt.abandon(overwrittenBy({ start, end }))
     this.awaitOutcome(attempt, pending)
   }
 
-  private awaitOutcome(attempt: AttemptState, pending: PendingCommit): never {
+  private awaitOutcome(attempt: AsyncAttempt, pending: PendingCommit): never {
     attempt.suspend(this.groupCommit.awaitOutcome(pending))
   }
 
@@ -413,7 +451,7 @@ export class AsyncReader implements Reader {
    * a key that a pending commit writes, and all reads of a store on this host.
    */
   fetchFirst<A>(
-    attempt: AttemptState,
+    attempt: AsyncAttempt,
     reads: Reads,
     next: () => Effect.Effect<A, StoreError>
   ): Effect.Effect<A, StoreError> {
@@ -423,7 +461,7 @@ export class AsyncReader implements Reader {
     const { unacknowledged } = this.speculativeReads
     if (keys.some((key) => (unacknowledged.get(key) ?? unacknowledged.deletesRangeWith(key)) !== undefined))
       return next()
-    const queued = this.keyQueues.takeFirst(first, attempt.transaction)
+    const queued = takeFirstKey(this.engine, attempt.transaction, first)
     if (queued !== undefined) return Effect.flatMap(queued, next)
     const version = this.cacheVersion(attempt)
     const isCached =
@@ -433,7 +471,7 @@ export class AsyncReader implements Reader {
   }
 
   /** Fetches in one round trip those of the keys and ranges that are not in memory yet. */
-  prefetch(attempt: AttemptState, keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>): void {
+  prefetch(attempt: AsyncAttempt, keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>): void {
     const { journal, snapshot } = attempt
     const { unacknowledged } = this.speculativeReads
     const unread = keys.filter((key) => journal.find(key)?.known !== true && unacknowledged.get(key)?.isKnown !== true)
@@ -450,7 +488,7 @@ export class AsyncReader implements Reader {
     this.fetcher.fetch(attempt, snapshot.state === "empty" ? { keys: unread, ranges } : missing)
   }
 
-  private missingStored(attempt: AttemptState, keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>): Reads {
+  private missingStored(attempt: AsyncAttempt, keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>): Reads {
     const { rows, unacknowledged } = this.speculativeReads
     // A speculative attempt gets here only if its lineage has ended. The data in memory may not match its snapshot
     // then, so everything is missing.
@@ -477,7 +515,7 @@ export class AsyncReader implements Reader {
    * Returns the keys and ranges that the speculative rows lack. Leaves out those that a pending commit makes
    * unreadable: fetching them would not help, because their read must wait for that commit.
    */
-  private missingRows(attempt: AttemptState, keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>): Reads {
+  private missingRows(attempt: AsyncAttempt, keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>): Reads {
     const version = this.cacheVersion(attempt)
     const isLoadable = ({ end, start }: Range) => this.speculativeReads.findUnreadable(start, end) === undefined
     return {

@@ -16,9 +16,9 @@ import type { Change, FollowedRange } from "../../core/commits/Commit.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { widen } from "../../core/keys/Channels.ts"
 import type { Version } from "../../core/commits/Version.ts"
+import type { Attempt } from "../run/Attempt.ts"
 import { wholeNumber } from "../run/numbers.ts"
 import type { AsyncReader } from "./AsyncReader.ts"
-import type { AttemptState } from "./AttemptState.ts"
 import type { StoreClient } from "./StoreClient.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { inBackground } from "./timers.ts"
@@ -43,7 +43,7 @@ const maxFeedRanges = 64
 
 /** A transaction that waits for a change. */
 export interface AttemptWaiter extends Waiter {
-  readonly attempt: AttemptState
+  readonly attempt: Attempt
   /** The feed that reports its changes. `undefined` on a store in memory. */
   readonly feed: ChangeFeed | undefined
   version: number
@@ -61,7 +61,7 @@ export class ChangeFeeds {
   }
 
   /** Returns the feed that a waiter with this read set needs. The caller must start it. */
-  feedFor({ entries, ranges }: AttemptState["journal"]): ChangeFeed {
+  feedFor({ entries, ranges }: Attempt["journal"]): ChangeFeed {
     const keys = entries.flatMap(({ key, read }) => (read ? [key] : []))
     const followed = widen(keys, ranges ?? []) ?? []
     const hasCapacity = this.feeds.size < maxFeeds && followed.length <= maxFeedRanges
@@ -177,7 +177,7 @@ export class ChangeFeed {
   }
 
   /** Whether a commit after `since` changed something that an attempt read. `undefined` if no longer known. */
-  hasTouched({ journal }: Pick<AttemptState, "journal">, since: Version): boolean | undefined {
+  hasTouched({ journal }: Pick<Attempt, "journal">, since: Version): boolean | undefined {
     if (this.position <= since) return false
     if (since < this.recentFrom) return undefined
     for (let i = this.recent.length - 1; i >= 0 && this.recent[i]!.version > since; i--) {
@@ -253,7 +253,7 @@ export class ChangeFeed {
     return Effect.forEach(
       own(),
       (blocked) => {
-        const checked = this.engine.outages.retry(reader.fetcher.check(blocked.attempt), (error) => !endsWaits(error))
+        const checked = this.engine.outages.retry(reader.check(blocked.attempt), (error) => !endsWaits(error))
         return Effect.match(checked, {
           onFailure: (error) => {
             if (waiters.remove(blocked)) blocked.fail(error)

@@ -2,6 +2,7 @@
  * The transaction engine of one open store. It has everything that all transactions of this process on that store
  * share: queues, priorities, the reader and the group commit.
  */
+import type * as Cause from "effect/Cause"
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
@@ -9,14 +10,25 @@ import * as Deferred from "effect/Deferred"
 import type { Backend } from "../../backend/Backend.ts"
 import type { AskedId, Outcome } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
+import { countConflict } from "../../observe/CountedCall.ts"
+import { Contender } from "../contention/Contender.ts"
+import type { Loss } from "../kernel/Ending.ts"
+import type { Committer, EngineParts } from "../kernel/EngineParts.ts"
+import type { Attempt } from "../run/Attempt.ts"
+import { AsyncCommitter, type InterruptedCommit } from "../run/commitAsync.ts"
+import { NothingToWaitFor } from "../run/defects.ts"
+import { OnWait } from "../run/OnWait.ts"
+import type { RunningTransaction } from "../run/RunningTransaction.ts"
+import type { TxView } from "../run/TxView.ts"
+import { waitForChange, waitsForNothing } from "../run/waitForChange.ts"
+import type { PendingCommit } from "./PendingCommit.ts"
 import { SessionNames } from "./SessionNames.ts"
 import { unavailable, unknownEffect } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
 import { AsyncReader } from "./AsyncReader.ts"
-import { commitJournalSync } from "./commitSync.ts"
+import { commitJournalSync, SyncCommitter } from "./commitSync.ts"
 import { DueWork } from "./DueWork.ts"
-import { FutureTimes } from "./FutureTimes.ts"
 import { ChangeFeeds } from "./ChangeFeed.ts"
 import { LocalPriority } from "./LocalPriority.ts"
 import { GroupCommit } from "./GroupCommit.ts"
@@ -26,14 +38,14 @@ import { SharedPriority } from "./SharedPriority.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { KeyQueues } from "./KeyQueues.ts"
 import { Waiters } from "./Waiters.ts"
-import { WaitQueues } from "./WaitQueues.ts"
+import { QueuedWait, WaitQueues } from "./WaitQueues.ts"
 import type { Reporter } from "../reports/Reporter.ts"
 import { backendVersions } from "../../backend/copies.ts"
 import { StreamStarts } from "./StreamStarts.ts"
 
-export class Engine extends StoreClient {
+export class Engine extends StoreClient implements EngineParts {
   /** Number of transactions so far. */
-  transactionCount = 0
+  private transactionCount = 0
   readonly keyQueues: KeyQueues
   readonly localPriority: LocalPriority
   readonly sharedPriority: SharedPriority
@@ -41,13 +53,13 @@ export class Engine extends StoreClient {
   readonly waitQueues: WaitQueues = new WaitQueues()
   readonly streamStarts: StreamStarts = new StreamStarts()
   readonly dueWork: DueWork = new DueWork(this)
-  readonly futureTimes: FutureTimes = new FutureTimes(this)
   readonly reader: SyncReader | AsyncReader
+  readonly committer: Committer
+  /** When such a transaction ends, the items that its commit took are requeued. */
+  readonly interruptedCommits: WeakMap<RunningTransaction, InterruptedCommit> = new WeakMap()
   /** `groupCommit` and `changeFeed` exist only for stores that answer asynchronously. */
   readonly groupCommit: GroupCommit | undefined = undefined
   readonly changeFeeds: ChangeFeeds | undefined = undefined
-  /** Keys that `TxView.getUsuallyAbsent` has found absent. */
-  readonly absentKeys: Set<Key> | undefined = undefined
   /** `undefined` if reports are switched off. */
   reporter: Reporter | undefined = undefined
   /** Only in the engine of `Tx.explain`: the kind of each collection that it has opened. */
@@ -64,14 +76,48 @@ export class Engine extends StoreClient {
     this.keyQueues = new KeyQueues(this)
     this.localPriority = new LocalPriority(this)
     this.sharedPriority = new SharedPriority(this, this.localPriority, (journal) => this.commitJournal(journal))
-    if (this.sync !== undefined) this.reader = new SyncReader(this, this.keyQueues, this.sync)
-    else {
-      this.absentKeys = new Set()
+    if (this.sync !== undefined) {
+      this.reader = new SyncReader(this, this.sync)
+      this.committer = new SyncCommitter(this)
+    } else {
       this.groupCommit = new GroupCommit(this, () => this.endWaits())
-      this.reader = new AsyncReader(this, this.keyQueues, this.groupCommit)
+      this.reader = new AsyncReader(this, this.groupCommit)
+      this.committer = new AsyncCommitter(this, this.reader)
       this.changeFeeds = new ChangeFeeds(this, this.waiters, this.reader)
       this.onForeignCommit = () => this.sharedPriority.startWatching()
     }
+  }
+
+  nextStartNumber(): number {
+    return this.transactionCount++
+  }
+
+  contenderOf(transaction: RunningTransaction): Contender {
+    // The cast is right, because only this line sets the field.
+    return (transaction.contender ??= new Contender(this, transaction)) as Contender
+  }
+
+  waitForChange(attempt: Attempt): Effect.Effect<void, StoreError> {
+    if (waitsForNothing(attempt)) return Effect.die(new NothingToWaitFor(attempt.label))
+    const { fiber } = attempt.transaction
+    fiber.getRef(OnWait)?.()
+    return waitForChange(this, attempt)
+  }
+
+  noteQueued(transaction: RunningTransaction, pending: PendingCommit): void {
+    transaction.find(QueuedWait.is)?.leave()
+    this.streamStarts.noteCommit(pending)
+    this.reporter?.onCommit?.()
+  }
+
+  noteConflict(transaction: RunningTransaction, conflict: Loss): void {
+    this.stats[conflict.local ? "localConflicts" : "foreignConflicts"]++
+    this.metrics.conflict(conflict.keys, conflict.local)
+    countConflict(this, transaction, conflict)
+  }
+
+  noteFailure(label: string, cause: Cause.Cause<unknown>): void {
+    this.reporter?.failed(label, cause)
   }
 
   /** For a store in memory: whether a transaction of any engine has priority. */
@@ -166,6 +212,9 @@ export class Engine extends StoreClient {
     this.fork(Effect.onExit(Effect.never, () => stopAll))
   }
 }
+
+/** Returns the engine in which an operation runs. The cast is right, because no other class has `EngineParts`. */
+export const engineIn = (tx: TxView): Engine => tx.store as Engine
 
 /** Opens an engine in the current scope. It doesn't contact the store before the first operation. */
 export const make = (backend: Backend["Service"], options: EngineOptions): Effect.Effect<Engine, never, Scope.Scope> =>

@@ -9,14 +9,18 @@
 import type * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import { isFirstWarning, maxSkewMillis, skewInWords } from "../../backend/clockWarnings.ts"
+import { sharedByCopies } from "../../backend/copies.ts"
 import { monotonicMillis } from "../../backend/StoreClock.ts"
 import type { Key } from "../../core/keys/Key.ts"
+import { asAttempt } from "../run/Attempt.ts"
+import type { TxView } from "../run/TxView.ts"
+import { engineIn } from "./Engine.ts"
 import type { StoreClient } from "./StoreClient.ts"
 
 /** The most limits that a process remembers. It forgets the oldest, which costs that limit one period at most. */
 const maxLimits = 10_000
 
-export class FutureTimes {
+class FutureTimes {
   readonly #engine: StoreClient
   /** For each limit that is ahead: its time minus the monotonic time. */
   readonly #offsets = new Map<Key, number>()
@@ -25,7 +29,7 @@ export class FutureTimes {
     this.#engine = engine
   }
 
-  /** Implements `TxView.nowMillisAfter`. `now` is the time of the attempt, and `clock` that of its fiber. */
+  /** Implements `nowMillisAfter`. `now` is the time of the attempt, and `clock` that of its fiber. */
   after(limit: Key, storedMillis: number, now: number, clock: Clock.Clock): number {
     const known = this.#offsets.get(limit)
     if (known === undefined && !(storedMillis > now)) return now
@@ -56,3 +60,18 @@ export class FutureTimes {
     )
   }
 }
+
+const byEngine = sharedByCopies("futureTimes", () => new WeakMap<StoreClient, FutureTimes>())
+
+export const futureTimesOf = (engine: StoreClient): FutureTimes => {
+  if (!byEngine.has(engine)) byEngine.set(engine, new FutureTimes(engine))
+  return byEngine.get(engine)!
+}
+
+/**
+ * Returns the time by which a rate limit or a hold counts. `storedMillis` is the latest time that this limit has stored
+ * as the present, and the result is never before it. So the result may be ahead of `nowMillis`, to
+ * which `wakeAt` refers.
+ */
+export const nowMillisAfter = (tx: TxView, limit: Key, storedMillis: number | undefined): number =>
+  futureTimesOf(engineIn(tx)).after(limit, storedMillis ?? -Infinity, tx.nowMillis(), asAttempt(tx).transaction.clock())

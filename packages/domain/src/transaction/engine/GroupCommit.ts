@@ -14,20 +14,22 @@
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
+import { refusedError } from "../../backend/refusedError.ts"
 import type { CommitRequest, Write } from "../../core/commits/Commit.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
+import { readsAmong } from "../../core/commits/sameReads.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { Calls } from "../../backend/Calls.ts"
 import { monotonicMillis } from "../../backend/StoreClock.ts"
 import { deservesCall, maxBatchesInFlight } from "../../backend/callsInFlight.ts"
 import { closedError } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import type { AttemptState } from "./AttemptState.ts"
+import { type Abort, conflictOn, newEpoch, tooOld } from "../kernel/Ending.ts"
+import type { Attempt } from "../run/Attempt.ts"
 import { type Answer, Batch, unknownOutcome } from "./Batch.ts"
 import { BatchFootprint } from "./BatchFootprint.ts"
 import { CommitThrottle } from "./CommitThrottle.ts"
 import { SpeculativeReads } from "./SpeculativeReads.ts"
-import { refusedError } from "./commitSync.ts"
 import {
   checksOf,
   dependencyOf,
@@ -36,7 +38,6 @@ import {
   overwrittenBy,
   PendingCommit,
   type Resolution,
-  type Stale,
   tooManyQueued
 } from "./PendingCommit.ts"
 import type { StoreClient } from "./StoreClient.ts"
@@ -101,19 +102,22 @@ export class GroupCommit {
    * Queues the commit of an attempt. Without writes, it only checks that what the attempt read is still valid. Returns
    * the conflict instead if an earlier commit has overwritten one of the reads. The caller must then call `flush`.
    */
-  enqueue(attempt: AttemptState, writes: ReadonlyArray<Write>, atMillis: number): PendingCommit | Stale {
+  enqueue(attempt: Attempt, writes: ReadonlyArray<Write>, atMillis: number): PendingCommit | Abort {
     const { speculativeReads } = this
     this.noticeVersion(attempt.version)
     const reached = speculativeReads.moveToNewest(attempt)
     const overwritten =
       reached === "impossible" ? speculativeReads.findOverwritten(attempt.journal, attempt.snapshot) : reached
     if (typeof overwritten === "object") return overwrittenBy(overwritten)
-    const known = attempt.transaction.isContended && writes.length > 0 ? this.conflictInCache(attempt) : undefined
+    const known =
+      attempt.transaction.contender?.isContended === true && writes.length > 0
+        ? this.conflictInCache(attempt)
+        : undefined
     if (known !== undefined) return known
     const pending = new PendingCommit(++speculativeReads.position, attempt.version, attempt.journal, writes)
     pending.atMillis = atMillis
     pending.opened = attempt.opened
-    pending.durability = attempt.transaction.durability
+    pending.durability = attempt.transaction.operation?.durability
     pending.lineage = reached === "moved" ? speculativeReads.lineage : undefined
     pending.isChained = attempt.snapshot.state === "speculative"
     return this.push(pending)
@@ -123,14 +127,14 @@ export class GroupCommit {
    * The response to another call may have told the read cache that a read of the attempt has changed. Returns that
    * conflict, which the store would report a round trip later. A speculative attempt may have read those very changes.
    */
-  private conflictInCache(attempt: AttemptState): Stale | undefined {
+  private conflictInCache(attempt: Attempt): Abort | undefined {
     const { readCache } = this.engine.backend
     const { state, version } = attempt.snapshot
     const newest = readCache?.version() ?? -1
     if (state === "empty" || state === "speculative" || newest <= version) return undefined
     const commits = readCache?.recentKeys?.(version, newest, [...attempt.journal.readChannels()]) ?? []
-    const changed = attempt.readsAmong([...new Set(commits.flat())])
-    return changed && { ...changed, local: this.isLocalSince(version, newest) }
+    const changed = readsAmong(attempt.journal, [...new Set(commits.flat())])
+    return changed && conflictOn(changed, this.isLocalSince(version, newest))
   }
 
   /**
@@ -204,7 +208,7 @@ export class GroupCommit {
     const index = this.queue.indexOf(pending)
     invariant(index >= 0, "a queued commit is in the queue")
     this.queue.splice(index, 1)
-    this.recordOutcome(pending, { _tag: "Stale", stale: { keys: [], ranges: [], local: true } })
+    this.recordOutcome(pending, { _tag: "Stale", stale: { _tag: "Restart", reason: "its commit was withdrawn" } })
     this.notifyAll([pending])
     return true
   }
@@ -480,13 +484,13 @@ export class GroupCommit {
     earlier: ReadonlyArray<PendingCommit>,
     resolvedBelow: number,
     nowMillis: number
-  ): CommitRequest | Stale {
+  ): CommitRequest | Abort {
     const { engine } = this
     invariant(!pending.isResolved, "a commit that has an outcome is never sent")
     // The store has begun a new epoch since this attempt began, so the attempt's schema numbers may be lost. The store
     // would not notice that if the commit has no reads, because such a commit gets the newest version as its base. So
     // the engine rejects the commit here.
-    if (pending.opened !== undefined && pending.opened !== engine.opened) return { keys: [], ranges: [], local: false }
+    if (pending.opened !== undefined && pending.opened !== engine.opened) return newEpoch
     const checks = checksOf(pending, earlier)
     if (!("reads" in checks)) return checks
     const { atMillis, base, durability, writes } = pending
@@ -577,16 +581,12 @@ export class GroupCommit {
       case "Conflict":
         return {
           _tag: "Stale",
-          stale: {
-            keys: reply.keys,
-            ranges: reply.ranges,
-            local: reply.dependsOn !== undefined || this.isLocalSince(pending.base, reply.version, 0)
-          }
+          stale: conflictOn(reply, reply.dependsOn !== undefined || this.isLocalSince(pending.base, reply.version, 0))
         }
       case "TooOld":
         this.engine.lastVersion = Math.max(this.engine.lastVersion, reply.version)
         this.engine.noticeEpoch(reply.version)
-        return { _tag: "Stale", stale: { keys: [], ranges: [], local: false } }
+        return { _tag: "Stale", stale: tooOld }
       case "Refused":
         return { _tag: "Failed", error: refusedError(reply) }
     }

@@ -19,8 +19,6 @@ import type { StoreClient } from "./StoreClient.ts"
 export interface QueuedTransaction {
   /** Counts the transactions of the engine in the order of their starts. A lower number is served first. */
   readonly startNumber: number
-  /** Whether the transaction has queued for a key before. */
-  hasQueued: boolean
   /** Whether it has queued for a key on which this process has recently lost to another one. */
   isContended: boolean
   /** The keys that the transaction holds. */
@@ -99,14 +97,8 @@ export class KeyQueues {
     this.maxQueues = Math.max(minQueuesToClean, 2 * this.queues.size)
   }
 
-  /**
-   * Takes the first key that a transaction reads, before its snapshot is fixed. Returns what to wait for, as `take`
-   * does. A transaction takes only one key this way, so two transactions never wait for each other.
-   */
-  takeFirst(key: Key, transaction: QueuedTransaction): Effect.Effect<void> | undefined {
-    if (this.queues.size === 0 || transaction.hasQueued) return undefined
-    transaction.hasQueued = true
-    return this.take(key, transaction)
+  has(key: Key): boolean {
+    return this.queues.has(key)
   }
 
   /** Takes a key if it has a queue. Returns what to wait for if others hold the key or wait for it. */

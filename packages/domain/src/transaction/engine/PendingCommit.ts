@@ -22,16 +22,7 @@ import { commitUnknown, overloaded, unavailable } from "../../backend/errors.ts"
 import { StoreError } from "../../backend/StoreError.ts"
 import { typeId } from "../../core/typeId.ts"
 import { invariant } from "../../core/invariant.ts"
-
-/** Why an attempt can't commit. */
-export interface Stale {
-  readonly keys: ReadonlyArray<{ readonly key: Key; readonly expected: Version; readonly actual: Version | undefined }>
-  readonly ranges: ReadonlyArray<{ readonly start: Key; readonly end: Key }>
-  /** Whether the conflict is with a transaction of this engine, as far as the engine knows. */
-  readonly local: boolean
-  /** The error of the user's SQL transaction, if the conflict happened there (`external/ExternalCommit.ts`). */
-  readonly cause?: Error
-}
+import { type Abort, conflictOn, type Loss } from "../kernel/Ending.ts"
 
 /**
  * A series of commits of this process without a foreign or failed commit in between. Transactions in one lineage can
@@ -47,7 +38,7 @@ export interface Lineage {
 /** The outcome of a commit, as its transaction receives it. */
 export type Resolution =
   | Committed
-  | { readonly _tag: "Stale"; readonly stale: Stale }
+  | { readonly _tag: "Stale"; readonly stale: Abort }
   | { readonly _tag: "Failed"; readonly error: StoreError }
 
 type Observer = (resolution: Resolution) => void
@@ -82,7 +73,7 @@ export class PendingCommit {
   /** Monotonic time at which it was queued, in milliseconds. Only `CommitThrottle` sets it. */
   queuedMillis = 0
   durability: Durability | undefined = undefined
-  /** What `AttemptState.opened` was. If the engine's differs when the batch is built, the store is in a new epoch. */
+  /** What `Attempt.opened` was. If the engine's differs when the batch is built, the store is in a new epoch. */
   opened: object | undefined = undefined
   /**
    * The lineage that the commit continues. `undefined` if its snapshot could not be moved to the newest speculative
@@ -204,10 +195,10 @@ export const dependencyOf = (entry: JournalEntry): PendingCommit | undefined =>
 /** A key or range that an attempt read and a local commit overwrites. */
 export type Overwritten = { readonly key: Key } | { readonly start: Key; readonly end: Key }
 
-export const overwrittenBy = (where: Overwritten): Stale =>
+export const overwrittenBy = (where: Overwritten): Loss =>
   "key" in where
-    ? { keys: [{ key: where.key, expected: 0, actual: undefined }], ranges: [], local: true }
-    : { keys: [], ranges: [where], local: true }
+    ? conflictOn({ keys: [{ key: where.key, expected: 0, actual: undefined }], ranges: [] }, true)
+    : conflictOn({ keys: [], ranges: [where] }, true)
 
 /**
  * Returns the conditions that the store must check for a commit, or the conflict if a read is known to be invalid.
@@ -219,7 +210,7 @@ export const overwrittenBy = (where: Overwritten): Stale =>
 export const checksOf = (
   pending: PendingCommit,
   earlier: ReadonlyArray<PendingCommit>
-): Pick<CommitRequest, "reads" | "ranges"> | Stale => {
+): Pick<CommitRequest, "reads" | "ranges"> | Loss => {
   const reads: Array<ReadCheck> = []
   for (let i = 0; i < pending.reads.length; i++) {
     const entry = pending.reads[i]!
@@ -237,7 +228,7 @@ export const checksOf = (
   for (let i = 0; i < pending.ranges.length; i++) {
     const range = pending.ranges[i]!
     const check = rangeCheckOf(pending, range, earlier.length)
-    if (check === undefined) return { keys: [], ranges: [], local: true }
+    if (check === undefined) return conflictOn({ keys: [], ranges: [] }, true)
     ranges.push(check)
   }
   return { reads, ranges }

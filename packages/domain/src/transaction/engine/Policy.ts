@@ -1,43 +1,8 @@
-/**
- * The type of a retry policy, and the reference by which `RetryPolicy.layer` gives a policy to transactions that name
- * none.
- */
+/** The references by which a program says how its transactions compete, unless their options do. */
 import * as Context from "effect/Context"
-import type * as Schedule from "effect/Schedule"
-import type { Key } from "../../core/keys/Key.ts"
-import type { Version } from "../../core/commits/Version.ts"
 import { hideForeignTransactions } from "../external/strayWrites.ts"
+import type { Policy } from "../kernel/TransactOptions.ts"
 import { Transaction } from "../Transaction.ts"
-
-/** A conflict, as a policy sees it. It does not fail the transaction by itself. */
-export interface Conflict {
-  /**
-   * Keys that have changed since the transaction read them: the version it read, and the current one (`undefined` if
-   * not known).
-   */
-  readonly keys: ReadonlyArray<{ readonly key: Key; readonly expected: Version; readonly actual: Version | undefined }>
-  /** Ranges in which another transaction wrote or deleted something. */
-  readonly ranges: ReadonlyArray<{ readonly start: Key; readonly end: Key }>
-  /** The attempt that failed, counted from 1. */
-  readonly attempt: number
-  /** Milliseconds since the first attempt failed. */
-  readonly elapsedMillis: number
-  /** Whether the other transaction ran in this process. */
-  readonly local: boolean
-  /** The `SqlError`, if the conflict was a deadlock or a serialization failure of the SQL in `PostgresTx.transact`. */
-  readonly cause?: Error
-}
-
-/**
- * Builds a schedule that can inspect conflicts:
- * `($) => $(Schedule.recurs(5)).pipe(Schedule.while(({ input }) => ...))`.
- */
-export type Builder = (
-  $: <O, E, R>(schedule: Schedule.Schedule<O, Conflict, E, R>) => Schedule.Schedule<O, Conflict, E, R>
-) => Schedule.Schedule<unknown, Conflict>
-
-/** A retry policy. When it ends, the transaction fails with `RetriesExhausted`. */
-export type Policy = Schedule.Schedule<unknown, Conflict> | Builder
 
 /**
  * The policy that `RetryPolicy.layer` has provided. If it is `undefined`, the policy with which the store was opened

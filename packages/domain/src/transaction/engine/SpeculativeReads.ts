@@ -14,14 +14,15 @@
  */
 import type { Cell, Entry, Range } from "../../core/commits/Commit.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
+import { rangeOf } from "../../core/commits/Reads.ts"
 import { prefixEnd, type Key } from "../../core/keys/Key.ts"
 import { stampBytes } from "../../core/keys/KeyCodec.ts"
 import { KnownRows } from "../../core/machine/KnownRows.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { appendKey, rangesOf } from "../../core/commits/Writes.ts"
-import type { AttemptState } from "./AttemptState.ts"
+import type { Attempt } from "../run/Attempt.ts"
 import { LastWriters } from "./LastWriters.ts"
-import { rangeOf, type ReadPoint } from "./reads/Fetched.ts"
+import type { ReadPoint } from "./reads/Snapshot.ts"
 import { UnacknowledgedWrites, computeValue, type UnacknowledgedWrite } from "./UnacknowledgedWrites.ts"
 import { dependencyOf, type Lineage, movesOf, type Overwritten, type PendingCommit } from "./PendingCommit.ts"
 import { removeFirst } from "../../core/removeFirst.ts"
@@ -130,7 +131,7 @@ export class SpeculativeReads {
    * - The key or range that a commit of this process overwrites. The attempt has a conflict then.
    * - `"impossible"` if this process doesn't know all commits in between. Only the store can check the reads then.
    */
-  moveToNewest({ journal, snapshot }: AttemptState): "moved" | "impossible" | Overwritten {
+  moveToNewest({ journal, snapshot }: Attempt): "moved" | "impossible" | Overwritten {
     const { lineage, position } = this
     const { version } = lineage
     if (snapshot.state === "empty") {

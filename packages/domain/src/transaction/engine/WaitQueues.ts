@@ -6,7 +6,10 @@
  * Measured on a store in memory: 200 idle takers make 602 attempts with wait queues, and 20,201 without.
  */
 import * as Effect from "effect/Effect"
+import { typeId } from "../../core/typeId.ts"
 import { WaitList } from "../../core/WaitList.ts"
+import type { Ending } from "../kernel/Ending.ts"
+import type { Participant } from "../kernel/Participant.ts"
 
 /** A transaction that can join a wait queue. */
 export interface QueuedTransaction {
@@ -76,5 +79,29 @@ export class WaitQueues {
     // then passes the turn on, and the queue does not get stuck.
     queue.first = next.transaction
     queueMicrotask(next.resume)
+  }
+}
+
+/** Joins a transaction that waits in a wait queue. */
+export class QueuedWait implements QueuedTransaction, Participant {
+  static readonly is = typeId(this, "QueuedWait")
+  private readonly queues: WaitQueues
+  readonly waitsFor: object
+
+  constructor(queues: WaitQueues, waitsFor: object) {
+    this.queues = queues
+    this.waitsFor = waitsFor
+  }
+
+  aroundWait(wait: Effect.Effect<void, unknown>, { _tag }: Ending): Effect.Effect<void, unknown> {
+    return _tag === "Wait" ? (this.queues.join(this) ?? wait) : wait
+  }
+
+  leave(): void {
+    this.queues.leave(this)
+  }
+
+  afterEnd(): void {
+    this.leave()
   }
 }

@@ -1,13 +1,19 @@
 /** Commits to a store in memory. A commit is one synchronous call, so nothing can interrupt it or run in between. */
 import * as Effect from "effect/Effect"
-import type { Refused, Reply } from "../../core/commits/Commit.ts"
+import * as Exit from "effect/Exit"
+import { refusedError } from "../../backend/refusedError.ts"
+import type { Reply } from "../../core/commits/Commit.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
+import { itemsTakenBy } from "../../core/commits/TakenItems.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import { denied, invalidInput, limitExceeded, overloaded } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import type { AttemptState } from "./AttemptState.ts"
+import { type ContendedEngine, isHeldBack } from "../contention/Contender.ts"
+import { conflictOn, tooOld } from "../kernel/Ending.ts"
+import type { Committer } from "../kernel/EngineParts.ts"
+import { mayCommit } from "../kernel/Participant.ts"
+import type { Attempt } from "../run/Attempt.ts"
+import { isPauseNear } from "../run/withoutYield.ts"
 import type { StoreClient } from "./StoreClient.ts"
-import { checkWriteFences } from "./writeFences.ts"
 
 const none: ReadonlyArray<never> = []
 
@@ -34,22 +40,16 @@ const sendCommit = (engine: StoreClient, journal: Journal, version: Version): Re
 }
 
 /**
- * Commits an attempt. Returns the error if the transaction fails. After a conflict, sets `attempt.stale` instead. An
+ * Commits an attempt. Returns the error if the transaction fails. After a conflict, aborts the attempt instead. An
  * attempt without writes needs no check: its snapshot was the store's current state at some moment of the transaction.
  */
-export const commitSync = (engine: StoreClient, attempt: AttemptState): StoreError | undefined => {
+export const commitSync = (engine: StoreClient, attempt: Attempt): StoreError | undefined => {
   const { journal } = attempt
   if (!journal.hasWrites) {
     engine.stats.readOnly++
     engine.metrics.counted()
     return undefined
   }
-  if (attempt.opened !== engine.opened) {
-    attempt.stale = { keys: [], ranges: [], local: false }
-    return undefined
-  }
-  checkWriteFences(attempt, engine.sync)
-  if (attempt.stale !== undefined) return undefined
   const reply = sendCommit(engine, journal, attempt.version)
   if (reply._tag === "Committed") {
     engine.stats.commits++
@@ -60,11 +60,41 @@ export const commitSync = (engine: StoreClient, attempt: AttemptState): StoreErr
   }
   if (reply._tag === "Refused") return refusedError(reply)
   if (reply._tag === "TooOld") engine.noticeEpoch(reply.version)
-  attempt.stale =
-    reply._tag === "TooOld"
-      ? { keys: [], ranges: [], local: false }
-      : { keys: reply.keys, ranges: reply.ranges, local: engine.isLocalSince(attempt.version) }
+  attempt.abort(reply._tag === "TooOld" ? tooOld : conflictOn(reply, engine.isLocalSince(attempt.version)))
   return undefined
+}
+
+const committed = Exit.succeed(true)
+
+export class SyncCommitter implements Committer {
+  private readonly engine: ContendedEngine
+
+  constructor(engine: ContendedEngine) {
+    this.engine = engine
+  }
+
+  commit(attempt: Attempt, exit: Exit.Exit<unknown, unknown>): Effect.Effect<boolean, StoreError> {
+    if (Exit.isFailure(exit)) return committed
+    // If the scheduler paused this fiber right after the commit, an interruption could lose taken items or skip the
+    // hooks. So a pause that is near happens before the commit.
+    if (isPauseNear(attempt.transaction.fiber) && (attempt.hooks !== undefined || itemsTakenBy(attempt) !== undefined))
+      return Effect.flatMap(Effect.yieldNow, () =>
+        mayCommit(attempt, attempt.journal.hasWrites) ? this.commitNow(attempt) : Exit.succeed(false)
+      )
+    return this.commitNow(attempt)
+  }
+
+  private commitNow(attempt: Attempt): Effect.Effect<boolean, StoreError> {
+    const { engine } = this
+    engine.sharedPriority.refreshSync()
+    if (isHeldBack(engine, attempt)) {
+      attempt.transaction.contender?.releaseKeys()
+      return Effect.as(engine.localPriority.changed, false)
+    }
+    const failure = commitSync(engine, attempt)
+    if (failure !== undefined) return Exit.fail(failure)
+    return attempt.ending === undefined ? committed : Exit.succeed(false)
+  }
 }
 
 /** Commits a write of the engine itself. Returns its version, or `undefined` after a conflict. */
@@ -75,14 +105,4 @@ export const commitJournalSync = (
   const reply = sendCommit(engine, journal, -1)
   if (reply._tag === "Refused") return Effect.fail(refusedError(reply))
   return Effect.succeed(reply._tag === "Committed" ? reply.version : undefined)
-}
-
-/** Returns the error for a request that the store will never accept. */
-export const refusedError = (reply: Refused): StoreError => {
-  const { exceeded = { limit: "request", max: 0, actual: 0 }, message, reason } = reply
-  const key = reply.key === undefined ? {} : { key: reply.key }
-  if (reason === "InvalidInput") return invalidInput(message, key)
-  if (reason === "Denied") return denied(message, key)
-  if (reason === "Overloaded") return overloaded(message, { limit: exceeded.limit, max: exceeded.max })
-  return limitExceeded(message, { ...exceeded, ...key })
 }

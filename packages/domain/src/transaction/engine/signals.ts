@@ -2,11 +2,11 @@
  * Signals by which a transaction ends its running body, to run it again at once or after a change.
  *
  * The signals travel as defects, so `Effect.catch`, `catchTag` and `Effect.retry` inside a body never see them.
- * `catchCause` may see a signal but can't swallow it, because the attempt remembers that it is stale or waiting.
+ * `catchCause` may see a signal but can't swallow it, because the attempt remembers that it is aborted or waiting.
  * Signals are never interruptions, so `onInterrupt` handlers run for real interruptions only.
  *
  * A `Deferred` or a fiber can pass a signal on to another attempt, where it must have no effect. So an attempt restarts
- * only if it is stale itself, and waits only for the signal that it has made itself (`Attempt.retryExit`).
+ * only if it is aborted itself, and waits only for the signal that it has made itself (`Attempt.retryExit`).
  */
 import * as Cause from "effect/Cause"
 import * as Exit from "effect/Exit"
@@ -30,7 +30,7 @@ export class TransactionSignal {
 /** Thrown by a read if data is not in memory yet. The operation runs again after the attempt's `suspension`. */
 export const suspend: unique symbol = Symbol.for("@weft/domain/suspend")
 
-/** Thrown by a read if something that the attempt read earlier has changed. */
+/** Thrown by each use of an attempt that is aborted, with whatever ending. */
 export const restart: TransactionSignal = sharedByCopies("restart", () => new TransactionSignal("restart"))
 
 /** `restart` as the result of an effect. */

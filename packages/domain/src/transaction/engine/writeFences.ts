@@ -7,15 +7,19 @@
  * otherwise follow all changes of the collection.
  */
 import * as Context from "effect/Context"
-import type * as Effect from "effect/Effect"
-import type { SyncLane } from "../../backend/Backend.ts"
+import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Cell } from "../../core/commits/Commit.ts"
-import type { Journal } from "../../core/commits/Journal.ts"
+import { concat } from "../../core/commits/Reads.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
+import { typeId } from "../../core/typeId.ts"
 import type { Value } from "../../core/values/Value.ts"
-import type { Stale } from "./PendingCommit.ts"
+import type { Loss, Restart } from "../kernel/Ending.ts"
+import type { Participant } from "../kernel/Participant.ts"
+import { isAsync } from "../reads/AsyncSnapshot.ts"
+import { asAttempt, type Attempt } from "../run/Attempt.ts"
+import type { TxView } from "../run/TxView.ts"
 
 /** What a process knows of its right to write to one collection. */
 export interface WriteFence {
@@ -41,28 +45,97 @@ export interface WriteFence {
  */
 export const IsReleasing = Context.Reference<boolean>("@weft/domain/IsReleasing", { defaultValue: () => false })
 
-/** The part of an attempt that `checkWriteFences` uses. */
-interface Fenced {
-  readonly journal: Journal
-  readonly writeFences: ReadonlyArray<WriteFence> | undefined
-  stale: Stale | undefined
+const schemaChanged = "the Schema of a collection had changed"
+
+/** The fences of the collections that the current attempt or one of its branches has written to. */
+class WriteFences implements Participant {
+  static readonly is = typeId(this, "WriteFences")
+  declare fences: Array<WriteFence>
+
+  constructor(first: WriteFence) {
+    this.fences = [first]
+  }
+
+  beforeBody(): undefined {
+    this.fences = []
+  }
+
+  /** Adds the cells of the fences to the read set. A store in memory is asked at once instead. */
+  beforeCommit(attempt: Attempt, isWriting: boolean): void {
+    if (!isWriting) return
+    const { journal } = attempt
+    const { sync } = attempt.engine.backend
+    for (let i = 0; i < this.fences.length; i++) {
+      const { cell, key, renew } = this.fences[i]!
+      if (sync === undefined && journal.find(key)?.read !== true) {
+        journal.addRead(key, cell)
+        continue
+      }
+      const actual = sync === undefined ? journal.find(key)!.base : sync.cell(key)
+      if ((actual?.version ?? 0) !== (cell?.version ?? 0))
+        attempt.abort({ _tag: "Restart", reason: schemaChanged, first: renew })
+    }
+  }
+
+  onConflict({ keys }: Loss): Restart | undefined {
+    const outdated = this.fences.filter((fence) => keys.some(({ key }) => key === fence.key))
+    if (outdated.length === 0) return undefined
+    const first = Effect.forEach(outdated, ({ renew }) => renew, { discard: true })
+    return { _tag: "Restart", reason: schemaChanged, first }
+  }
+}
+
+const addCheck = (tx: TxView, fence: WriteFence): void => {
+  const { transaction } = asAttempt(tx)
+  const fences = transaction.find(WriteFences.is)?.fences
+  if (fences === undefined) transaction.join(new WriteFences(fence))
+  else if (!fences.includes(fence)) fences.push(fence)
 }
 
 /**
- * Adds the checks of an attempt's fences to its read set. A store in memory is asked at once instead. Sets
- * `attempt.stale` if a cell is known to have changed.
+ * Makes the commit check that this process may still write to a collection. Throws `StoreError` (`SchemaMismatch`) if
+ * it is known that it may not.
  */
-export const checkWriteFences = (attempt: Fenced, sync?: SyncLane): void => {
-  const { journal, writeFences } = attempt
-  if (writeFences === undefined) return
-  for (let i = 0; i < writeFences.length; i++) {
-    const { cell, key } = writeFences[i]!
-    if (sync === undefined && journal.find(key)?.read !== true) {
-      journal.addRead(key, cell)
-      continue
-    }
-    const actual = (sync === undefined ? journal.find(key)!.base : sync.cell(key))?.version ?? 0
-    const expected = cell?.version ?? 0
-    if (actual !== expected) attempt.stale ??= { keys: [{ key, expected, actual }], ranges: [], local: false }
+export const addWriteFence = (tx: TxView, fence: WriteFence): void => {
+  if (fence.refusal !== undefined) throw fence.refusal
+  addCheck(tx, fence)
+}
+
+/** Called after an operation of a collection has written. Throws like `addWriteFence`. */
+export const noteWrite = (tx: TxView, fence: WriteFence): void => {
+  if (fence.refusal !== undefined && !Context.get(asAttempt(tx).transaction.context, IsReleasing)) throw fence.refusal
+  addCheck(tx, fence)
+  checkFirstSchema(tx, fence)
+}
+
+/** Ends the attempt. The transaction opens the collection of the fence again, and starts over. */
+export const reopen = (tx: TxView, fence: WriteFence): never => tx.restart(schemaChanged, fence.renew)
+
+/**
+ * Runs `read`, and reads the cell of a fence in the same round trip. If the cell has changed, the transaction opens the
+ * collection again, and starts over.
+ */
+export const readWithFence = <A>(tx: TxView, fence: WriteFence, read: (tx: TxView) => A): A => {
+  const { key } = fence
+  const attempt = asAttempt(tx)
+  if (isAsync(attempt)) {
+    const { fetched } = attempt.snapshot
+    const wanted = fence.firstSchema === undefined ? [key] : [key, fence.firstSchema.key]
+    const keys = wanted.filter((each) => !fetched.expected.keys.includes(each))
+    if (keys.length > 0) fetched.expected = concat(fetched.expected, { keys, ranges: [] })
   }
+  const result = read(tx)
+  if (tx.versionOf(key) !== (fence.cell?.version ?? 0)) reopen(tx, fence)
+  checkFirstSchema(tx, fence)
+  return result
+}
+
+/** Opens a collection again if it had no Schema so far, and another one has been stored since. */
+const checkFirstSchema = (tx: TxView, fence: WriteFence): void => {
+  const { firstSchema } = fence
+  if (firstSchema === undefined || tx.determines(firstSchema.key)) return
+  const stored = tx.get(firstSchema.key)
+  if (stored === undefined || tx.versionOf(firstSchema.key) === firstSchema.version) return
+  if (!firstSchema.isOwn(stored)) reopen(tx, fence)
+  fence.firstSchema = undefined
 }

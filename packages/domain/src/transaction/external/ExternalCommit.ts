@@ -12,21 +12,19 @@ import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
+import { refusedError } from "../../backend/refusedError.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { AskedId, CommitId, CommitRequest, Outcome, Reply } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import { refusedError } from "../engine/commitSync.ts"
-import type { Engine } from "../engine/Engine.ts"
-import { checksOf, PendingCommit, type Stale, unknownCommit } from "../engine/PendingCommit.ts"
+import { isHeldBack } from "../contention/Contender.ts"
+import { type Engine, engineIn } from "../engine/Engine.ts"
+import { checksOf, PendingCommit, unknownCommit } from "../engine/PendingCommit.ts"
 import { restartExit } from "../engine/signals.ts"
-import { checkWriteFences } from "../engine/writeFences.ts"
+import { type Abort, conflictOn, tooOld } from "../kernel/Ending.ts"
+import { mayCommit, workAfterBody } from "../kernel/Participant.ts"
 import { sendFenced } from "../moves/Forwarding.ts"
 import type { Attempt } from "../run/Attempt.ts"
-import { awaitDependencies } from "../run/commitAsync.ts"
 import { sharedByCopies } from "../../backend/copies.ts"
-
-/** A conflict of which no keys are known. */
-const unknownConflict: Stale = { keys: [], ranges: [], local: false }
 
 const outcomeBackoffs = Schedule.min([Schedule.exponential("2 millis"), Schedule.spaced("250 millis")])
 
@@ -70,13 +68,11 @@ export class ExternalCommit {
   private readonly ids: ExternalIds
   private prepared: Pick<CommitRequest, "reads" | "ranges" | "writes"> | undefined = undefined
   private result: Exit.Exit<unknown> = Exit.void
-  /** Whether the request was not sent, because it writes what a transaction with priority has read. */
-  isHeldBack = false
   /** Why the attempt must neither commit nor run again. */
   failure: StoreError | undefined = undefined
 
   constructor(attempt: Attempt, restore: Restore) {
-    const { engine } = attempt
+    const engine = engineIn(attempt)
     this.attempt = attempt
     this.engine = engine
     this.restore = restore
@@ -84,12 +80,13 @@ export class ExternalCommit {
     idsByEngine.set(engine, this.ids)
   }
 
-  /**
-   * Ends the body with a conflict, so that it runs again if the retry policy allows. Also used for deadlocks and
-   * serialization failures of the external transaction.
-   */
-  conflict(stale: Stale = unknownConflict): Effect.Effect<never> {
-    this.attempt.stale ??= stale
+  /** Ends the body after a deadlock or a serialization failure of the external transaction. That is a conflict. */
+  conflict(cause: Error): Effect.Effect<never> {
+    return this.abort({ _tag: "Conflict", keys: [], ranges: [], local: false, cause })
+  }
+
+  private abort(ending: Abort): Effect.Effect<never> {
+    this.attempt.abort(ending)
     return restartExit
   }
 
@@ -100,28 +97,34 @@ export class ExternalCommit {
   prepare(value: unknown): Effect.Effect<void, StoreError> {
     const { attempt, engine } = this
     if (this.failure !== undefined) return Effect.fail(this.failure)
-    if (attempt.stale !== undefined) return restartExit
+    if (attempt.ending !== undefined) return restartExit
     if (attempt.isBlocked(Exit.void)) return attempt.retryExit
-    if (attempt.lastOperations !== undefined)
-      return Effect.flatMap(attempt.runLastOperations(), () => this.prepare(value))
+    const work = workAfterBody(attempt)
+    if (work !== undefined) return Effect.flatMap(work, () => this.prepare(value))
     attempt.active = false
     this.result = Exit.succeed(value)
     // The request is in no batch, so it can't name a pending commit that it has read from. These commits must have
     // their outcomes first.
-    return Effect.flatMap(awaitDependencies(engine, attempt), () => {
+    return Effect.flatMap(attempt.engine.reader.awaitDependencies!(attempt), () => {
       if (engine.isClosed) return Effect.fail(engine.closedError())
-      if (attempt.journal.hasWrites) checkWriteFences(attempt)
-      if (attempt.stale !== undefined || attempt.opened !== engine.opened) return this.conflict()
+      attempt.checkEpoch()
+      if (!mayCommit(attempt, attempt.journal.hasWrites)) return restartExit
       const pending = new PendingCommit(0, attempt.version, attempt.journal)
       const checks = checksOf(pending, [])
-      if (!("reads" in checks)) return this.conflict(checks)
-      const { localPriority } = engine
-      this.isHeldBack = localPriority.isInUse && localPriority.blocks(attempt.transaction, pending.writes)
-      if (this.isHeldBack) return this.conflict({ ...unknownConflict, local: true })
+      if (!("reads" in checks)) return this.abort(checks)
+      // The external transaction must not stay open while this one waits.
+      if (isHeldBack(engine, attempt))
+        return this.abort({ _tag: "Restart", reason: "another transaction had priority", first: this.untilNotHeldBack })
       this.prepared = { ...checks, writes: pending.writes }
       return Effect.void
     })
   }
+
+  private readonly untilNotHeldBack: Effect.Effect<void> = Effect.suspend(() =>
+    isHeldBack(this.engine, this.attempt)
+      ? Effect.andThen(this.engine.localPriority.changed, this.untilNotHeldBack)
+      : Effect.void
+  )
 
   /** Whether the attempt has read or written the store. If not, the external transaction may use `commitAlone`. */
   get usesStore(): boolean {
@@ -136,7 +139,7 @@ export class ExternalCommit {
   commit<E>(send: (request: CommitRequest) => Effect.Effect<Reply, E>): Effect.Effect<void, E | StoreError> {
     return Effect.suspend(() => {
       const { id, resolvedBelow } = this.ids.next()
-      const atMillis = this.attempt.engine.nowMillis(this.attempt.transaction.clock())
+      const atMillis = this.engine.nowMillis(this.attempt.transaction.clock())
       this.attempt.transaction.roundTrips++
       const request = { id, resolvedBelow, base: this.base(), atMillis, ...this.prepared! }
       const sent = sendFenced(this.engine.backend, request, send)
@@ -208,10 +211,10 @@ export class ExternalCommit {
         return Effect.fail(refusedError(reply))
       case "Conflict":
         this.notice(reply.version)
-        return this.conflict({ keys: reply.keys, ranges: reply.ranges, local: false })
+        return this.abort(conflictOn(reply, false))
       case "TooOld":
         this.notice(reply.version)
-        return this.conflict()
+        return this.abort(tooOld)
     }
   }
 
@@ -229,9 +232,8 @@ export class ExternalCommit {
    * not report that nothing was written.
    */
   private decide(result: Exit.Exit<unknown, StoreError>): void {
-    const { progress } = this.attempt.transaction
     this.attempt.isDecided = true
-    if (progress !== undefined) progress.result = result
+    this.attempt.transaction.result = result
   }
 
   /**

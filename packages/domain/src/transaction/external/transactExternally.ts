@@ -10,8 +10,8 @@ import type * as Fiber from "effect/Fiber"
 import { invalidInput } from "../../backend/errors.ts"
 import { StoreError } from "../../backend/StoreError.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
+import type { ExternalOptions, TransactOptions } from "../kernel/TransactOptions.ts"
 import { Attempt } from "../run/Attempt.ts"
-import type { ExternalOptions, TransactOptions } from "../run/RunningTransaction.ts"
 import { attemptOf, transact } from "../run/runTransaction.ts"
 import { ExternalCommit } from "./ExternalCommit.ts"
 
@@ -30,9 +30,7 @@ export const transactExternally = (
     const body = Effect.withFiber((fiber) => {
       const commit = (last = new ExternalCommit(attemptOf(fiber)!, restore))
       return Effect.catchCause(attempt(commit), (cause) =>
-        commit.failure === undefined
-          ? Effect.andThen(awaitPriority(commit), Effect.failCause(cause))
-          : Effect.fail(commit.failure)
+        commit.failure === undefined ? Effect.failCause(cause) : Effect.fail(commit.failure)
       )
     })
     return Effect.onExit(restore(transact(body, store, options)), (exit) => {
@@ -45,20 +43,12 @@ export const transactExternally = (
     })
   })
 
-const awaitPriority = (commit: ExternalCommit): Effect.Effect<void> => {
-  const { engine, journal, transaction } = commit.attempt
-  const { localPriority } = engine
-  return commit.isHeldBack && localPriority.isInUse && localPriority.blocks(transaction, journal.writes())
-    ? Effect.flatMap(localPriority.changed, () => awaitPriority(commit))
-    : Effect.void
-}
-
 /**
  * Begins a branch for a savepoint that the user has made in the external transaction. Fibers of `parent` for which
  * `isInside` holds use the branch until `endSavepoint`.
  */
 export const beginSavepoint = (parent: Attempt, isInside: (fiber: Fiber.Fiber<any, any>) => boolean): void => {
-  parent.savepoint = { branch: new Attempt(parent.engine, parent.transaction, parent), isInside }
+  parent.savepoint = { branch: new Attempt(parent.transaction, parent), isInside }
 }
 
 /**
@@ -74,13 +64,13 @@ export const endSavepoint = (commit: ExternalCommit, fiber: Fiber.Fiber<any, any
   branch.active = false
   try {
     if (branch.isBlocked(Exit.void)) parent.addWaitingFiber(fiber)
-    else if (isKept && branch.stale === undefined) branch.merge()
+    else if (isKept && branch.ending === undefined) branch.merge()
   } catch (thrown) {
     // Any other exception is a signal that `parent` has ended or must run again. `parent` knows that already.
     if (StoreError.is(thrown)) commit.failure ??= thrown
   }
   branch.discard()
-  if (branch.stale !== undefined) commit.failure ??= concurrentSavepoint()
+  if (branch.ending !== undefined) commit.failure ??= concurrentSavepoint()
 }
 
 const concurrentSavepoint = (): StoreError =>

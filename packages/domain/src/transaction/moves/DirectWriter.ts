@@ -3,11 +3,11 @@ import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
 import type { Backend } from "../../backend/Backend.ts"
 import { isOutage } from "../../backend/errors.ts"
+import { refusedError } from "../../backend/refusedError.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { storeNow } from "../../backend/storeTime.ts"
 import type { CommitRequest } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import { refusedError } from "../engine/commitSync.ts"
 import { SessionNames } from "../engine/SessionNames.ts"
 
 /** Retries an idempotent call for 5 seconds, besides the time for which the store itself retries it. */

@@ -5,14 +5,13 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Scope from "effect/Scope"
 import { monotonicMillis } from "../../backend/StoreClock.ts"
-import type { Engine } from "../engine/Engine.ts"
+import { engineIn } from "../engine/Engine.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import type { TxView } from "../run/TxView.ts"
 import type { Reporter } from "./Reporter.ts"
 import type { Tally } from "./Tally.ts"
 
-// The cast is right, because the store of an attempt is its engine.
-export const reporterOf = (tx: TxView): Reporter | undefined => (tx.store as Engine).reporter
+export const reporterOf = (tx: TxView): Reporter | undefined => engineIn(tx).reporter
 
 /** Counts how a call has ended. An interruption is no call. Returns whether it has counted. */
 export const countExit = (tally: Tally, exit: Exit.Exit<unknown, unknown>): boolean => {

@@ -5,52 +5,42 @@
  * the engine does one of these:
  * - It keeps the snapshot.
  * - It checks that everything read so far is unchanged, and moves the snapshot forward.
- * - It discards the attempt. Every further read then throws the signal `restart`, so the body ends soon.
+ * - It aborts the attempt. Every further read then throws the signal `restart`, so the body ends soon.
  *
  * A nested transaction, and each side of `Tx.orElse`, is a *branch*: an attempt that reads from the one around it.
  * That one is its *parent*. The parent sees the branch's writes only when the branch has succeeded and `merge` passes
  * them on. Branches can run concurrently. If another branch has changed what a branch read, that branch runs again.
  * What a branch reads from the store is in the read set of the whole transaction, even if the branch fails.
  *
- * The fiber of the body and fibers forked inside it can use an attempt, except shared work (`sharedWork.ts`). Any use
+ * The fiber of the body and fibers forked inside it can use an attempt, unless the `Guard` refuses them. Any use
  * after its end is the defect `TransactionEnded`.
  */
-import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
-import type { Cell, Entry, Range } from "../../core/commits/Commit.ts"
+import type { Entry, Range } from "../../core/commits/Commit.ts"
+import { Journal } from "../../core/commits/Journal.ts"
 import { isUncounted, JournalEntry, placeholderOf, WriteKind } from "../../core/commits/JournalEntry.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { fromCounter, toCounter, type Value } from "../../core/values/Value.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { StoreError } from "../../backend/StoreError.ts"
 import { askForTime, followedClock, storeMillis } from "../../backend/storeTime.ts"
+import type { Snapshot } from "../engine/reads/Snapshot.ts"
+import { type Abort, conflictOn, newEpoch } from "../kernel/Ending.ts"
+import type { EngineParts, ReadSource } from "../kernel/EngineParts.ts"
 import type { TransactionHandle } from "../Transaction.ts"
-import { AttemptState, type CommitHook } from "../engine/AttemptState.ts"
-import type { Engine } from "../engine/Engine.ts"
-import { writesData } from "../external/strayWrites.ts"
-import { isInEffectTx, writeInEffectTx } from "../sharing/effectTx.ts"
-import { refuseSharedWork } from "../sharing/sharedWork.ts"
 import { TransactionEnded } from "./defects.ts"
-import type { EvictionCause } from "../engine/DueWork.ts"
 import { maxAppendIndex } from "../../core/commits/Limits.ts"
-import type { Reader } from "../engine/SyncReader.ts"
 import { itemsOf, noItems, readMerged } from "./readMerged.ts"
 import { failedAddition, keyTooLong, notCounter, overflow, tooManyAppends, valueTooLarge } from "./refusals.ts"
-import { mayMissCommitsBefore } from "./renewals.ts"
 import { hasEndedBySignal, hasSignal, restart, restartExit, suspend, TransactionSignal } from "../engine/signals.ts"
-import { concat } from "../engine/reads/Fetched.ts"
-import { IsReleasing, type WriteFence } from "../engine/writeFences.ts"
 import type { Opening, OperationSpec } from "./OperationSpec.ts"
 import type { RunningTransaction } from "./RunningTransaction.ts"
-import { type ExpiringCollection, type Item, retry, type TxView } from "./TxView.ts"
-
-/** The maximum number of keys that an engine remembers for `getUsuallyAbsent`. */
-const maxAbsentKeys = 65_536
+import { type CommitHook, type Item, retry, type TxView } from "./TxView.ts"
 
 /** The reader of a branch, which asks the parent instead of the store. */
-const branchReader = (parent: Attempt): Reader => ({
+const branchReader = (parent: Attempt): ReadSource => ({
   cell: (_, entry) => {
     const value = parent.get(entry.key)
     // `entry.known` stays false, so the next read asks the parent again. If an operation is undone and runs again, the
@@ -58,7 +48,6 @@ const branchReader = (parent: Attempt): Reader => ({
     entry.base = value && { value, version: 0 }
   },
   range: (_, range) => parent.range(range).map(({ key, value }) => ({ key, cell: { value, version: 0 } })),
-  awaitVersion: () => {},
   prefetch: (_, keys, ranges) => parent.prefetch(keys, ranges)
 })
 
@@ -68,14 +57,30 @@ interface Savepoint {
 }
 
 /** Members without a comment are described in `TxView`. */
-export class Attempt extends AttemptState implements TxView, TransactionHandle {
+export class Attempt implements TxView, TransactionHandle {
   // With `declare`, the constructor sets each field once, not first to `undefined`. This makes transactions in memory 8 %
   // faster.
-  declare readonly engine: Engine
+  declare readonly engine: EngineParts
   declare readonly transaction: RunningTransaction
-  declare readonly opened: object
   declare readonly parent: Attempt | undefined
-  declare readonly reader: Reader
+  /** The outermost attempt, which reads from the store. */
+  declare readonly root: Attempt
+  declare private readonly source: ReadSource
+  /** An attempt and its branches have one snapshot. */
+  declare readonly snapshot: Snapshot
+  /** What `EngineParts.opened` was when the attempt began. */
+  declare readonly opened: object
+  readonly journal: Journal = new Journal()
+  /** Whether operations may still use the attempt. */
+  active = true
+  /** Whether the body ran to its end, so that all its reads are known. */
+  hasBodyEnded = false
+  /** Why the attempt can't commit, whatever its body returns. */
+  ending: Abort | undefined = undefined
+  /** Effects to run after the commit. */
+  hooks: Array<CommitHook> | undefined = undefined
+  /** What to wait for before an operation that threw `suspend` runs again. */
+  private suspension: Effect.Effect<void, StoreError> | undefined = undefined
   /** Only in a branch: `changeCount` of the parent's journal at the branch's last operation, or -1 before the first. */
   private parentChanges = -1
   /** The fibers of the body that have asked to wait for a change (`Tx.retry`). */
@@ -86,38 +91,29 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
   private nextFreeIndex = 0
   /** What `nowMillis` returns, or -1 before its first call. */
   clockMillis = -1
-  /** Set by `readTimeFirst`. */
-  declare private hasReadTimeFirst: true | undefined
   /** Whether the attempt has asked the store for its time. */
   declare private hasAskedTime: true | undefined
   /**
-   * Set if the attempt was committed together with the user's SQL, and that commit took effect or may have. The body must
+   * Set if the attempt was committed together with an external transaction, and that commit took effect or may have. The body must
    * then not run again, because its writes could be applied twice.
    */
   declare isDecided: true | undefined
-  /** While the user's SQL has a savepoint open: the branch that collects the writes since, and which fibers use it. */
+  /** While an external transaction has a savepoint open: the branch that collects the writes since, and which fibers use it. */
   declare savepoint: Savepoint | undefined
   /** Only in a branch: called once, when the branch has merged or is discarded. */
   declare onEnd: ((isMerged: boolean) => void) | undefined
-  /** Only in the root: operations that run when the body has ended (`Looks.ts`). */
-  declare lastOperations: Array<(tx: TxView) => void> | undefined
-  /** Only in a stale root: the defect with which the transaction ends, instead of running again. */
-  declare refusal: Error | undefined
   /** Only in the root: the signal by which this attempt and its branches ask to wait. */
   declare private retrySignal: TransactionSignal | undefined
 
-  constructor(engine: Engine, transaction: RunningTransaction, parent?: Attempt) {
-    super()
+  constructor(transaction: RunningTransaction, parent?: Attempt) {
+    const { engine } = transaction
     this.engine = engine
     this.transaction = transaction
-    this.opened = engine.opened
     this.parent = parent
-    this.reader = parent === undefined ? engine.reader : branchReader(parent)
-  }
-
-  /** The outermost attempt, which reads from the store. */
-  get root(): Attempt {
-    return this.parent === undefined ? this : this.parent.root
+    this.root = parent?.root ?? this
+    this.source = parent === undefined ? engine.reader : branchReader(parent)
+    this.snapshot = parent?.snapshot ?? engine.reader.openSnapshot(transaction.attempt)
+    this.opened = engine.opened
   }
 
   get store(): object {
@@ -128,39 +124,46 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     return this.engine.epoch
   }
 
-  get snapshotVersion(): Version {
-    return this.root.version
-  }
-
-  get isAfterWait(): boolean {
-    return this.transaction.reason === "retry"
-  }
-
-  get hasLostToOtherProcess(): boolean {
-    return this.transaction.reason === "conflict" && this.transaction.conflicts!.foreign > 0
+  get version(): Version {
+    return this.snapshot.version
   }
 
   get label(): string | undefined {
     return this.transaction.label
   }
 
+  // Endings ----------------------------------------------------------------------------------------------------------
+
+  /** Keeps the attempt from committing. The first ending holds, but a refusal replaces any other. */
+  abort(ending: Abort): void {
+    if (this.ending === undefined || (ending._tag === "Refused" && this.ending._tag !== "Refused")) this.ending = ending
+  }
+
+  /** Aborts the attempt from inside an operation, and throws the signal that ends its body. */
+  abandon(ending: Abort): never {
+    this.abort(ending)
+    throw restart
+  }
+
+  restart(reason: string, first?: Effect.Effect<void, StoreError, any>): never {
+    return this.root.abandon({ _tag: "Restart", reason, first })
+  }
+
+  /** Aborts the attempt if the store has begun a new epoch since the attempt began. */
+  checkEpoch(): void {
+    if (this.opened !== this.engine.opened) this.abort(newEpoch)
+  }
+
   /** Throws if the attempt, or one around it, has ended or can't commit any more. */
   check(): void {
     if (!this.active) throw new TransactionEnded(this.label)
-    if (this.stale !== undefined) throw restart
+    if (this.ending !== undefined) throw restart
     if (this.parent !== undefined) this.parent.check()
   }
 
   /** The result of an effect that asks this attempt to wait for a change. */
   get retryExit(): Exit.Exit<never> {
     return Exit.die((this.root.retrySignal ??= new TransactionSignal("retry")))
-  }
-
-  /** Runs `lastOperations`, and then forgets them. */
-  runLastOperations(): Effect.Effect<void, StoreError> {
-    const operations = this.lastOperations ?? []
-    this.lastOperations = undefined
-    return Effect.forEach(operations, (run) => Effect.withFiber((fiber) => this.perform(run, fiber)), { discard: true })
   }
 
   /** Records that a fiber of the body asks to wait (`Tx.retry`). */
@@ -194,17 +197,17 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     fiber: Fiber.Fiber<any, any>,
     opening?: Opening<unknown>
   ): Effect.Effect<A, StoreError> {
-    const refused = refuseSharedWork(fiber, this) ?? this.transaction.options.refuse?.(fiber.context)
+    const { guard, options } = this.transaction
+    const refused = guard.refuseUse(fiber, this) ?? options.refuse?.(fiber.context)
     if (refused !== undefined) return refused
     try {
       this.begin()
       const { changeCount } = this.journal
       const value = operation(this)
       if (this.journal.changeCount !== changeCount) {
-        // A time to live would count from the start of the body, and could be over before the commit.
-        if (this.root.hasReadTimeFirst === true) this.restart()
-        if (opening !== undefined) this.noteWriteTo(opening)
-        this.checkWrite(fiber)
+        opening?.afterWrite(this)
+        const error = guard.refuseWrite(fiber, this)
+        if (error !== undefined) throw error
       }
       return Exit.succeed(value)
     } catch (thrown) {
@@ -227,21 +230,20 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     run
   }: Pick<OperationSpec<A>, "firstReads" | "opening" | "run">): Effect.Effect<A, StoreError> {
     const perform = () => this.perform(run, this.transaction.fiber, opening)
-    if (firstReads === undefined || this.reader.fetchFirst === undefined) return perform()
+    const { reader } = this.engine
+    if (firstReads === undefined || reader.fetchFirst === undefined || this.snapshot.state !== "empty") return perform()
     try {
       this.begin()
-      return this.reader.fetchFirst(this, firstReads(this), perform)
+      return reader.fetchFirst(this, firstReads(this), perform)
     } catch (thrown) {
       return StoreError.is(thrown) ? Exit.fail(thrown) : Exit.die(thrown)
     }
   }
 
-  /** Refuses a write inside `Effect.tx`, or a SQL transaction that this attempt is not part of. A rollback would not undo it. */
-  private checkWrite({ context }: Fiber.Fiber<any, any>): void {
-    const error = isInEffectTx(this.transaction.context)
-      ? writeInEffectTx()
-      : this.engine.backend.external?.refuseWrite(context)
-    if (error !== undefined && writesData(this.journal)) throw error
+  /** Ends the running operation. It runs again after `suspension`. */
+  suspend(suspension: Effect.Effect<void, StoreError>): never {
+    this.root.suspension = suspension
+    throw suspend
   }
 
   /** Begins an operation, which `rollback` can undo. */
@@ -271,7 +273,7 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     const { changeCount } = parent.journal
     if (this.parentChanges === changeCount) return
     if (this.parentChanges >= 0 && parent.journal.hasChanged(journal, this.parentChanges)) {
-      this.abandon({ keys: [], ranges: [], local: true })
+      this.abandon(conflictOn({ keys: [], ranges: [] }, true))
     }
     this.parentChanges = changeCount
   }
@@ -302,15 +304,15 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
       }
     }
     for (const hook of this.hooks ?? []) parent.onCommit(hook)
-    this.reportEnd(true)
+    this.callOnEnd(true)
   }
 
   /** Tells `onEnd` that a branch has ended without a merge. Does nothing after a merge. */
   discard(): void {
-    this.reportEnd(false)
+    this.callOnEnd(false)
   }
 
-  private reportEnd(isMerged: boolean): void {
+  private callOnEnd(isMerged: boolean): void {
     const { onEnd } = this
     if (onEnd === undefined) return
     this.onEnd = undefined
@@ -320,10 +322,8 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
   /** Reads a cell from the snapshot and adds it to the read set. Returns its entry. */
   private readCell(key: Key, known: JournalEntry | undefined): JournalEntry {
     const entry = known ?? new JournalEntry(key)
-    // A local commit could change the key while it is being fetched. So a transaction with priority adds the key to its
-    // footprint first, which makes such commits wait.
-    if (!entry.read && this.transaction.isPrioritized) this.transaction.footprint?.addKey(entry.key)
-    if (!entry.known) this.reader.cell(this, entry)
+    if (!entry.read) this.transaction.contender?.willRead(key)
+    if (!entry.known) this.source.cell(this, entry)
     if (known === undefined) this.journal.addEntry(entry)
     this.journal.markRead(entry)
     return entry
@@ -348,31 +348,14 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     }
   }
 
-  getUsuallyAbsent(key: Key): Value | undefined {
-    const { absentKeys } = this.engine
-    if (absentKeys === undefined) return this.get(key)
-    const { journal } = this.root
-    if (this.transaction.number === 1 && absentKeys.has(key) && journal.find(key)?.read !== true)
-      journal.addRead(key, undefined)
-    const value = this.get(key)
-    if (value !== undefined || absentKeys.size >= maxAbsentKeys) absentKeys.delete(key)
-    else absentKeys.add(key)
-    return value
-  }
-
   versionOf(key: Key): Version {
     this.check()
     const known = this.journal.find(key)
     if (known?.appendedKey !== undefined) return 0
     if (this.parent !== undefined) return this.parent.versionOf(key)
     const entry = this.readCell(key, known)
-    if (entry.dependsOn !== undefined) this.reader.awaitVersion(this, entry)
+    if (entry.dependsOn !== undefined) this.source.awaitVersion?.(this, entry)
     return entry.base === undefined ? 0 : entry.base.version
-  }
-
-  acknowledgedCell(key: Key): Cell | undefined {
-    const entry = this.root.journal.find(key)
-    return entry?.dependsOn === undefined ? entry?.base : undefined
   }
 
   hasWritten(key: Key): boolean {
@@ -407,17 +390,17 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     this.check()
     const limit = range.limit ?? Number.POSITIVE_INFINITY
     if (!(range.start < range.end) || limit <= 0) return []
-    if (this.transaction.isPrioritized) this.transaction.footprint?.addRange(range.start, range.end)
+    this.transaction.contender?.willRead(range)
     const { journal } = this
     const rest = journal.skipEmptyRange(range)
     if (!(rest.start < rest.end)) return noItems
     let items: ReadonlyArray<Item>
     if (journal.deletedRanges === undefined && journal.writesWithin(rest, 1).length === 0) {
-      const entries = this.reader.range(this, rest)
+      const entries = this.source.range(this, rest)
       this.addRangeToReadSet(rest, entries, entries.length >= limit ? entries[entries.length - 1]!.key : undefined)
       items = itemsOf(entries)
     } else {
-      const read = (chunk: Range) => this.reader.range(this, chunk)
+      const read = (chunk: Range) => this.source.range(this, chunk)
       const merged = readMerged(journal, rest, limit, read, (entry) => this.ownValue(entry))
       this.addRangeToReadSet(rest, merged.entries, this.mayBeOvertaken(merged.last, rest) ? undefined : merged.last)
       items = merged.items
@@ -438,26 +421,7 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
 
   peek(range: Range): ReadonlyArray<Item> {
     this.check()
-    return this.parent === undefined ? itemsOf(this.reader.range(this, range)) : this.parent.peek(range)
-  }
-
-  assume(key: Key, cell: Cell | undefined): void {
-    const isFirstAttempt = this.parent === undefined && this.transaction.number === 1
-    if (!isFirstAttempt || this.engine.sync !== undefined) return
-    // If the operation runs again after a fetch, its journal entries still exist, but `rollback` has cleared their cells.
-    const entry = this.journal.find(key) ?? this.journal.addEntry(new JournalEntry(key))
-    if (entry.known || entry.kind !== WriteKind.none) return
-    entry.base = cell
-    entry.known = true
-  }
-
-  assumeEmpty(ranges: ReadonlyArray<Range>): boolean {
-    const { backend, groupCommit } = this.engine
-    const isFirstAttempt = this.parent === undefined && this.transaction.number === 1
-    if (!isFirstAttempt || groupCommit === undefined || backend.capabilities.reach === "host") return false
-    if (ranges.some(({ end, start }) => groupCommit.speculativeReads.isWritten(start, end))) return false
-    for (const { end, start } of ranges) this.journal.addRange({ start, end, entries: [], isAssumed: true })
-    return true
+    return this.parent === undefined ? itemsOf(this.source.range(this, range)) : this.parent.peek(range)
   }
 
   private ownValue(entry: JournalEntry): Value {
@@ -474,62 +438,12 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
 
   prefetch(keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>): void {
     this.check()
+    if (this.engine.reader.prefetch === undefined) return
     // A key whose value this transaction has written needs no fetch.
-    const isOwn = this.journal.hasWrites && this.engine.sync === undefined
-    this.reader.prefetch(this, isOwn ? keys.filter((key) => !this.determines(key)) : keys, ranges)
-  }
-
-  readWithFence<A>(fence: WriteFence, read: (tx: TxView) => A): A {
-    const { key } = fence
-    const { root } = this
-    if (this.engine.sync === undefined) {
-      const { fetched } = root.snapshot
-      const wanted = fence.firstSchema === undefined ? [key] : [key, fence.firstSchema.key]
-      const keys = wanted.filter((each) => !fetched.expected.keys.includes(each))
-      if (keys.length > 0) fetched.expected = concat(fetched.expected, { keys, ranges: [] })
-    }
-    const result = read(this)
-    if (this.versionOf(key) !== (fence.cell?.version ?? 0)) this.reopen(fence)
-    this.checkFirstSchema(fence)
-    return result
-  }
-
-  reopen(fence: WriteFence): never {
-    this.addCheck(fence)
-    const changed = { key: fence.key, expected: fence.cell?.version ?? 0, actual: undefined }
-    return this.root.abandon({ keys: [changed], ranges: [], local: false })
-  }
-
-  /** Opens a collection again if it had no Schema so far, and another one has been stored since. */
-  private checkFirstSchema(fence: WriteFence): void {
-    const { firstSchema } = fence
-    if (firstSchema === undefined || this.determines(firstSchema.key)) return
-    const stored = this.get(firstSchema.key)
-    if (stored === undefined || this.versionOf(firstSchema.key) === firstSchema.version) return
-    if (!firstSchema.isOwn(stored)) this.reopen(fence)
-    fence.firstSchema = undefined
+    this.source.prefetch!(this, this.journal.hasWrites ? keys.filter((key) => !this.determines(key)) : keys, ranges)
   }
 
   // Writes -----------------------------------------------------------------------------------------------------------
-
-  /** Called after an operation of a collection has written. Throws like `addWriteFence`. */
-  noteWriteTo({ fenceIn }: Opening<unknown>): void {
-    const fence = fenceIn(this.engine)
-    if (fence.refusal !== undefined && Context.get(this.transaction.context, IsReleasing)) this.addCheck(fence)
-    else this.addWriteFence(fence)
-    this.checkFirstSchema(fence)
-  }
-
-  addWriteFence(fence: WriteFence): void {
-    if (fence.refusal !== undefined) throw fence.refusal
-    this.addCheck(fence)
-  }
-
-  private addCheck(fence: WriteFence): void {
-    const { root } = this
-    if (root.writeFences === undefined) root.writeFences = [fence]
-    else if (!root.writeFences.includes(fence)) root.writeFences.push(fence)
-  }
 
   private checkKey(key: Key, length: number = key.length): void {
     this.check()
@@ -557,7 +471,7 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     // If the transaction has read the counter, each further `sum` would have to look at all such keys again. If the
     // parent has deleted the counter, this branch may set it to a number (see `add`), to which the store can't add.
     const isCounterKnown = this.root.journal.find(counter)?.read === true || this.parent?.determines(counter) === true
-    if (this.engine.sync !== undefined || isCounterKnown) this.get(key)
+    if (this.engine.reader.prefetch === undefined || isCounterKnown) this.get(key)
     const failed = this.journal.setCounted(key, value, counter)
     if (failed !== undefined) throw failedAddition(failed)
   }
@@ -613,11 +527,7 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
   }
 
   startOver(): never {
-    return this.root.suspend(Effect.void)
-  }
-
-  restart(): never {
-    return this.root.abandon({ keys: [], ranges: [], local: true })
+    return this.suspend(Effect.void)
   }
 
   get changeCount(): number {
@@ -630,39 +540,11 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     return this.journal.changeCount !== changeCount
   }
 
-  waitInQueue(waitsFor: object): never {
-    this.transaction.waitsFor = waitsFor
-    throw retry
-  }
-
-  get mayWait(): boolean {
-    return !this.transaction.isOneOperation
-  }
+  // Time -------------------------------------------------------------------------------------------------------------
 
   wakeAt(millis: number): void {
     if (this.parent !== undefined) this.parent.wakeAt(millis)
     else if (millis < this.wakeMillis) this.wakeMillis = millis
-  }
-
-  hasExpired(expiryMillis: number): boolean {
-    if (this.parent !== undefined) return this.parent.hasExpired(expiryMillis)
-    const hasExpired = expiryMillis <= this.nowMillis()
-    if (!hasExpired) this.wakeAt(expiryMillis)
-    else if (!this.hasReadTimeFirst && mayMissCommitsBefore(this, expiryMillis)) this.mayMissRenewal = true
-    return hasExpired
-  }
-
-  /** Fixes the time before the first read, so that nothing can expire after the snapshot. */
-  readTimeFirst(): void {
-    if (this.mustAskTime) return
-    this.nowMillis()
-    this.hasReadTimeFirst = true
-  }
-
-  scheduleEviction(expiring: ExpiringCollection, millis: number, cause: EvictionCause): void {
-    // A store in memory ends with its process, so no other one needs a reminder.
-    if (cause === "ownWrite" && this.engine.backend.capabilities.reach !== "process") expiring.remind?.(this, millis)
-    this.engine.dueWork.schedule(expiring, millis, this.transaction.clock(), cause)
   }
 
   nowMillis(): number {
@@ -679,9 +561,7 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     if (capabilities.clock === undefined || this.hasAskedTime === true) return false
     return followedClock(capabilities, this.transaction.clock())?.isInDoubt() === true
   }
-
-  nowMillisAfter(limit: Key, storedMillis: number | undefined): number {
-    const stored = storedMillis ?? Number.NEGATIVE_INFINITY
-    return this.engine.futureTimes.after(limit, stored, this.nowMillis(), this.transaction.clock())
-  }
 }
+
+/** Returns the attempt behind a view, for a feature that takes part in transactions. No other class implements `TxView`. */
+export const asAttempt = (tx: TxView): Attempt => tx as Attempt

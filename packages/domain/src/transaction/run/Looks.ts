@@ -10,7 +10,11 @@ import { closedError, isDenial } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range, ReadReply } from "../../core/commits/Commit.ts"
 import type { Key } from "../../core/keys/Key.ts"
-import type { Attempt } from "./Attempt.ts"
+import { typeId } from "../../core/typeId.ts"
+import { engineIn } from "../engine/Engine.ts"
+import type { Participant, Work } from "../kernel/Participant.ts"
+import { isAsync } from "../reads/AsyncSnapshot.ts"
+import { asAttempt, type Attempt } from "./Attempt.ts"
 import { outsideLocks } from "./eventually.ts"
 import { outsideTransactions } from "./outsideTransactions.ts"
 import type { TxView } from "./TxView.ts"
@@ -21,33 +25,45 @@ interface Look {
   exit?: Exit.Exit<ReadReply, StoreError>
 }
 
-/** The cast is right, because the engine gives each operation its attempt. */
-const asAttempt = (tx: TxView) => tx as Attempt
-
 /** Identifies a transaction over all its attempts. */
 export const transactionOf = (tx: TxView): object => asAttempt(tx).transaction
 
 /** Whether `restartAfter` may commit. `Store.runLocked` makes all other commits wait, and `Tx.explain` changes nothing. */
-export const allowsOtherCommits = (tx: TxView): boolean => {
-  const { engine, transaction } = asAttempt(tx)
-  return transaction.options.locked === undefined && engine.standsIn === undefined
+export const allowsOtherCommits = (tx: TxView): boolean =>
+  asAttempt(tx).transaction.options.isExclusive === undefined && engineIn(tx).standsIn === undefined
+
+/** Ends the attempt, runs `relay` in transactions of its own, and starts over. */
+export const restartAfter = (tx: TxView, relay: Effect.Effect<void, StoreError, any>): never => {
+  const first = Effect.suspend(() => {
+    // Its commits would wait for the keys and the priority of this transaction.
+    asAttempt(tx).transaction.contender?.releaseAll()
+    return outsideLocks(outsideTransactions(relay))
+  })
+  return tx.restart("jobs that SQL had added were not relayed yet", first)
 }
 
-/** Ends the attempt because of a key, runs `upkeep` in transactions of its own, and starts over. That counts as no conflict. */
-export const restartAfter = (tx: TxView, key: Key, upkeep: Effect.Effect<void, StoreError, any>): never => {
-  const renew = Effect.suspend(() => {
-    // Its commits would wait for the keys and the priority of this transaction.
-    asAttempt(tx).transaction.releaseAll()
-    return outsideLocks(outsideTransactions(upkeep))
-  })
-  return tx.reopen({ key, cell: undefined, refusal: undefined, firstSchema: undefined, renew })
+/** The operations that run when the body of the current attempt has ended. */
+class LastOperations implements Participant {
+  static readonly is = typeId(this, "LastOperations")
+  operations: Array<(tx: TxView) => void> = []
+
+  beforeBody(): undefined {
+    this.operations = []
+  }
+
+  afterBody(attempt: Attempt): Work {
+    if (this.operations.length === 0) return undefined
+    const perform = (run: (tx: TxView) => void) => Effect.withFiber((fiber) => attempt.perform(run, fiber))
+    return Effect.forEach(this.operations.splice(0), perform, { discard: true })
+  }
 }
 
 /** Runs an operation after the body of a transaction of several operations. Returns whether this is such a transaction. */
 export const afterBody = (tx: TxView, operation: (tx: TxView) => void): boolean => {
-  const { root, transaction } = asAttempt(tx)
+  const { transaction } = asAttempt(tx)
   if (transaction.isOneOperation) return false
-  ;(root.lastOperations ??= []).push(operation)
+  const last = transaction.find(LastOperations.is) ?? transaction.join(new LastOperations())
+  last.operations.push(operation)
   return true
 }
 
@@ -58,7 +74,8 @@ export class Looks {
   /** Begins a look, which shares its round trip with the next read. */
   begin(tx: TxView, range: Range): void {
     if (this.#byStart.has(range.start)) return
-    const { engine, root, transaction } = asAttempt(tx)
+    const { root, transaction } = asAttempt(tx)
+    const engine = engineIn(tx)
     const look: Look = { attempt: root, ended: Latch.makeUnsafe() }
     this.#byStart.set(range.start, look)
     const end = (exit: Exit.Exit<ReadReply, StoreError>) => {
@@ -70,7 +87,7 @@ export class Looks {
     const sent = transaction.isOneOperation ? read : Effect.andThen(Effect.yieldNow, read)
     engine.fork(Effect.exit(Effect.onExit(sent, end)), true)
     // Cached reads would need a second round trip for their check.
-    if (root.snapshot.state === "empty") root.distrustsCache = true
+    if (isAsync(root) && root.snapshot.state === "empty") root.snapshot.distrustsCache = true
   }
 
   /** Forgets the looks of earlier attempts, and those from before a commit that this attempt may have seen. */
@@ -89,7 +106,7 @@ export class Looks {
     const { root, transaction } = asAttempt(tx)
     if (exit === undefined) {
       // All transactions in the queue of a hot key would wait for this round trip, one after the other.
-      transaction.releaseKeys()
+      transaction.contender?.releaseKeys()
       return root.suspend(ended.await)
     }
     if (Exit.isFailure(exit)) {

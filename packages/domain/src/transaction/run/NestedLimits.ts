@@ -13,9 +13,12 @@ import type * as Clock from "effect/Clock"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import { monotonicMillis } from "../../backend/StoreClock.ts"
-import type { Conflict, Policy } from "../RetryPolicy.ts"
+import { typeId } from "../../core/typeId.ts"
+import type { Participant } from "../kernel/Participant.ts"
+import type { Conflict, Policy } from "../kernel/TransactOptions.ts"
 import { type RetriesExhausted, TransactionTimeout } from "../TxError.ts"
 import { inMillis } from "./durations.ts"
+import type { RunningTransaction } from "./RunningTransaction.ts"
 
 type AnyEffect = Effect.Effect<any, any, any>
 
@@ -40,14 +43,17 @@ export interface NestedCall extends PolicyState {
   failure: RetriesExhausted | TransactionTimeout | undefined
 }
 
-export class NestedLimits {
+export class NestedLimits implements Participant {
+  static readonly is = typeId(this, "NestedLimits")
+  private readonly transaction: RunningTransaction
   private readonly clock: Clock.Clock
   private readonly calls = new Map<string, NestedCall>()
   /** The calls of the current attempt, by `kindOf`. */
   private readonly begun = new Map<string, Array<NestedCall>>()
 
-  constructor(clock: Clock.Clock) {
-    this.clock = clock
+  constructor(transaction: RunningTransaction) {
+    this.transaction = transaction
+    this.clock = transaction.clock()
   }
 
   /** The calls of the current attempt that have not reached a limit. */
@@ -55,7 +61,7 @@ export class NestedLimits {
     return [...this.begun.values()].flat().filter(({ failure }) => failure === undefined)
   }
 
-  beginAttempt(): void {
+  beforeBody(): undefined {
     this.begun.clear()
   }
 
@@ -77,12 +83,12 @@ export class NestedLimits {
   }
 
   /** Ends a wait between two attempts when the first call of the last attempt has no time left. */
-  untilFirstTimeout<E>(wait: Effect.Effect<void, E>, onTimeout: () => void): Effect.Effect<void, E> {
+  aroundWait<E>(wait: Effect.Effect<void, E>): Effect.Effect<void, E> {
     const timed = this.open.filter(({ deadlineMillis }) => deadlineMillis < Infinity)
     if (timed.length === 0) return wait
     const first = timed.reduce((a, b) => (b.deadlineMillis < a.deadlineMillis ? b : a))
     return Effect.map(Effect.raceFirst(Effect.as(wait, undefined), this.expiryOf(first)), (failure) => {
-      if (failure !== undefined) onTimeout()
+      if (failure !== undefined) this.transaction.contender?.releaseAll()
     })
   }
 

@@ -9,7 +9,7 @@ import * as Effect from "effect/Effect"
 import * as Effectable from "effect/Effectable"
 import type { Durability } from "../../core/commits/Commit.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import type { Engine } from "../engine/Engine.ts"
+import { type Engine, engineIn } from "../engine/Engine.ts"
 import { type FirstReads, labelOf, type Opening, type OperationEffect, type OperationSpec } from "./OperationSpec.ts"
 import { outsideTransactions } from "./outsideTransactions.ts"
 import { attemptOf, engineOf, inOtherEngine, refuseOtherVersion } from "./currentAttempt.ts"
@@ -17,7 +17,11 @@ import { runAlone } from "./runTransaction.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import type { TxView } from "./TxView.ts"
 
-const operationPrototype = Effectable.Prototype<OperationEffect<unknown>>({
+interface InStore {
+  store: StoreKey<any>
+}
+
+const operationPrototype = Effectable.Prototype<OperationEffect<unknown> & InStore>({
   label: "WeftOperation",
   evaluate(fiber) {
     const engine = engineOf(fiber, this.store)
@@ -28,7 +32,7 @@ const operationPrototype = Effectable.Prototype<OperationEffect<unknown>>({
       return openThenRun(this, opening, engine)
     const attempt = attemptOf(fiber)
     if (attempt === undefined) return runAlone(this, engine, fiber)
-    if (attempt.engine !== engine) return inOtherEngine(this, labelOf(this), this.store, engine, attempt)
+    if (attempt.engine !== engine) return inOtherEngine(this, labelOf(this), this.store, engine, engineIn(attempt))
     return attempt.perform(this.run, fiber, opening)
   }
 })
@@ -50,20 +54,18 @@ const openThenRun = <A>(self: OperationEffect<A>, opening: Opening<any>, engine:
 }
 
 function OperationImpl(
-  this: { -readonly [K in keyof OperationSpec<unknown>]: OperationSpec<unknown>[K] },
+  this: { -readonly [K in keyof OperationSpec<unknown>]: OperationSpec<unknown>[K] } & InStore,
   store: StoreKey<any>,
   label: string,
   run: (tx: TxView) => unknown,
   opening: Opening<any> | undefined,
   durability: Durability | undefined,
-  firstReads?: FirstReads,
-  kind?: "lookup"
+  firstReads?: FirstReads
 ): void {
   this.store = store
   this.label = label
   this.run = run
   this.firstReads = firstReads
-  this.kind = kind
   this.opening = opening
   this.durability = durability
 }
@@ -76,8 +78,7 @@ const Impl = OperationImpl as unknown as new <A>(
   run: (tx: TxView) => A,
   opening: Opening<any> | undefined,
   durability: Durability | undefined,
-  firstReads?: FirstReads,
-  kind?: "lookup"
+  firstReads?: FirstReads
 ) => OperationEffect<A>
 
 /**
@@ -91,12 +92,11 @@ export const make = <Id, A>(
   label: string,
   run: (tx: TxView) => A,
   opening?: Opening<Id>,
-  firstReads?: FirstReads,
-  kind?: "lookup"
+  firstReads?: FirstReads
 ): Effect.Effect<A, StoreError, Id> =>
   // The cast is right: one class serves all stores, so its type has R = unknown. The key `store` says which store this
   // operation needs.
-  new Impl(store, label, run, opening, undefined, firstReads, kind) as Effect.Effect<A, StoreError, any>
+  new Impl(store, label, run, opening, undefined, firstReads) as Effect.Effect<A, StoreError, any>
 
 /**
  * Like `make`, for writes that may be lost in a power cut together with the process that made them. Where the store

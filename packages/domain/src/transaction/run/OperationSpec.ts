@@ -1,15 +1,13 @@
-/** Describes an operation of a collection, such as `get` of a map: its name, its store and the function to run. */
+/** Describes an operation of a collection, such as `get` of a map: its name and the function to run. */
 import type * as Effect from "effect/Effect"
 import type { Durability } from "../../core/commits/Commit.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import type { Reads } from "../engine/reads/Fetched.ts"
-import type { StoreKey } from "../engine/StoreKey.ts"
-import type { WriteFence } from "../engine/writeFences.ts"
+import type { Reads } from "../../core/commits/Reads.ts"
 import type { TxView } from "./TxView.ts"
 
 /**
- * Work that must be done once per store before the first operation of a collection, for example the check of its
- * schema. It always runs in a transaction of its own.
+ * Work that must be done once per store before the first operation of a collection.
+ * It always runs in a transaction of its own.
  */
 export interface Opening<Id> {
   /** Name of the collection, for messages and spans. */
@@ -17,10 +15,10 @@ export interface Opening<Id> {
   /** Its kind, as the store records it. */
   readonly kind: string
   readonly open: Effect.Effect<void, StoreError, Id>
-  /** Returns what the commit of a write must check, in a store in which the collection is open. */
-  readonly fenceIn: (store: object) => WriteFence
+  /** Called after an operation of the collection has written. It may throw as the operation does. */
+  readonly afterWrite: (tx: TxView) => void
   /**
-   * `StoreClient.opened` of the engine in which the collection was opened last. Most programs have one store, and
+   * `EngineParts.opened` of the engine in which the collection was opened last. Most programs have one store, and
    * comparing this is faster than a lookup in that set.
    */
   openedIn: object | undefined
@@ -33,13 +31,10 @@ export interface Opening<Id> {
 export type FirstReads = (tx: TxView) => Reads
 
 export interface OperationSpec<A> {
-  readonly store: StoreKey<any>
   /** Name of the operation. `labelOf` adds the collection. */
   readonly label: string
   readonly run: (tx: TxView) => A
   readonly firstReads: FirstReads | undefined
-  /** Set if `firstReads` names one key, and the operation only reads that (`lookUp.ts`). */
-  readonly kind: "lookup" | undefined
   /** What to do once per store before the first operation. */
   readonly opening: Opening<any> | undefined
   /**

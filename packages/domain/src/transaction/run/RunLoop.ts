@@ -1,29 +1,59 @@
 /**
- * The life of a transaction: `begin` an attempt, `run` its body, `commit`, and `retry` after a conflict. Each method
- * returns the rest of the transaction as an effect.
+ * The life of a transaction. Begin here, and then read `Ending`, `Participant`, `EngineParts` and `Attempt`.
+ *
+ * Transactions are optimistic. A transaction runs its *body* in an *attempt*. The attempt reads one *snapshot* of the
+ * store, and notes all its reads and writes in a journal. At the commit, the store applies the writes if and only if all
+ * reads are still valid. That check makes transactions serializable. An attempt that does not commit has changed nothing,
+ * so the body can always run again.
+ *
+ *     begin ──▶ body ──▶ commit ──▶ finish: the effects of `onCommit`, then the result
+ *       ▲         │         │
+ *       │         ▼         ▼
+ *       └──────── an ending
+ *
+ * A body is an Effect, and uses the store through *operations*: synchronous functions over a `TxView`. If an operation
+ * needs data that is not in memory, the reader fetches it, and only that operation runs again. A body that only reads, or
+ * that fails, goes through `commit`, too: it writes nothing, but its outcome may rest on reads that need a check.
+ *
+ * An attempt that gives no result has one *ending*:
+ *
+ *     ending      because                                  and then
+ *     Conflict    another commit has changed a read        the caller's Schedule decides; repeated ones earn priority
+ *     WrongGuess  a cached or assumed read was outdated    runs again, and asks the store first
+ *     Restart     Weft's own setup has changed             runs again, after the ending's `first`
+ *     Wait        the body has called `Tx.retry`           runs again when one of its reads changes
+ *     Refused     the body has broken a rule               dies
+ *
+ * `WrongGuess` and `Restart` are *free*: they are not the caller's doing, so transactions that don't overlap never ask
+ * their Schedule. A process can't tell when another one has changed a cached value. So between two waits only one loss
+ * passes as a wrong guess, and all others are conflicts. Restarts end at `maxRestarts`.
+ *
+ * An error of the store ends the transaction, unless that is *patient*, as each is that has waited. A patient
+ * transaction treats a transient error as one more reason to begin again, after a backoff (`outliveOutages`).
+ *
+ * The kernel knows no kind of store, and nothing that is built on transactions:
+ * - The engine's parts read, commit, manage contention and wait (`EngineParts.ts`).
+ * - Features join a transaction, and this loop calls their hooks (`Participant.ts`).
+ * - A nested transaction is a branch of an attempt, and never comes here (`branch.ts`).
+ *
+ * Each method below returns the rest of the transaction as an effect.
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import { itemsTakenBy } from "../../core/commits/TakenItems.ts"
-import type { StoreError } from "../../backend/StoreError.ts"
-import { Attempt } from "./Attempt.ts"
-import { ForeignSignal, NothingToWaitFor } from "./defects.ts"
-import { afterConflict } from "./afterConflict.ts"
-import { checkReads, canCheckByRead, awaitDependencies, submit } from "./commitAsync.ts"
-import { commitSync } from "../engine/commitSync.ts"
-import { isSignal } from "../engine/signals.ts"
-import { checkWriteFences } from "../engine/writeFences.ts"
-import type { RunningTransaction } from "./RunningTransaction.ts"
-import { isPauseNear } from "./withoutYield.ts"
-import { enterAttempt } from "../sharing/sharedWork.ts"
-import { afterLockCheck } from "./afterLockCheck.ts"
-import { type Fence, fencesOf } from "./LockFences.ts"
-import { doubtSnapshot } from "./renewals.ts"
-import { OnWait } from "./OnWait.ts"
-import { waitForChange, waitsForNothing } from "./waitForChange.ts"
-import { isPromise, returnedPromise } from "./promises.ts"
 import { isTransient } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { isSignal } from "../engine/signals.ts"
+import { type Abort, type Ending, type Loss, wait } from "../kernel/Ending.ts"
+import { mayCommit, workAfterBody, workBeforeBody } from "../kernel/Participant.ts"
+import type { Attempt } from "./Attempt.ts"
+import { ForeignSignal } from "./defects.ts"
+import { isPromise, returnedPromise } from "./promises.ts"
+import { tooManyRestarts } from "./refusals.ts"
+import type { RunningTransaction } from "./RunningTransaction.ts"
+
+/** The most restarts between two waits. A transaction may need one for each collection that it uses. */
+export const maxRestarts = 256
 
 type BodyExit<A, E> = Exit.Exit<A, E | StoreError>
 
@@ -33,188 +63,115 @@ type Rest<A, R> = Effect.Effect<A, unknown, R>
 export class RunLoop<A, E, R> {
   declare private readonly transaction: RunningTransaction
   declare private readonly body: Effect.Effect<A, E, R>
-  declare private readonly fences: ReadonlyArray<Fence>
+  /** The free endings since the last wait. */
+  private restarts = 0
+  private hasGuessedWrong = false
 
   constructor(transaction: RunningTransaction, body: Effect.Effect<A, E, R>) {
     this.transaction = transaction
     this.body = body
-    this.fences = fencesOf(transaction.context, transaction.engine)
   }
 
   /** Begins an attempt. The caller must call `transaction.end`, however the effect ends. */
   begin(): Rest<A, R> {
     const { transaction } = this
-    const attempt = new Attempt(transaction.engine, transaction)
-    const last = transaction.attempt
-    // Where entries expire all the time, each attempt of a reader would need a check, and would fail it.
-    if (last?.mayMissRenewal === true && last.stale !== undefined && !last.journal.hasWrites) attempt.readTimeFirst()
-    transaction.beginAttempt(attempt)
-    return Effect.matchCauseEffect(this.run(attempt), {
+    const attempt = transaction.beginAttempt()
+    transaction.engine.stats.attempts++
+    if (transaction.directOperation === undefined) transaction.guard.enter(attempt)
+    const work = workBeforeBody(attempt)
+    const body = work === undefined ? this.runBody(attempt) : Effect.flatMap(work, () => this.runBody(attempt))
+    return Effect.matchCauseEffect(body, {
       onSuccess: (value) =>
         this.afterBody(attempt, isPromise(value) ? returnedPromise.transaction() : Exit.succeed(value)),
       onFailure: (cause) => this.afterBody(attempt, Exit.failCause(cause))
     })
   }
 
-  /**
-   * Runs the body. The first attempt of a single operation calls it directly, which saves building a context. A retry
-   * runs the operation as an effect, because a new epoch may require its collection to be opened again.
-   */
-  private run(attempt: Attempt): Effect.Effect<A, E | StoreError, R> {
-    const { body, fences, transaction } = this
-    const { context, fiber, number } = transaction
-    if (number === 1 && transaction.consistsOf(body)) {
-      if (fences.length === 0) return attempt.performAlone(body)
-      return afterLockCheck(attempt, fences, () => attempt.perform(body.run, fiber, body.opening), body.firstReads)
-    }
-    enterAttempt(fiber, context, attempt)
-    return fences.length === 0 ? body : afterLockCheck(attempt, fences, () => body)
+  private runBody(attempt: Attempt): Effect.Effect<A, E | StoreError, R> {
+    const operation = this.transaction.directOperation
+    // The cast is right, because that operation is the body.
+    return operation === undefined ? this.body : (attempt.performAlone(operation) as Effect.Effect<A, StoreError>)
   }
 
-  /** Restores the caller's context, and chooses what follows: a commit, a retry, or a wait for a change. */
+  /** Restores the caller's context, and chooses what follows. */
   private afterBody(attempt: Attempt, exit: BodyExit<A, E>): Rest<A, R> {
     const { transaction } = this
-    const isBlocked = attempt.stale === undefined && attempt.isBlocked(exit)
+    const isBlocked = attempt.ending === undefined && attempt.isBlocked(exit)
     if (isBlocked) transaction.patience ??= "wanted"
-    if (attempt.lastOperations !== undefined && attempt.active && attempt.stale === undefined)
-      return Effect.matchCauseEffect(attempt.runLastOperations(), {
+    const work = workAfterBody(attempt)
+    if (work !== undefined)
+      return Effect.matchCauseEffect(work, {
         onSuccess: () => this.afterBody(attempt, exit),
         onFailure: (cause) => this.afterBody(attempt, Exit.failCause(cause))
       })
     transaction.restoreContext()
     if (attempt.isDecided === true) return this.finish(attempt, exit)
     if (transaction.patience === "wanted") return this.outliveOutages(attempt, exit)
-    if (attempt.stale !== undefined) return this.retry(attempt)
+    if (attempt.ending !== undefined) return this.afterAbort(attempt, attempt.ending)
     attempt.hasBodyEnded = true
-    if (!isBlocked) return this.commit(attempt, exit)
-    if (attempt.engine.groupCommit === undefined) return this.retryAfterChange(attempt)
-    return Effect.flatMap(awaitDependencies(attempt.engine, attempt), () =>
-      attempt.stale === undefined ? this.retryAfterChange(attempt) : this.retry(attempt)
+    if (isBlocked) return this.waitForChange(attempt)
+    if (Exit.isFailure(exit)) {
+      // This attempt has no ending, so the signal is that of another one. The next attempt would get it again.
+      if (isSignal(exit.cause)) return Exit.die(new ForeignSignal(attempt.label, Cause.squash(exit.cause)))
+      if (Cause.hasInterruptsOnly(exit.cause)) return exit
+    }
+    return this.commit(attempt, exit)
+  }
+
+  private commit(attempt: Attempt, exit: BodyExit<A, E>): Rest<A, R> {
+    const isWriting = Exit.isSuccess(exit) && attempt.journal.hasWrites
+    if (!mayCommit(attempt, isWriting)) return this.afterAbort(attempt, attempt.ending!)
+    return Effect.flatMapEager(attempt.engine.committer.commit(attempt, exit), (isCommitted) =>
+      isCommitted ? this.finish(attempt, exit) : this.commit(attempt, exit)
     )
   }
 
-  // Commit -----------------------------------------------------------------------------------------------------------
-
-  private commit(attempt: Attempt, exit: BodyExit<A, E>): Rest<A, R> {
-    const { engine, fiber } = this.transaction
-    // This attempt is neither stale nor blocked, so the signal is that of another one. The next attempt would get it again.
-    if (Exit.isFailure(exit) && isSignal(exit.cause))
-      return Exit.die(new ForeignSignal(attempt.label, Cause.squash(exit.cause)))
-    if (attempt.mayMissRenewal === true) doubtSnapshot(engine, attempt)
-    if (attempt.stale !== undefined) return this.retry(attempt)
-    if (engine.groupCommit !== undefined) return this.commitToAsyncStore(attempt, exit)
-    if (Exit.isFailure(exit)) return exit
-    // If the scheduler paused this fiber right after the commit, an interruption could lose taken items or skip the
-    // hooks. So a pause that is near happens before the commit.
-    return isPauseNear(fiber) && (attempt.hooks !== undefined || itemsTakenBy(attempt) !== undefined)
-      ? Effect.flatMap(Effect.yieldNow, () => this.commitInMemory(attempt, exit))
-      : this.commitInMemory(attempt, exit)
-  }
-
-  /** Commits on a store in memory. First waits while a transaction with priority has read what this attempt writes. */
-  private commitInMemory(attempt: Attempt, exit: BodyExit<A, E>): Rest<A, R> {
-    const { transaction } = this
-    const { engine } = transaction
-    if (engine.isAnyPrioritized() && engine.localPriority.blocks(transaction, attempt.journal.writes())) {
-      transaction.releaseKeys()
-      return Effect.flatMap(engine.localPriority.changed, () => this.commitInMemory(attempt, exit))
-    }
-    const failure = commitSync(engine, attempt)
-    if (failure !== undefined) return Exit.fail(failure)
-    if (attempt.stale !== undefined) return this.retry(attempt)
-    return this.finish(attempt, exit)
-  }
-
-  /**
-   * Commits on a store that answers asynchronously. A result without writes, and also a failure, may rest on cached or
-   * speculative reads. So it is returned only when the store has confirmed these reads.
-   */
-  private commitToAsyncStore(attempt: Attempt, exit: BodyExit<A, E>): Rest<A, R> {
-    const { transaction } = this
-    const { engine } = transaction
-    if (Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)) return exit
-    attempt.active = false
-    const writes = Exit.isSuccess(exit) && attempt.journal.hasWrites ? attempt.journal.writes() : []
-    if (writes.length === 0 && !attempt.snapshot.needsCheck) {
-      engine.stats.readOnly++
-      engine.metrics.counted()
-      return this.finish(attempt, exit)
-    }
-    if (writes.length === 0 && canCheckByRead(attempt)) {
-      return Effect.flatMap(checkReads(attempt), () =>
-        attempt.stale === undefined ? this.commitToAsyncStore(attempt, exit) : this.retry(attempt)
-      )
-    }
-    if (writes.length > 0) checkWriteFences(attempt)
-    if (attempt.stale !== undefined) return this.retry(attempt)
-    return Effect.flatMap(submit(transaction, attempt, writes, exit), (resolution): Rest<A, R> => {
-      switch (resolution._tag) {
-        case "Committed":
-          if (writes.length === 0) engine.stats.readOnly++
-          transaction.committedAt = resolution.version
-          transaction.reply = resolution
-          return this.finish(attempt, exit)
-        case "HeldBack":
-          return Effect.flatMap(engine.localPriority.changed, () => this.commitToAsyncStore(attempt, exit))
-        case "Stale":
-          attempt.stale = resolution.stale
-          return this.retry(attempt)
-        case "Failed":
-          return Exit.fail(resolution.error)
-      }
-    })
-  }
-
-  /** Called after the commit. Runs the effects given to `onCommit`, then ends with the body's result. */
   private finish(attempt: Attempt, exit: BodyExit<A, E>): Rest<A, R> {
     const { transaction } = this
-    // Records the result for the time limit. The transaction has committed, so a timeout during its hooks must not report
-    // a failure.
-    if (transaction.progress !== undefined) transaction.progress.result = exit
+    transaction.result = exit
     if (attempt.hooks === undefined || Exit.isFailure(exit)) return exit
     transaction.endAttempt()
     return Effect.andThen(transaction.runHooks(), exit)
   }
 
-  // Retry ------------------------------------------------------------------------------------------------------------
+  // Endings ----------------------------------------------------------------------------------------------------------
 
-  /** Starts the next attempt after a conflict. `afterConflict` first backs off, queues for keys or gets priority. */
-  private retry(attempt: Attempt): Rest<A, R> {
+  private afterAbort(attempt: Attempt, found: Abort): Rest<A, R> {
     const { transaction } = this
     transaction.endAttempt()
-    if (attempt.refusal !== undefined) return Exit.die(attempt.refusal)
-    const prepared = transaction.withinNestedTimeouts(afterConflict(transaction, attempt))
-    return Effect.flatMap(prepared, () => this.begin())
+    const ending = (attempt.ending = found._tag === "Conflict" ? this.causeOf(attempt, found) : found)
+    switch (ending._tag) {
+      case "Conflict":
+      case "WrongGuess":
+        return this.beginAfter(ending, transaction.engine.contenderOf(transaction).afterLoss(attempt, ending))
+      case "Restart":
+        if (++this.restarts > maxRestarts) return Exit.fail(tooManyRestarts(attempt.label, ending.reason, maxRestarts))
+        // The cast is right, because this fiber has the services of the caller.
+        return this.beginAfter(ending, (ending.first ?? Effect.void) as Effect.Effect<void, StoreError>)
+      case "Refused":
+        return Exit.die(ending.defect)
+    }
   }
 
-  /**
-   * Waits until something in the read set changes, as the body has asked, and starts the next attempt. All pending
-   * commits that the attempt has read from must have an outcome.
-   */
-  private retryAfterChange(attempt: Attempt): Rest<A, R> {
-    const { transaction } = this
-    if (waitsForNothing(attempt)) return Exit.die(new NothingToWaitFor(attempt.label))
-    transaction.engine.stats.waits++
-    transaction.releaseAll()
-    transaction.forgetLosses()
-    const { engine } = transaction
-    // Only a transaction that is exactly one operation joins a wait queue, where it would not see changes until it is the
-    // first. A body of several operations may also wait for something else. A transaction under a lock must also notice
-    // the loss of the lock.
-    const mayQueue = this.fences.length === 0 && transaction.consistsOf(this.body)
-    const turn = mayQueue ? engine.waitQueues.join(transaction) : undefined
-    const changed = turn ?? transaction.withinNestedTimeouts(waitForChange(engine, attempt))
-    const announced = Effect.withFiber((fiber) => {
-      fiber.getRef(OnWait)?.()
-      transaction.tally?.leave(transaction)
-      return transaction.options.aroundWait?.(changed) ?? changed
-    })
-    return Effect.flatMap(announced, () => {
-      transaction.startTime()
-      transaction.endAttempt()
-      transaction.number++
-      transaction.reason = "retry"
-      return this.begin()
+  /** Finds out whether a changed read is a real conflict. */
+  private causeOf(attempt: Attempt, conflict: Loss): Abort {
+    for (const participant of this.transaction.participants) {
+      const restart = participant.onConflict?.(conflict)
+      if (restart !== undefined) return restart
+    }
+    if (this.hasGuessedWrong || attempt.engine.reader.hasGuessed?.(attempt, conflict) !== true) return conflict
+    this.hasGuessedWrong = true
+    return { ...conflict, _tag: "WrongGuess" }
+  }
+
+  private waitForChange(attempt: Attempt): Rest<A, R> {
+    const { engine } = attempt
+    // If the attempt has read from a commit that fails, no change of the store would wake it.
+    return Effect.flatMap(engine.reader.awaitDependencies?.(attempt) ?? Effect.void, () => {
+      if (attempt.ending !== undefined) return this.afterAbort(attempt, attempt.ending)
+      engine.stats.waits++
+      this.startAfresh()
+      return this.beginAfter(wait, engine.waitForChange(attempt))
     })
   }
 
@@ -223,16 +180,35 @@ export class RunLoop<A, E, R> {
     const { transaction } = this
     transaction.patience = "active"
     let hasFailed = false
-    const rest = Effect.suspend(() => {
-      if (!hasFailed) return this.afterBody(attempt, exit)
-      transaction.number++
-      return this.begin()
-    })
+    const rest = Effect.suspend(() => (hasFailed ? this.begin() : this.afterBody(attempt, exit)))
     return transaction.engine.outages.retry(rest, (error) => {
-      // The cast is right, because only `begin` sets it. An external transaction may fail after its commit.
-      hasFailed = isTransient(error) && (transaction.attempt as Attempt).isDecided !== true
-      if (hasFailed) transaction.forgetFailure()
-      return hasFailed
+      // An external transaction may fail after its commit.
+      hasFailed = isTransient(error) && transaction.attempt!.isDecided !== true
+      if (!hasFailed) return false
+      transaction.endAttempt()
+      transaction.committedAt = -1
+      transaction.result = undefined
+      this.startAfresh()
+      return true
+    })
+  }
+
+  /** A transaction that waits for a change or for its store does not starve, and no other one must wait for it. */
+  private startAfresh(): void {
+    this.transaction.contender?.reset()
+    this.restarts = 0
+    this.hasGuessedWrong = false
+  }
+
+  private beginAfter(ending: Ending, pause: Effect.Effect<void, unknown>): Rest<A, R> {
+    const { transaction } = this
+    const wrapped = transaction.participants.reduceRight(
+      (inner, participant) => participant.aroundWait?.(inner, ending) ?? inner,
+      pause
+    )
+    return Effect.flatMap(wrapped, () => {
+      transaction.lastEnding = ending
+      return this.begin()
     })
   }
 }

@@ -8,36 +8,12 @@ import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import * as StoreError from "../../backend/StoreError.ts"
 import { Transaction } from "../Transaction.ts"
-import { refuseSharedWork } from "../sharing/sharedWork.ts"
 import { Attempt } from "./Attempt.ts"
 import { restart, restartExit } from "../engine/signals.ts"
-import { NestedLimits } from "./NestedLimits.ts"
-import type { TransactOptions } from "./RunningTransaction.ts"
 import { isPauseNear } from "./withoutYield.ts"
 import { isPromise, returnedPromise } from "./promises.ts"
 
 type AnyEffect = Effect.Effect<any, any, any>
-
-/** Runs a nested transaction. Each of its options holds, or is refused. */
-export const nestedTransaction = (
-  self: AnyEffect,
-  parent: Attempt,
-  fiber: Fiber.Fiber<any, any>,
-  options: TransactOptions
-): AnyEffect => {
-  const { transaction } = parent
-  if (options.locked === true && transaction.options.locked !== true)
-    return Exit.die(
-      new Error(
-        "Store.runLocked can't stop other writers inside a transaction that has begun. Put it around the outermost transaction."
-      )
-    )
-  if (options.escalate !== undefined && transaction.nestedEscalate !== false)
-    transaction.nestedEscalate = options.escalate
-  if (options.retry === undefined && options.timeout === undefined) return branch(self, parent, fiber)
-  transaction.nested ??= new NestedLimits(transaction.clock())
-  return Effect.flatMap(transaction.nested.limit(self, options), (limited) => branch(limited, parent, fiber))
-}
 
 /**
  * Runs `self` as a branch of an attempt. The branch's writes are kept only if it succeeds. If the branch asks to wait
@@ -49,7 +25,7 @@ export const branch = (
   fiber: Fiber.Fiber<any, any>,
   orElse?: () => AnyEffect
 ): AnyEffect => {
-  const refused = refuseSharedWork(fiber, parent)
+  const refused = parent.transaction.guard.refuseUse(fiber, parent)
   if (refused !== undefined) return refused
   const { context } = fiber
   const { external } = parent.transaction.options
@@ -60,7 +36,7 @@ export const branch = (
   const begin = (): AnyEffect => {
     discard()
     parent.check()
-    attempt = new Attempt(parent.engine, parent.transaction, parent)
+    attempt = new Attempt(parent.transaction, parent)
     fiber.setContext(Context.add(external?.contextOfBranch(context, attempt) ?? context, Transaction, attempt))
     return Effect.matchCauseEffect(self, {
       onSuccess: (value) => end(isPromise(value) ? returnedPromise.transaction() : Exit.succeed(value)),
@@ -75,8 +51,8 @@ export const branch = (
     const isBlocked = attempt.isBlocked(exit)
     endBranch()
     // A concurrent branch has changed something that this branch has read, so this branch runs again. If the whole
-    // attempt is stale, `begin` throws instead.
-    if (attempt.stale !== undefined) return begin()
+    // attempt is aborted, `begin` throws instead.
+    if (attempt.ending !== undefined) return begin()
     if (isBlocked) {
       discard()
       if (orElse !== undefined) return branch(Effect.suspend(orElse), parent, fiber)
@@ -93,7 +69,7 @@ export const branch = (
       attempt.merge()
       return exit
     } catch (thrown) {
-      if (thrown === restart) return attempt.stale === undefined ? restartExit : begin()
+      if (thrown === restart) return attempt.ending === undefined ? restartExit : begin()
       if (StoreError.StoreError.is(thrown)) return Exit.fail(thrown)
       throw thrown
     }

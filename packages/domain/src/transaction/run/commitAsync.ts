@@ -4,40 +4,99 @@
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import type { Write } from "../../core/commits/Commit.ts"
-import { itemsTakenBy } from "../../core/commits/TakenItems.ts"
+import type { AskedId, Outcome, Write } from "../../core/commits/Commit.ts"
+import { itemsTakenBy, type TakenItems } from "../../core/commits/TakenItems.ts"
 import { prefixes } from "../../core/sessions/SessionCells.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { AsyncReader } from "../engine/AsyncReader.ts"
+import { type ContendedEngine, isHeldBack } from "../contention/Contender.ts"
+import type { GroupCommit } from "../engine/GroupCommit.ts"
+import { tooOld } from "../kernel/Ending.ts"
+import type { Committer } from "../kernel/EngineParts.ts"
 import type { Attempt } from "./Attempt.ts"
-import type { Engine } from "../engine/Engine.ts"
 import { PendingCommit, type Resolution, unknownCommit } from "../engine/PendingCommit.ts"
 import { unlessCutOff } from "./cutOff.ts"
 import type { RunningTransaction } from "./RunningTransaction.ts"
 import { isSameClock } from "../../backend/hostClock.ts"
 import { isOutage, unavailable } from "../../backend/errors.ts"
 
-/** Whether a single read can check a result without writes. That is cheaper than sending a commit without writes. */
-export const canCheckByRead = (attempt: Attempt): boolean =>
-  attempt.snapshot.state === "cached" && attempt.engine.backend.readCache !== undefined
+/** A member of a store that lags may answer `TooOld` until it has caught up. So later attempts back off, in milliseconds. */
+const tooOldBackoffMillis = 32
+const attemptsWithoutBackoff = 4
 
-/** Checks that what an attempt read from memory is still current. If not, sets `attempt.stale`. */
-export const checkReads = (attempt: Attempt): Effect.Effect<void, StoreError> => {
-  const { reader } = attempt.engine
-  return AsyncReader.is(reader) ? reader.fetcher.checkCached(attempt) : Effect.void
+/** A commit whose caller was interrupted before the outcome arrived, and what it took. */
+export interface InterruptedCommit {
+  readonly pending: PendingCommit
+  readonly taken: TakenItems
 }
 
-/** Waits for the outcome of all commits that an attempt has read from. Sets `attempt.stale` if a read is not valid. */
-export const awaitDependencies = (engine: Engine, attempt: Attempt): Effect.Effect<void, StoreError> =>
-  attempt.snapshot.state !== "speculative" || !AsyncReader.is(engine.reader)
-    ? Effect.void
-    : engine.reader.fetcher.returnToStore(attempt)
+/** The engine, as this committer uses it. */
+interface Engine extends ContendedEngine {
+  readonly groupCommit: GroupCommit | undefined
+  readonly interruptedCommits: WeakMap<RunningTransaction, InterruptedCommit>
+  outcome(id: AskedId): Effect.Effect<Outcome, StoreError>
+  /** Called when a commit has joined the queue, before its batch is sent. */
+  noteQueued(transaction: RunningTransaction, pending: PendingCommit): void
+}
+
+/** Checks by a single read that what an attempt has read from the cache is still current. If not, aborts the attempt. */
+interface CacheChecker {
+  checkCached(attempt: Attempt): Effect.Effect<void, StoreError>
+}
+
+export class AsyncCommitter implements Committer {
+  private readonly engine: Engine
+  private readonly reader: CacheChecker
+
+  constructor(engine: Engine, reader: CacheChecker) {
+    this.engine = engine
+    this.reader = reader
+  }
+
+  /**
+   * A result without writes, and also a failure, may rest on cached or speculative reads. So it is returned only when the
+   * store has confirmed these reads.
+   */
+  commit(attempt: Attempt, exit: Exit.Exit<unknown, unknown>): Effect.Effect<boolean, StoreError> {
+    const { engine } = this
+    const { journal, snapshot, transaction } = attempt
+    attempt.active = false
+    const writes = Exit.isSuccess(exit) && journal.hasWrites ? journal.writes() : []
+    if (writes.length === 0 && !snapshot.needsCheck) return Exit.succeed(this.countReadOnly())
+    // A read is cheaper than a commit without writes.
+    if (writes.length === 0 && snapshot.state === "cached" && engine.backend.readCache !== undefined)
+      return Effect.map(this.reader.checkCached(attempt), () => attempt.ending === undefined && this.countReadOnly())
+    return Effect.flatMap(submit(engine, attempt, writes, exit), (resolution) => {
+      switch (resolution._tag) {
+        case "Committed":
+          if (writes.length === 0) engine.stats.readOnly++
+          transaction.committedAt = resolution.version
+          transaction.reply = resolution
+          return Exit.succeed(true)
+        case "HeldBack":
+          return Effect.as(engine.localPriority.changed, false)
+        case "Stale": {
+          const backsOff = resolution.stale === tooOld && transaction.number > attemptsWithoutBackoff
+          attempt.abort(backsOff ? { ...tooOld, first: Effect.sleep(tooOldBackoffMillis) } : resolution.stale)
+          return Exit.succeed(false)
+        }
+        case "Failed":
+          return Exit.fail(resolution.error)
+      }
+    })
+  }
+
+  private countReadOnly(): true {
+    this.engine.stats.readOnly++
+    this.engine.metrics.counted()
+    return true
+  }
+}
 
 /**
  * The commit was not sent, because it writes what a transaction with priority has read. The caller submits it again
  * when the priorities change.
  */
-export interface HeldBack {
+interface HeldBack {
   readonly _tag: "HeldBack"
 }
 
@@ -55,19 +114,19 @@ const isHeartbeat = ([first]: ReadonlyArray<Write>): boolean =>
  * the interruption waits for its outcome, at most for `commitGraceMillis`. After that time, `CommitUnknown` is added to
  * the interruption. Items that such a commit took, for example from a queue, are requeued (`eventually.ts`).
  */
-export const submit = (
-  transaction: RunningTransaction,
+const submit = (
+  engine: Engine,
   attempt: Attempt,
   writes: ReadonlyArray<Write>,
   exit: Exit.Exit<unknown, unknown>
 ): Effect.Effect<Resolution | HeldBack> => {
-  const { engine } = transaction
+  const { transaction } = attempt
   const groupCommit = engine.groupCommit!
   const submitted = Effect.callback<Resolution | HeldBack>((resume) => {
     // This check and `enqueue` are one synchronous step. Otherwise a transaction could get priority in between, and
     // this commit would overwrite its reads.
-    if (engine.localPriority.isInUse && engine.localPriority.blocks(transaction, writes)) {
-      transaction.releaseKeys()
+    if (writes.length > 0 && isHeldBack(engine, attempt)) {
+      transaction.contender?.releaseKeys()
       resume(Effect.succeed({ _tag: "HeldBack" }))
       return undefined
     }
@@ -81,33 +140,31 @@ export const submit = (
     const pending = groupCommit.enqueue(attempt, writes, atMillis)
     // From here on, other transactions can read this commit's writes speculatively. So those that queue for its keys
     // need not wait for its outcome.
-    transaction.releaseKeys()
+    transaction.contender?.releaseKeys()
     if (!PendingCommit.is(pending)) {
       resume(Effect.succeed({ _tag: "Stale", stale: pending }))
       return undefined
     }
     transaction.roundTrips++
-    transaction.leaveLine()
     const requeueAtEnd = (): void => {
       const taken = attempt.hooks === undefined ? itemsTakenBy(attempt) : undefined
-      if (taken !== undefined) (transaction.progress ?? transaction).interruptedCommit = { pending, taken }
+      if (taken !== undefined) engine.interruptedCommits.set(transaction, { pending, taken })
     }
     // The handler of interruptions below also covers the effect that this resumes with.
     pending.observe((resolution) =>
       resume(
         transaction.patience === undefined
           ? Exit.succeed(resolution)
-          : untilKnown(transaction, resolution, requeueAtEnd)
+          : untilKnown(engine, transaction, resolution, requeueAtEnd)
       )
     )
-    engine.streamStarts.noteCommit(pending)
-    engine.reporter?.onCommit?.()
+    engine.noteQueued(transaction, pending)
     transaction.options.onQueued?.()
     groupCommit.flush()
     return Effect.suspend(() => {
       if (groupCommit.withdraw(pending)) return Effect.void
       requeueAtEnd()
-      return awaitAbandoned(transaction, pending, exit)
+      return awaitAbandoned(engine, transaction, pending, exit)
     })
   })
   const { speculativeReads } = groupCommit
@@ -115,13 +172,13 @@ export const submit = (
   // now is then in no lineage, and other transactions can't read its writes. So if transactions queue for the keys of
   // this one, it waits for the outcome of that batch first.
   const unanswered = transaction.hasQueued ? groupCommit.mayHaveMade(attempt.version) : undefined
-  const again = () => submit(transaction, attempt, writes, exit)
+  const again = () => submit(engine, attempt, writes, exit)
   if (unanswered !== undefined) return Effect.flatMap(groupCommit.awaitOutcome(unanswered), again)
   if (attempt.snapshot.state !== "speculative" || speculativeReads.moveToNewest(attempt) !== "impossible")
     return submitted
-  return Effect.matchEffect(awaitDependencies(engine, attempt), {
+  return Effect.matchEffect(attempt.engine.reader.awaitDependencies!(attempt), {
     onSuccess: () =>
-      attempt.stale === undefined ? again() : Effect.succeed<Resolution>({ _tag: "Stale", stale: attempt.stale }),
+      attempt.ending === undefined ? again() : Effect.succeed<Resolution>({ _tag: "Stale", stale: attempt.ending }),
     onFailure: (error) => Effect.succeed<Resolution>({ _tag: "Failed", error })
   })
 }
@@ -131,16 +188,16 @@ export const submit = (
  * An interruption also ends the questions of an uninterruptible caller, and then this calls `onInterrupt`.
  */
 const untilKnown = (
+  engine: Engine,
   transaction: RunningTransaction,
   resolution: Resolution,
   onInterrupt: () => void
 ): Effect.Effect<Resolution> => {
   if (resolution._tag !== "Failed") return Exit.succeed(resolution)
-  const { engine } = transaction
   const { reason } = resolution.error
   if (reason._tag !== "CommitUnknown" || engine.isClosed) return Exit.succeed(resolution)
   const outcome = Effect.suspend(() => {
-    transaction.releaseAll()
+    transaction.contender?.releaseAll()
     return engine.outcome(reason)
   })
   return Effect.match(engine.outages.retry(outcome, isOutage), {
@@ -158,11 +215,11 @@ const untilKnown = (
 
 /** Waits for the outcome of a commit whose caller was interrupted. */
 const awaitAbandoned = (
+  engine: Engine,
   transaction: RunningTransaction,
   pending: PendingCommit,
   exit: Exit.Exit<unknown, unknown>
 ): Effect.Effect<void> => {
-  const { engine } = transaction
   if (pending.writes.length === 0) return Effect.void
   const outcome = Effect.map(engine.groupCommit!.awaitOutcome(pending), () => pending.resolution!)
   // The cast hides `CommitUnknown`, which is added to the interruption in the cause. The type of a finalizer can't
@@ -180,7 +237,7 @@ const awaitAbandoned = (
     (resolution): Effect.Effect<void> => {
       if (resolution._tag === "Committed") {
         transaction.committedAt = resolution.version
-        if (transaction.progress !== undefined) transaction.progress.result = exit
+        transaction.result = exit
         return transaction.runHooks()
       }
       if (resolution._tag === "Failed") return Effect.fail(resolution.error) as Effect.Effect<never>

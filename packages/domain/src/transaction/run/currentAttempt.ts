@@ -49,7 +49,7 @@ export const inOtherEngine = <A, E, R>(
   label: string,
   store: StoreKey<any>,
   used: Engine,
-  { engine }: Attempt
+  engine: Engine
 ): Effect.Effect<A, E, R> =>
   engine.standsIn?.own === used
     ? // The cast is right, because `explain.ts` has made a store.

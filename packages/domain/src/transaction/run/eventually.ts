@@ -8,7 +8,6 @@ import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type { CommitId } from "../../core/commits/Commit.ts"
-import type { TakenItems } from "../../core/commits/TakenItems.ts"
 import { unavailable } from "../../backend/errors.ts"
 import { StoreError } from "../../backend/StoreError.ts"
 import type { Engine } from "../engine/Engine.ts"
@@ -124,12 +123,6 @@ export const settleUnknown = (engine: Engine, exit: Exit.Exit<unknown, unknown>)
         : Effect.void,
     { discard: true }
   )
-
-/** A commit whose caller was interrupted before the outcome arrived, and what it took. */
-export interface InterruptedCommit {
-  readonly pending: PendingCommit
-  readonly taken: TakenItems
-}
 
 /** Returns whether a commit took effect. Fails while that is unknown. */
 export const hasTakenEffect = (engine: Engine, pending: PendingCommit): Effect.Effect<boolean, StoreError> =>

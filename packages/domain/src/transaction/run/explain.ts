@@ -5,12 +5,13 @@
 import * as Effect from "effect/Effect"
 import type * as Option from "effect/Option"
 import { Backend } from "../../backend/Backend.ts"
-import type { AttemptState } from "../engine/AttemptState.ts"
+import { noReads } from "../../core/commits/Reads.ts"
 import * as Engine from "../engine/Engine.ts"
 import type { Fetch } from "../engine/reads/Fetch.ts"
-import { noReads } from "../engine/reads/Fetched.ts"
 import { type StoreKey, storeIn } from "../engine/StoreKey.ts"
 import { explanationOf, type Trace } from "../Explanation.ts"
+import { isAsync } from "../reads/AsyncSnapshot.ts"
+import type { Attempt } from "./Attempt.ts"
 import { branch } from "./branch.ts"
 import { withoutCommit } from "./ownCommits.ts"
 import { attemptOf } from "./runTransaction.ts"
@@ -18,7 +19,7 @@ import { attemptOf } from "./runTransaction.ts"
 type AnyEffect = Effect.Effect<any, any, any>
 
 /** The requests of each attempt. Openings and background work read, too, but not in the attempt of the body. */
-type Fetches = WeakMap<AttemptState, Set<Fetch>>
+type Fetches = WeakMap<Attempt, Set<Fetch>>
 
 const withoutCache = (backend: Backend["Service"], fetches: Fetches): Backend["Service"] =>
   Backend.of({
@@ -29,7 +30,8 @@ const withoutCache = (backend: Backend["Service"], fetches: Fetches): Backend["S
     read: (request) =>
       Effect.withFiber((fiber) => {
         const attempt = attemptOf(fiber)?.root
-        if (attempt?.fetch !== undefined) fetches.get(attempt)?.add(attempt.fetch)
+        if (attempt !== undefined && isAsync(attempt) && attempt.snapshot.fetch !== undefined)
+          fetches.get(attempt)?.add(attempt.snapshot.fetch)
         return backend.read(request)
       })
   })
@@ -38,7 +40,7 @@ const trace = (self: AnyEffect, fetches: Fetches): Effect.Effect<Trace<any>, any
   Effect.withFiber((fiber) => {
     const attempt = attemptOf(fiber)!
     // After a conflict, a retry would fetch everything in one round trip.
-    attempt.snapshot.fetched.expected = noReads
+    if (isAsync(attempt)) attempt.snapshot.fetched.expected = noReads
     fetches.set(attempt, new Set())
     return Effect.map(
       branch(Effect.asSome(self), attempt, fiber, () => Effect.succeedNone),

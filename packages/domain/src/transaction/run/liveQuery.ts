@@ -9,15 +9,17 @@ import * as Stream from "effect/Stream"
 import { invalidInput, isOutage, unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { storeMillis } from "../../backend/storeTime.ts"
+import { readsAmong } from "../../core/commits/sameReads.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { AsyncReader } from "../engine/AsyncReader.ts"
+import { engineIn } from "../engine/Engine.ts"
 import { isBatchRefused } from "../engine/PendingCommit.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import { SyncReader } from "../engine/SyncReader.ts"
+import type { TransactOptions } from "../kernel/TransactOptions.ts"
 import type { Attempt } from "./Attempt.ts"
 import { changedKeys } from "./changedKeys.ts"
 import { attemptOf, transact } from "./runTransaction.ts"
-import type { TransactOptions } from "./RunningTransaction.ts"
 import { waitForChange } from "./waitForChange.ts"
 import { despiteOutages } from "./patiently.ts"
 
@@ -101,7 +103,7 @@ export const keptBytes = ({ attempt: { engine, journal } }: QueryResult<unknown>
 export const untilOutdated = ({ attempt }: QueryResult<unknown>): Effect.Effect<void, StoreError> =>
   Effect.suspend(() => {
     attempt.engine.stats.waits++
-    return waitForChange(attempt.engine, attempt)
+    return waitForChange(engineIn(attempt), attempt)
   })
 
 /**
@@ -109,12 +111,12 @@ export const untilOutdated = ({ attempt }: QueryResult<unknown>): Effect.Effect<
  * store refuses to compare so much at once.
  */
 export const isCurrent = ({ attempt }: QueryResult<unknown>): Effect.Effect<boolean, StoreError> => {
-  const { backend, reader } = attempt.engine
+  const { backend, reader } = engineIn(attempt)
   // A quiet store answers with its version alone.
   return Effect.flatMap(backend.read({ keys: [], ranges: [] }), ({ version }) => {
     if (attempt.snapshot.state === "empty" || version === attempt.version) return Effect.succeed(true)
     if (!AsyncReader.is(reader)) return Effect.succeed(SyncReader.is(reader) && !reader.isChanged(attempt))
-    const checked = Effect.map(reader.fetcher.check(attempt), (at) => at !== undefined)
+    const checked = Effect.map(reader.check(attempt), (at) => at !== undefined)
     return Effect.catchIf(checked, isBatchRefused, () => Effect.succeed(false))
   })
 }
@@ -128,8 +130,8 @@ export const isUntouched = (
   known: Version,
   wanted: Version
 ): boolean | undefined => {
-  const keys = changedKeys(attempt.engine, known, wanted, [...attempt.journal.readChannels()])
-  return keys && attempt.readsAmong(keys) === undefined
+  const keys = changedKeys(engineIn(attempt), known, wanted, [...attempt.journal.readChannels()])
+  return keys && readsAmong(attempt.journal, keys) === undefined
 }
 
 /**
@@ -137,8 +139,8 @@ export const isUntouched = (
  * says nothing of the versions in between: an entry may have come and gone. For a store in memory, the effect is an `Exit`.
  */
 export const holdsAt = ({ attempt }: QueryResult<unknown>): Effect.Effect<Version | undefined, StoreError> => {
-  const { reader, sync } = attempt.engine
-  if (AsyncReader.is(reader)) return reader.fetcher.check(attempt)
+  const { reader, sync } = engineIn(attempt)
+  if (AsyncReader.is(reader)) return reader.check(attempt)
   return Effect.succeed(SyncReader.is(reader) && !reader.isChanged(attempt) ? sync!.version : undefined)
 }
 

@@ -2,13 +2,16 @@
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { engineIn } from "../engine/Engine.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import { outsideTransactions } from "./outsideTransactions.ts"
 import { attemptOf, transact } from "./runTransaction.ts"
 
 /** Whether a fiber runs in the body of `Tx.explain`. */
-export const isExplained = (fiber: Fiber.Fiber<unknown, unknown>): boolean =>
-  attemptOf(fiber)?.engine.standsIn !== undefined
+export const isExplained = (fiber: Fiber.Fiber<unknown, unknown>): boolean => {
+  const attempt = attemptOf(fiber)
+  return attempt !== undefined && engineIn(attempt).standsIn !== undefined
+}
 
 /**
  * Runs `self` in transactions of its own. In the body of `Tx.explain`, `instead` runs in its place, and must commit nothing.

@@ -5,7 +5,7 @@ import type { FailedAddition } from "../../core/commits/JournalEntry.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { type Limits, maxAppendIndex } from "../../core/commits/Limits.ts"
 import type { Value } from "../../core/values/Value.ts"
-import { corrupt, invalidInput, limitExceeded } from "../../backend/errors.ts"
+import { corrupt, invalidInput, limitExceeded, unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { TxView } from "./TxView.ts"
 
@@ -44,6 +44,13 @@ export const checkRoomToGrow = (tx: TxView, key: Key, value: Value, bytes: numbe
   const max = limitsOf(tx).valueBytes - bytes
   if (value.size > max) throw valueTooLarge(key, value.size, max)
 }
+
+export const tooManyRestarts = (label: string | undefined, reason: string, max: number): StoreError =>
+  unavailable(
+    `The transaction ${label === undefined ? "" : `"${label}" `}has started over ${max} times (maxRestarts), the last time because ${reason}. ` +
+      "Nothing was written. Try again. If this lasts, look for what keeps changing that, or split the transaction.",
+    { code: "Contended" }
+  )
 
 export const tooManyAppends = (index: number): StoreError =>
   limitExceeded(

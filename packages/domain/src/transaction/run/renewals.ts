@@ -3,28 +3,65 @@
  * snapshot may be older than that (docs/internals/CLOCKS.md).
  */
 import { monotonicMillis } from "../../backend/StoreClock.ts"
-import { storeMillis } from "../../backend/storeTime.ts"
-import type { AttemptState } from "../engine/AttemptState.ts"
-import type { Engine } from "../engine/Engine.ts"
+import { typeId } from "../../core/typeId.ts"
+import { engineIn } from "../engine/Engine.ts"
 import { SyncReader } from "../engine/SyncReader.ts"
-import type { RunningTransaction } from "./RunningTransaction.ts"
+import type { Participant } from "../kernel/Participant.ts"
+import { isAsync } from "../reads/AsyncSnapshot.ts"
+import { asAttempt, type Attempt } from "./Attempt.ts"
+import type { TxView } from "./TxView.ts"
 
-/** Whether the snapshot may lack a commit that was made before a past time of the store. */
-export const mayMissCommitsBefore = (
-  attempt: AttemptState & { readonly engine: Engine; readonly transaction: RunningTransaction },
-  millis: number
-): boolean => {
-  const { backend, clock, sync } = attempt.engine
-  if (sync !== undefined) return sync.version !== attempt.version
-  if (attempt.firstReadMillis === undefined) return false
-  const ageMillis = Math.floor(monotonicMillis(clock) - attempt.firstReadMillis)
-  return millis > storeMillis(backend.capabilities, attempt.transaction.clock()) - ageMillis
+/** Joins a transaction that has found something expired which may have been renewed since its snapshot. */
+class Renewals implements Participant {
+  static readonly is = typeId(this, "Renewals")
+  /** The current attempt, if it may have missed a renewal. */
+  doubted: Attempt | undefined = undefined
+  /** Whether the attempt has fixed its time before its first read, so that nothing can expire after the snapshot. */
+  hasReadTimeFirst = false
+
+  beforeBody(attempt: Attempt): undefined {
+    const last = this.doubted
+    this.doubted = undefined
+    // Where entries expire all the time, each attempt of a reader would need a check, and would fail it.
+    this.hasReadTimeFirst = last?.ending !== undefined && !last.journal.hasWrites && !attempt.mustAskTime
+    if (this.hasReadTimeFirst) attempt.nowMillis()
+  }
+
+  /** Has the reads checked even if the attempt writes nothing. A store in memory checks them at once. */
+  beforeCommit(attempt: Attempt, isWriting: boolean): void {
+    // A time to live would count from the start of the body, and could be over before the commit.
+    if (this.hasReadTimeFirst && isWriting)
+      attempt.abort({ _tag: "Restart", reason: "its time was too old for a write" })
+    if (this.doubted === undefined) return
+    const { reader } = attempt.engine
+    if (!SyncReader.is(reader)) return attempt.snapshot.doubt()
+    const conflict = reader.conflictOf(attempt)
+    if (conflict !== undefined) attempt.abort(conflict)
+  }
 }
 
-/** Has the reads of an attempt checked even if it writes nothing. A store in memory checks them at once. */
-export const doubtSnapshot = (engine: Engine, attempt: AttemptState): void => {
-  const { reader } = engine
-  if (!SyncReader.is(reader)) attempt.snapshot.doubt()
-  else if (reader.isChanged(attempt))
-    attempt.stale = { keys: [], ranges: [], local: engine.isLocalSince(attempt.version) }
+/**
+ * Whether an expiry time that the attempt has read has passed. If not, calls `wakeAt`. If it may have passed only after
+ * the read, another transaction may have renewed it in time. The engine then checks the reads before it returns a result.
+ */
+export const hasExpired = (tx: TxView, expiryMillis: number): boolean => {
+  if (expiryMillis > tx.nowMillis()) {
+    tx.wakeAt(expiryMillis)
+    return false
+  }
+  const { root, transaction } = asAttempt(tx)
+  if (mayMissCommitsBefore(root, expiryMillis)) {
+    const renewals = transaction.find(Renewals.is) ?? transaction.join(new Renewals())
+    if (!renewals.hasReadTimeFirst) renewals.doubted = root
+  }
+  return true
+}
+
+/** Whether the snapshot may lack a commit that was made before a past time of the store. */
+const mayMissCommitsBefore = (attempt: Attempt, millis: number): boolean => {
+  const engine = engineIn(attempt)
+  if (engine.sync !== undefined) return engine.sync.version !== attempt.version
+  if (!isAsync(attempt) || attempt.snapshot.firstReadMillis === undefined) return false
+  const ageMillis = Math.floor(monotonicMillis(engine.clock) - attempt.snapshot.firstReadMillis)
+  return millis > engine.nowMillis(attempt.transaction.clock()) - ageMillis
 }

@@ -4,8 +4,11 @@ import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import { itemsTakenBy } from "../../core/commits/TakenItems.ts"
 import { StoreError } from "../../backend/StoreError.ts"
-import { Attempt } from "./Attempt.ts"
+import { mayCommit } from "../kernel/Participant.ts"
+import type { TransactOptions } from "../kernel/TransactOptions.ts"
+import { noteStoreUser } from "../sharing/sharedWork.ts"
 import type { Engine } from "../engine/Engine.ts"
+import { guard } from "./guard.ts"
 import { fencesOf } from "./LockFences.ts"
 import type { OperationEffect } from "./OperationSpec.ts"
 import { commitSync } from "../engine/commitSync.ts"
@@ -25,30 +28,32 @@ type AnyFiber = Fiber.Fiber<unknown, unknown>
 export const runInOneStep = <A>(
   spec: OperationEffect<A>,
   engine: Engine,
-  fiber: AnyFiber
+  fiber: AnyFiber,
+  options: TransactOptions
 ): Exit.Exit<A, StoreError> | undefined => {
   if (engine.isClosed) return Exit.fail(engine.closedError())
   if (engine.isAnyPrioritized() || fencesOf(fiber.context, engine).length > 0) return undefined
-  const transaction = new RunningTransaction(engine, fiber, spec)
+  noteStoreUser(fiber)
+  const transaction = new RunningTransaction(engine, guard, fiber, options, spec)
   transaction.hasQueued = true
-  const attempt = new Attempt(engine, transaction)
-  transaction.attempt = attempt
+  const attempt = transaction.beginAttempt()
   try {
     const value = spec.run(attempt)
     if (attempt.hooks !== undefined || (attempt.journal.hasWrites && isInEffectTx(fiber.context))) return undefined
-    if (spec.opening !== undefined && attempt.journal.hasWrites) attempt.noteWriteTo(spec.opening)
+    if (attempt.journal.hasWrites) spec.opening?.afterWrite(attempt)
     // The operation takes items, and the scheduler is about to pause this fiber. An interruption during that pause
     // would lose the committed items. The general path yields before the commit instead.
     if (isPauseNear(fiber) && itemsTakenBy(attempt) !== undefined) return undefined
+    if (!mayCommit(attempt, attempt.journal.hasWrites)) return undefined
     const failure = commitSync(engine, attempt)
-    if (attempt.stale !== undefined) return undefined
+    if (attempt.ending !== undefined) return undefined
     engine.stats.attempts++
     return failure === undefined ? Exit.succeed(value) : Exit.fail(failure)
   } catch (thrown) {
     if (thrown === retry || thrown === restart || thrown === suspend) return undefined
     if (!StoreError.is(thrown)) throw thrown
     const cause = Cause.fail(thrown)
-    engine.reporter?.failed(transaction.label!, cause)
+    engine.noteFailure(transaction.label!, cause)
     return Exit.failCause(cause)
   } finally {
     transaction.endAttempt()

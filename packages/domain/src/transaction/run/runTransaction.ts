@@ -1,28 +1,35 @@
 /**
- * Starts a transaction, with what surrounds all its attempts: its span, its time limit and its cleanup.
- * `RunLoop.ts` runs the attempts.
+ * Starts a transaction, with what surrounds all its attempts: its span, its time limit, its first participants
+ * and its cleanup. `RunLoop.ts` runs the attempts.
  */
 import * as Context from "effect/Context"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
+import { IsPatient } from "../../backend/Outages.ts"
 import { requeueTaken, splitTaken, type TakenItems } from "../../core/commits/TakenItems.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { nestedTransaction } from "./branch.ts"
-import type { Engine } from "../engine/Engine.ts"
-import { Fences } from "./LockFences.ts"
-import { blockAllWriters } from "./afterConflict.ts"
-import { eventually, hasTakenEffect, type InterruptedCommit } from "./eventually.ts"
+import { CountedCall, countFailure, tallyOf } from "../../observe/CountedCall.ts"
+import type { TransactOptions } from "../kernel/TransactOptions.ts"
+import { type Engine, engineIn } from "../engine/Engine.ts"
+import { noteStoreUser } from "../sharing/sharedWork.ts"
+import { LockCheck } from "./afterLockCheck.ts"
+import type { InterruptedCommit } from "./commitAsync.ts"
+import { guard } from "./guard.ts"
+import { Fences, fencesOf } from "./LockFences.ts"
+import { eventually, hasTakenEffect } from "./eventually.ts"
+import { nestedTransaction } from "./nestedTransaction.ts"
 import type { OperationEffect } from "./OperationSpec.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import { withTimeout, type Progress } from "./timeLimit.ts"
-import { RunningTransaction, tallyOf, type TransactOptions } from "./RunningTransaction.ts"
+import { RunningTransaction } from "./RunningTransaction.ts"
 import { attemptOf, engineOf, inAttempt, inOtherEngine, refuseOtherVersion } from "./currentAttempt.ts"
-import { lookUp } from "./lookUp.ts"
 import { runInOneStep } from "./runInOneStep.ts"
 import { RunLoop } from "./RunLoop.ts"
 
 export { attemptOf, isInTransaction } from "./currentAttempt.ts"
+
+const noOptions: TransactOptions = {}
 
 type AnyFiber = Fiber.Fiber<unknown, unknown>
 
@@ -31,18 +38,16 @@ type AnyEffect = Effect.Effect<any, any, any>
 
 /**
  * Runs a single operation as a transaction of its own. On a store in memory this is usually one synchronous call,
- * which needs no new context. On other stores, a lookup is usually one read.
+ * which needs no new context.
  */
 export const runAlone = (
   spec: OperationEffect<unknown>,
   engine: Engine,
   fiber: AnyFiber,
-  options: TransactOptions = {}
+  options: TransactOptions = noOptions
 ): AnyEffect =>
-  (engine.sync === undefined ? lookUp(spec, engine, fiber, inRunLoop) : runInOneStep(spec, engine, fiber)) ??
-  inRunLoop(spec, engine, fiber, options)
-
-const inRunLoop: typeof runAlone = (spec, engine, fiber, options = {}) => transactOn(spec, engine, fiber, spec, options)
+  (engine.sync === undefined ? undefined : runInOneStep(spec, engine, fiber, options)) ??
+  transactOn(spec, engine, fiber, options, spec)
 
 /** Runs `self` as a transaction, or as a part of the current one. */
 export const transact = (self: AnyEffect, store: StoreKey<any>, options: TransactOptions): AnyEffect =>
@@ -58,7 +63,13 @@ export const transact = (self: AnyEffect, store: StoreKey<any>, options: Transac
       return Effect.withSpan(traced, label, { attributes: { "weft.store": store.key } })
     }
     if (attempt.engine !== engine)
-      return inOtherEngine(transact(self, store, options), options.label ?? "transaction", store, engine, attempt)
+      return inOtherEngine(
+        transact(self, store, options),
+        options.label ?? "transaction",
+        store,
+        engine,
+        engineIn(attempt)
+      )
     return nestedTransaction(self, attempt, fiber, options)
   })
 
@@ -70,7 +81,7 @@ export const isTraced = (fiber: AnyFiber): boolean => fiber.cache.tracer !== und
 
 const start = (self: AnyEffect, engine: Engine, fiber: AnyFiber, options: TransactOptions): AnyEffect =>
   options.timeout === undefined
-    ? transactOn(self, engine, fiber, options.label, options)
+    ? transactOn(self, engine, fiber, options)
     : runWithTimeLimit(self, engine, options, options.timeout)
 
 /** Runs a transaction with a time limit. Its attempts run in a fiber of their own. */
@@ -80,41 +91,55 @@ const runWithTimeLimit = (
   options: TransactOptions,
   timeout: Duration.Input
 ): AnyEffect => {
-  const progress: Progress = { attempts: 0, result: undefined, interruptedCommit: undefined }
-  const run = Effect.withFiber((fiber: AnyFiber): AnyEffect => {
-    const attempts = Effect.withFiber((inner: AnyFiber): AnyEffect => {
-      progress.attempts = attemptOf(inner)!.transaction.number
-      return self
-    })
-    return transactOn(attempts, engine, fiber, options.label, options, progress)
+  const progress: Progress = { transaction: undefined }
+  const run = Effect.withFiber((fiber: AnyFiber) => transactOn(self, engine, fiber, options, undefined, progress))
+  const onAbandoned = Effect.suspend(() => {
+    const interrupted = progress.transaction && engine.interruptedCommits.get(progress.transaction)
+    return interrupted === undefined ? Effect.void : requeueInterrupted(engine, interrupted)
   })
-  const onAbandoned = Effect.suspend(() =>
-    progress.interruptedCommit === undefined ? Effect.void : requeueInterrupted(engine, progress.interruptedCommit)
-  )
   return withTimeout(run, { timeout, label: options.label, progress, tally: tallyOf(engine, options), onAbandoned })
+}
+
+/** Lets those features join that take part from the first attempt on. The others join with an operation. */
+const addParticipants = (engine: Engine, transaction: RunningTransaction): void => {
+  const { context, options } = transaction
+  const tally = tallyOf(engine, options)
+  if (tally !== undefined) transaction.join(new CountedCall(engine, transaction, tally, tally.begin()))
+  const fences = fencesOf(context, engine)
+  if (fences.length > 0) transaction.join(new LockCheck(fences))
+  if (options.participant !== undefined) transaction.join(options.participant)
 }
 
 const transactOn = (
   self: AnyEffect,
   engine: Engine,
   fiber: AnyFiber,
-  named: OperationEffect<unknown> | string | undefined,
   options: TransactOptions,
+  operation?: OperationEffect<unknown>,
   progress?: Progress
 ): AnyEffect => {
-  const transaction = new RunningTransaction(engine, fiber, named, options)
-  transaction.begin(progress)
+  noteStoreUser(fiber)
+  const transaction = new RunningTransaction(engine, guard, fiber, options, operation)
+  if (progress !== undefined) progress.transaction = transaction
+  if (engine.sync === undefined && fiber.getRef(IsPatient)) transaction.patience = "wanted"
+  // An external transaction does not queue for keys. It would keep its SQL transaction open while it waits.
+  if (options.external !== undefined) transaction.hasQueued = true
+  addParticipants(engine, transaction)
   // The first attempt starts lazily, inside `onExitPrimitive`. If it started earlier, an interruption in between would
   // skip the cleanup, and leave the attempt open.
-  const begin = () => {
-    transaction.startTime()
-    return new RunLoop(transaction, self).begin()
-  }
+  const begin = () => new RunLoop(transaction, self).begin()
   const first =
-    options.locked === undefined ? Effect.suspend(begin) : Effect.flatMap(blockAllWriters(transaction), begin)
+    options.isExclusive === undefined
+      ? Effect.suspend(begin)
+      : Effect.flatMap(engine.contenderOf(transaction).blockAllWriters(), begin)
   return Effect.onExitPrimitive(first, (exit) => {
     transaction.end(exit)
-    if (transaction.interruptedCommit !== undefined) return requeueInterrupted(engine, transaction.interruptedCommit)
+    if (exit._tag === "Failure") {
+      countFailure(engine, transaction, exit.cause)
+      // After a time limit, the caller still gets what the commit has taken.
+      const interrupted = progress === undefined ? engine.interruptedCommits.get(transaction) : undefined
+      if (interrupted !== undefined) return requeueInterrupted(engine, interrupted)
+    }
     return options.label !== undefined && isTraced(fiber)
       ? Effect.annotateCurrentSpan("weft.attempts", transaction.number)
       : undefined
@@ -131,7 +156,8 @@ const requeueInterrupted = (engine: Engine, { pending, taken }: InterruptedCommi
     const body = inAttempt((tx) => void (isRefused = !requeueTaken(tx, part)))
     return Effect.withFiber(
       // The cast is right: the requeue needs nothing from the context.
-      (fiber: AnyFiber) => transactOn(body, engine, fiber, "requeue", {}) as Effect.Effect<unknown, StoreError>
+      (fiber: AnyFiber) =>
+        transactOn(body, engine, fiber, { label: "requeue", isOwn: true }) as Effect.Effect<unknown, StoreError>
     ).pipe(Effect.provideService(Fences, []))
   }
   const requeueEventually = (part: TakenItems) =>

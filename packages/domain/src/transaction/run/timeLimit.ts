@@ -11,19 +11,14 @@ import * as Fiber from "effect/Fiber"
 import type { Tally } from "../reports/Tally.ts"
 import { TransactionTimeout } from "../TxError.ts"
 import { inMillis } from "./durations.ts"
+import type { RunningTransaction } from "./RunningTransaction.ts"
 import { withoutYield } from "./withoutYield.ts"
-import type { InterruptedCommit } from "./eventually.ts"
 
 type AnyEffect = Effect.Effect<any, any, any>
 
-/** How far a transaction with a time limit got. The transaction itself sets this. */
+/** Receives the transaction once it has begun. */
 export interface Progress {
-  /** Number of attempts. */
-  attempts: number
-  /** The result, once the transaction has committed. A timeout after that returns this result. */
-  result: Exit.Exit<any, any> | undefined
-  /** The commit that was in flight when the attempts were interrupted. */
-  interruptedCommit: InterruptedCommit | undefined
+  transaction: RunningTransaction | undefined
 }
 
 export interface TimeLimit {
@@ -64,12 +59,12 @@ const interruptAfter = (
             if (exit !== undefined) return exit
             return Effect.flatMap(Fiber.interrupt(fiber), () =>
               Effect.flatMap(Fiber.await(fiber), (ended): AnyEffect => {
-                if (progress.result !== undefined)
-                  return Effect.onInterrupt(restore(progress.result), () => onAbandoned)
+                const { number: attempts = 0, result } = progress.transaction ?? {}
+                if (result !== undefined) return Effect.onInterrupt(restore(result), () => onAbandoned)
                 if (Exit.isSuccess(ended) || !Cause.hasInterrupts(ended.cause)) return ended
                 const unknown = ended.cause.reasons.find(Cause.isFailReason)
                 if (unknown !== undefined) return Effect.fail(unknown.error)
-                const cause = Cause.fail(new TransactionTimeout({ label, attempts: progress.attempts }))
+                const cause = Cause.fail(new TransactionTimeout({ label, attempts }))
                 tally?.call(cause)
                 return Effect.failCause(cause)
               })

@@ -5,11 +5,20 @@
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { AsyncReader } from "../engine/AsyncReader.ts"
+import type { StoreClient } from "../engine/StoreClient.ts"
+import type { Waiters } from "../engine/Waiters.ts"
 import type { Attempt } from "./Attempt.ts"
-import type { Engine } from "../engine/Engine.ts"
-import type { AttemptWaiter, ChangeFeed } from "../engine/ChangeFeed.ts"
+import type { AttemptWaiter, ChangeFeed, ChangeFeeds } from "../engine/ChangeFeed.ts"
 import { SyncReader } from "../engine/SyncReader.ts"
 import { sleepUntil } from "../engine/timers.ts"
+
+/** The engine, as a wait uses it. */
+interface Engine extends StoreClient {
+  readonly reader: SyncReader | AsyncReader
+  readonly waiters: Waiters
+  readonly changeFeeds: ChangeFeeds | undefined
+  watchChanges(): void
+}
 
 /**
  * Whether nothing can ever end a wait of this attempt, because it has read nothing and has set no time to wake
@@ -82,7 +91,7 @@ const waitForReportedCommit = (
     if (isTouched) return Effect.void
     // The feed has forgotten some commits since the snapshot. So the store checks the read set once. If nothing has
     // changed, that moves the snapshot forward, and the wait begins again.
-    return Effect.flatMap(reader.fetcher.check(attempt), (version) =>
+    return Effect.flatMap(reader.check(attempt), (version) =>
       version === undefined ? Effect.void : waitForReportedCommit(engine, reader, attempt)
     )
   })

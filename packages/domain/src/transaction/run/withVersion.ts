@@ -4,12 +4,13 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { Taken } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { startOf } from "../engine/ChangeFeed.ts"
-import type { Attempt } from "./Attempt.ts"
+import type { TransactOptions } from "../kernel/TransactOptions.ts"
+import { asAttempt } from "./Attempt.ts"
 import { labelOf, type Opening } from "./OperationSpec.ts"
 import * as Operation from "./Operation.ts"
 import { attemptOf, isTraced, transact } from "./runTransaction.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
-import type { RunningTransaction, TransactOptions } from "./RunningTransaction.ts"
+import type { RunningTransaction } from "./RunningTransaction.ts"
 import type { TxView } from "./TxView.ts"
 
 /** The result of a transaction, with its versions. */
@@ -62,8 +63,7 @@ export const withVersion = <Id, A, B, E, R>(
 ): Effect.Effect<B, E | StoreError, R | Id> => {
   const body = (tx: TxView): BodyResult<A> => {
     const value = run(tx)
-    // The cast is right, because the engine calls an operation with its attempt.
-    const { snapshot, transaction, version } = tx as Attempt
+    const { snapshot, transaction, version } = asAttempt(tx)
     // `confirm` spares the round trip that checks the snapshot. It has no effect on a speculative snapshot, whose
     // pending commits could still fail.
     if (isFinal?.(value) === true) snapshot.confirm()

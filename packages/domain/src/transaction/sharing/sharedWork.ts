@@ -16,11 +16,11 @@ import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Supervisor from "effect/Supervisor"
 import { sharedByCopies } from "../../backend/copies.ts"
-import type { AttemptState } from "../engine/AttemptState.ts"
-import type { Engine } from "../engine/Engine.ts"
+import { engineIn } from "../engine/Engine.ts"
+import type { Attempt } from "../run/Attempt.ts"
 import { type SharedKind, SharedWorkInTransaction, TxRefInTransaction } from "../run/defects.ts"
 import { IsOutside } from "../run/outsideTransactions.ts"
-import { Transaction, type TransactionHandle } from "../Transaction.ts"
+import { Transaction } from "../Transaction.ts"
 import { refusingState } from "./effectTx.ts"
 import { isLookupOfRcMap, sharedKindOf, waitsForRequest } from "./fiberFrames.ts"
 
@@ -30,14 +30,6 @@ type AnyFiber = Fiber.Fiber<unknown, unknown>
 interface Internals {
   supervisor?: Supervisor.Supervisor | undefined
   _interruptedCause?: Cause.Cause<never> | undefined
-}
-
-/** What this module needs of an `Attempt`. */
-interface Attempt extends TransactionHandle, Pick<AttemptState, "active" | "stale"> {
-  readonly engine: Engine
-  readonly transaction: { readonly fiber: AnyFiber }
-  readonly root: Attempt
-  refusal: Error | undefined
 }
 
 export interface SharedWork {
@@ -77,10 +69,7 @@ export const assignWork = (fiber: AnyFiber, work: () => SharedWork | undefined):
 
 /** Ends the whole transaction with a defect, even if its body handles the failure. */
 const refuse = ({ root }: Attempt, defect: Error): void => {
-  if (root.active) {
-    root.refusal ??= defect
-    root.stale ??= { keys: [], ranges: [], local: true }
-  }
+  if (root.active) root.abort({ _tag: "Refused", defect })
 }
 
 /** Returns a failure if a fiber must not use an attempt. `given` replaces the usual defect. */
@@ -152,8 +141,9 @@ const beside = (other: Supervisor.Supervisor | undefined): Supervisor.Supervisor
  * Effect gives a fiber its supervisor only at its start, so this sets the field. It stays set, because the supervisor
  * ignores a fiber that is in no transaction.
  */
-export const enterAttempt = (fiber: AnyFiber, context: Context.Context<never>, attempt: Attempt): void => {
-  const { engine } = attempt
+export const enterAttempt = (attempt: Attempt): void => {
+  const { context, fiber } = attempt.transaction
+  const engine = engineIn(attempt)
   // A new supervisor makes Effect compute the fiber's `cache` again, so successive transactions of a caller share this
   // context. A `WeakMap` of all callers would cost more than it saves.
   if (engine.lastContexts?.ofCaller !== context) {

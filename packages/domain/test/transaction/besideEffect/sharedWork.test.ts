@@ -100,7 +100,7 @@ describe.each(places)("a signal in a Deferred %s", (place) => {
 
   it("restarts no later attempt", () =>
     runOn(place, function* (elsewhere) {
-      const lost = Operation.make(Store, "lose", (tx) => tx.restart())
+      const lost = Operation.make(Store, "lose", (tx) => tx.restart("the test asks for it"))
       expect(yield* endOf(sell(elsewhere, yield* once(lost)))).toMatch(/ForeignSignal.*Tx.outside/)
     }))
 

@@ -70,7 +70,8 @@ it("a retry sends no commit whose conflict the read cache knows", () => {
     const overwrite = Effect.andThen(other.run(stock.modify(0, increment)), own.run(stock.get(1)))
     yield* other.run(stock.get(0))
     yield* Effect.all([own.run(slow), Effect.delay(overwrite, 2), Effect.delay(overwrite, 28)], atOnce)
-    expect([own.stats.foreignConflicts, own.stats.batches - before]).toEqual([2, 2])
+    // The first of its two losses passes as a wrong guess.
+    expect([own.stats.foreignConflicts, own.stats.batches - before]).toEqual([1, 2])
     expect(yield* other.run(stock.values())).toEqual([3])
   })
   return new Sim().run(Effect.scoped(program))

@@ -59,7 +59,7 @@ test("a check also covers what is read while it is in flight", function* ({ engi
     if (++attempts > 1) return
     yield* Cells.get("a")
     link.beforeReads.push(Effect.sleep(20))
-    const check = yield* Effect.forkChild(reader.fetcher.check(yield* currentAttempt), { startImmediately: true })
+    const check = yield* Effect.forkChild(reader.check(yield* currentAttempt), { startImmediately: true })
     yield* Cells.get("b")
     yield* Fiber.join(check)
   })

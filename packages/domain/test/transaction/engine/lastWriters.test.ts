@@ -12,6 +12,7 @@ import { prefixEnd } from "../../../src/core/keys/Key.ts"
 import { fromCounter } from "../../../src/core/values/Value.ts"
 import { PendingCommit } from "../../../src/transaction/engine/PendingCommit.ts"
 import { SpeculativeReads } from "../../../src/transaction/engine/SpeculativeReads.ts"
+import { tooOld } from "../../../src/transaction/kernel/Ending.ts"
 import * as Prng from "../../../testing/Prng.ts"
 
 const value = fromCounter(1)
@@ -66,7 +67,7 @@ it("finds whether a commit since then has overwritten a range, in every history"
             ? { taken: [[{ key: first!.from + random.below(9), cell }]] }
             : {}
         if (isCommitted) pending.resolve({ _tag: "Committed", version: ++version, ...taken })
-        else pending.resolve({ _tag: "Stale", stale: { keys: [], ranges: [], local: true } })
+        else pending.resolve({ _tag: "Stale", stale: tooOld })
         if (isCommitted) reads.committed(pending, version)
         else reads.failed(pending)
       }

@@ -8,6 +8,7 @@ import { Journal } from "../../../src/core/commits/Journal.ts"
 import { fromCounter, toCounter } from "../../../src/core/values/Value.ts"
 import { computeValue, UnacknowledgedWrites } from "../../../src/transaction/engine/UnacknowledgedWrites.ts"
 import { type Lineage, PendingCommit } from "../../../src/transaction/engine/PendingCommit.ts"
+import { tooOld } from "../../../src/transaction/kernel/Ending.ts"
 import * as Prng from "../../../testing/Prng.ts"
 import { text } from "../support.ts"
 
@@ -39,9 +40,7 @@ it("finds the newest pending write of every key, and forgets keys without one", 
     while (open.length > 0 && random.chance(open.length > 16 ? 0.9 : 0.4)) {
       const [resolved] = open.splice(random.chance(0.8) ? 0 : random.below(open.length), 1)
       resolved!.resolve(
-        random.chance(0.5)
-          ? { _tag: "Committed", version: position }
-          : { _tag: "Stale", stale: { keys: [], ranges: [], local: true } }
+        random.chance(0.5) ? { _tag: "Committed", version: position } : { _tag: "Stale", stale: tooOld }
       )
       unacknowledged.remove(resolved!)
       // Else the newest of a key that is never calm would hold all that were before it.
@@ -93,11 +92,7 @@ it("computes sums from the store and the pending writes alone", () => {
       const [resolved] = open.splice(isCommitted ? 0 : random.below(open.length), 1)
       if (isCommitted) for (const at of keys) stored.set(at, applied(stored.get(at)!, resolved!, at))
       else if (resolved!.lineage === lineage) lineage = { version: position, isBroken: false }
-      resolved!.resolve(
-        isCommitted
-          ? { _tag: "Committed", version: position }
-          : { _tag: "Stale", stale: { keys: [], ranges: [], local: true } }
-      )
+      resolved!.resolve(isCommitted ? { _tag: "Committed", version: position } : { _tag: "Stale", stale: tooOld })
       unacknowledged.remove(resolved!)
     }
     for (const at of keys) {

@@ -1,5 +1,5 @@
 /**
- * A `get` outside a transaction usually passes the run loop by (`lookUp.ts`). It must answer as one inside a transaction
+ * A `get` outside a transaction fetches its key before it runs (`FirstReads`). It must answer as one inside a transaction
  * does. In simulated time. `WEFT_SEED=n` replays a run.
  */
 import { Array, Effect, Option, Schema, type Scope } from "effect"
@@ -11,7 +11,6 @@ import { asPatient } from "../../../src/backend/Outages.ts"
 import { maxRecentCommits } from "../../../src/core/machine/KeyLog.ts"
 import { DMap, Lock, Store, Tx } from "../../../src/index.ts"
 import { DirectWriter } from "../../../src/transaction/moves/DirectWriter.ts"
-import * as Operation from "../../../src/transaction/run/Operation.ts"
 import * as FarStore from "../../../testing/FarStore.ts"
 import * as FaultyBackend from "../../../testing/FaultyBackend.ts"
 import { chooseSeed, Prng } from "../../../testing/Prng.ts"
@@ -172,16 +171,7 @@ it.each([0, maxRecentCommits])("a get sees a change of its cached key %i commits
     yield* reader.run(numbers.set(1, 1))
     yield* other.run(numbers.set(1, 2))
     yield* other.run(Effect.replicateEffect(numbers.set(2, 0), later))
-    const { attempts } = reader.stats
     expect(yield* reader.run(numbers.get(1))).toEqual(Option.some(2))
-    expect(reader.stats.attempts - attempts).toBe(1)
+    expect(reader.stats).toMatchObject({ localConflicts: 0, foreignConflicts: 0 })
   })
 )
-
-it("an operation that writes commits although it was made as a lookup", () =>
-  simulate(function* () {
-    const { run } = yield* farStore()()
-    const reads = () => ({ keys: ["count"], ranges: [] })
-    yield* run(Operation.make(Store, "add", (tx) => tx.add("count", 1), undefined, reads, "lookup"))
-    expect(yield* run(Operation.make(Store, "get", (tx) => tx.counter("count")))).toBe(1)
-  }))

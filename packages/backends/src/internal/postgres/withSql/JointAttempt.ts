@@ -94,7 +94,7 @@ export class JointAttempt {
     const { commit, conflict } = this
     return conflict === undefined || commit.attempt.isDecided === true || Cause.hasInterruptsOnly(cause)
       ? Effect.failCause(cause)
-      : commit.conflict({ keys: [], ranges: [], local: false, cause: conflict })
+      : commit.conflict(conflict)
   }
 
   private inTurn<A>(self: Effect.Effect<A, SqlError>): Effect.Effect<A, SqlError> {

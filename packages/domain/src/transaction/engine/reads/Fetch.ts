@@ -3,9 +3,9 @@ import * as Effect from "effect/Effect"
 import type * as Exit from "effect/Exit"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Range } from "../../../core/commits/Commit.ts"
+import type { Reads } from "../../../core/commits/Reads.ts"
 import type { Key } from "../../../core/keys/Key.ts"
 import type { PendingCommit } from "../PendingCommit.ts"
-import type { Reads } from "./Fetched.ts"
 
 /** The reads that the fibers of an attempt wait for. The first of these fibers sends them. */
 export class Fetch {

@@ -1,28 +1,10 @@
 /** What an attempt has fetched from the store, and what it expects to read but doesn't have. */
 import { rangeName } from "../../../backend/rangeName.ts"
 import type { Cell, Entry, Range, ReadReply } from "../../../core/commits/Commit.ts"
+import { concat, noReads, readPartOf, type Reads } from "../../../core/commits/Reads.ts"
 import { type Channel, channelsOfReads } from "../../../core/keys/Channels.ts"
 import type { Key } from "../../../core/keys/Key.ts"
-import type { Version } from "../../../core/commits/Version.ts"
-
-/** Keys and ranges to read. */
-export interface Reads {
-  readonly keys: ReadonlyArray<Key>
-  readonly ranges: ReadonlyArray<Range>
-}
-
-export const noReads: Reads = { keys: [], ranges: [] }
-
-/** When data was read. */
-export interface ReadPoint {
-  /** The store's version. */
-  readonly version: Version
-  /**
-   * The data includes all commits of this process up to this position. Later commits may have changed the data, unless
-   * they are part of `version`.
-   */
-  readonly position: number
-}
+import type { ReadPoint } from "./Snapshot.ts"
 
 /** How data was fetched. */
 export interface Origin extends ReadPoint {
@@ -117,14 +99,6 @@ export class Fetched {
   }
 }
 
-export const sizeOf = ({ keys, ranges }: Reads): number => keys.length + ranges.length
-
-export const concat = (first: Reads, second: Reads): Reads => {
-  if (sizeOf(second) === 0) return first
-  if (sizeOf(first) === 0) return second
-  return { keys: [...first.keys, ...second.keys], ranges: [...first.ranges, ...second.ranges] }
-}
-
 /** Returns each key and range once, and none that is in `known`. */
 export const distinct = ({ keys, ranges }: Reads, known: Reads = noReads): Reads => {
   const keySet = new Set(keys)
@@ -133,14 +107,4 @@ export const distinct = ({ keys, ranges }: Reads, known: Reads = noReads): Reads
   const byName = new Map(ranges.map((range) => [rangeName(range), range]))
   for (const range of known.ranges) byName.delete(rangeName(range))
   return { keys: [...keySet], ranges: [...byName.values()] }
-}
-
-/** Returns the range that holds only this key. */
-export const rangeOf = (key: Key): Range => ({ start: key, end: `${key}\0` })
-
-/** Returns the part of a range that a read depends on: up to the last row if the limit was reached, else all. */
-export const readPartOf = ({ end, limit, reverse, start }: Range, found: ReadonlyArray<Entry>): Range => {
-  if (limit === undefined || found.length < limit) return { start, end }
-  const last = found[found.length - 1]!.key
-  return reverse === true ? { start: last, end } : { start, end: `${last}\0` }
 }

@@ -14,18 +14,21 @@ import { rangeName } from "../../../backend/rangeName.ts"
 import { monotonicMillis } from "../../../backend/StoreClock.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Range, RecentKeys } from "../../../core/commits/Commit.ts"
-import type { Journal } from "../../../core/commits/Journal.ts"
+import type { Journal, JournalEntry, RangeRead } from "../../../core/commits/Journal.ts"
+import { concat, noReads, rangeOf, readPartOf, type Reads, sizeOf } from "../../../core/commits/Reads.ts"
+import { isSame, isSameCell, readsAmong } from "../../../core/commits/sameReads.ts"
 import type { Version } from "../../../core/commits/Version.ts"
 import { type Channel, channelsOfReads } from "../../../core/keys/Channels.ts"
 import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
 import { typeBytes } from "../../../core/keys/KeyCodec.ts"
-import { type AttemptState, changedReads } from "../AttemptState.ts"
+import { type ChangedReads, conflictOn } from "../../kernel/Ending.ts"
+import type { AsyncAttempt } from "../../reads/AsyncSnapshot.ts"
 import type { GroupCommit } from "../GroupCommit.ts"
-import { isBatchRefused, overwrittenBy, type PendingCommit } from "../PendingCommit.ts"
+import { dependencyOf, isBatchRefused, overwrittenBy, type PendingCommit } from "../PendingCommit.ts"
 import { lastKey, type SpeculativeReads } from "../SpeculativeReads.ts"
 import type { StoreClient } from "../StoreClient.ts"
 import { Fetch } from "./Fetch.ts"
-import { concat, distinct, noReads, rangeOf, readPartOf, type Reads, sizeOf } from "./Fetched.ts"
+import { distinct } from "./Fetched.ts"
 
 /** A request takes the reads of further fibers until it has so many keys and ranges. */
 const maxGatheredReads = 10_000
@@ -41,7 +44,7 @@ export class Fetcher {
    * operation that made this read should fail. So after each refusal, the attempt's requests hold half as many
    * operations. This map has that limit for each such attempt.
    */
-  private readonly maxOperations = new WeakMap<AttemptState, number>()
+  private readonly maxOperations = new WeakMap<AsyncAttempt, number>()
 
   constructor(engine: StoreClient, groupCommit: GroupCommit) {
     this.engine = engine
@@ -55,12 +58,12 @@ export class Fetcher {
    * Adds reads to the attempt's request, and suspends the running operation until the store has answered. If the
    * pending commit `behind` is given, the request is sent only after its outcome.
    */
-  fetch(attempt: AttemptState, wanted: Reads, behind?: PendingCommit): never {
+  fetch(attempt: AsyncAttempt, wanted: Reads, behind?: PendingCommit): never {
     let own: Fetch | undefined
     const joined = Effect.suspend(() => {
-      const open = attempt.fetch
+      const open = attempt.snapshot.fetch
       if (open === undefined) {
-        own = attempt.fetch = new Fetch()
+        own = attempt.snapshot.fetch = new Fetch()
         own.add(wanted, behind)
         return this.gatherThenSend(attempt, own)
       }
@@ -77,7 +80,7 @@ export class Fetcher {
     return this.loading.size === 0 ? undefined : this.loading.get(loadName(missing))
   }
 
-  private gatherThenSend(attempt: AttemptState, fetch: Fetch): Effect.Effect<void, StoreError> {
+  private gatherThenSend(attempt: AsyncAttempt, fetch: Fetch): Effect.Effect<void, StoreError> {
     // Usually the request waits a turn, so that other fibers of the attempt can add their reads. A transaction of one
     // operation has no other fibers. A store on this host answers at once, and the wait would only let other
     // transactions run in between and cause conflicts.
@@ -89,12 +92,12 @@ export class Fetcher {
     )
   }
 
-  private send(attempt: AttemptState, fetch: Fetch): Effect.Effect<void, StoreError> {
+  private send(attempt: AsyncAttempt, fetch: Fetch): Effect.Effect<void, StoreError> {
     fetch.isSent = true
     const { behind } = fetch
     if (behind?.isResolved === false)
       return Effect.flatMap(this.groupCommit.awaitOutcome(behind), () => this.send(attempt, fetch))
-    if (attempt.stale !== undefined || !attempt.active) return Effect.void
+    if (attempt.ending !== undefined || !attempt.active) return Effect.void
     const isOwnReadsOnly = fetch.operations === 1 && this.maxOperations.has(attempt)
     return Effect.catch(this.read(attempt, fetch), (error) => {
       const { cells, expected, ranges } = attempt.snapshot.fetched
@@ -105,8 +108,8 @@ export class Fetcher {
     })
   }
 
-  private end(attempt: AttemptState, fetch: Fetch, exit: Exit.Exit<void, StoreError>): void {
-    attempt.fetch = undefined
+  private end(attempt: AsyncAttempt, fetch: Fetch, exit: Exit.Exit<void, StoreError>): void {
+    attempt.snapshot.fetch = undefined
     for (const name of fetch.loads) if (this.loading.get(name) === fetch) this.loading.delete(name)
     // The fiber that sent the request may have been interrupted, or the store may have refused its read. That must not
     // fail the other fibers. They run their operations again, and one of them sends the next request.
@@ -120,23 +123,23 @@ export class Fetcher {
 
   // Reading ----------------------------------------------------------------------------------------------------------
 
-  private request({ transaction }: AttemptState, request: ReadRequest): Effect.Effect<ReadReply, StoreError> {
+  private request({ transaction }: AsyncAttempt, request: ReadRequest): Effect.Effect<ReadReply, StoreError> {
     transaction.roundTrips++
     // Others wait for a transaction with priority, so its reads must not wait.
-    const isContended = transaction.isContended && !transaction.isPrioritized
+    const isContended = transaction.contender?.isContended === true && !transaction.contender.isPrioritized
     return this.engine.backend.read(isContended ? { ...request, isContended } : request)
   }
 
   /** Fixes an empty snapshot by these reads, and keeps their data. The attempt must have only one fiber. */
   readFirst<A>(
-    attempt: AttemptState,
+    attempt: AsyncAttempt,
     reads: Reads,
     next: () => Effect.Effect<A, StoreError>
   ): Effect.Effect<A, StoreError> {
     const { keys, ranges } = reads
     const position = this.groupCommit.settledPosition
     const lastQueued = this.speculativeReads.position
-    attempt.firstReadMillis = monotonicMillis(this.engine.clock)
+    attempt.snapshot.firstReadMillis = monotonicMillis(this.engine.clock)
     return Effect.flatMap(this.request(attempt, reads), (reply) => {
       this.groupCommit.noticeVersion(reply.version)
       attempt.snapshot.moveToStored(reply.version, position)
@@ -152,13 +155,13 @@ export class Fetcher {
     })
   }
 
-  private read(attempt: AttemptState, fetch: Fetch): Effect.Effect<void, StoreError> {
+  private read(attempt: AsyncAttempt, fetch: Fetch): Effect.Effect<void, StoreError> {
     const { snapshot, transaction } = attempt
     const isFar = this.engine.backend.capabilities.reach !== "host"
     // This first attempt needs a second round trip, and may need many more. All transactions in the queue of its key
     // would wait for them, so the attempt releases its keys. A retry keeps them, because it fetches all its reads at
     // once.
-    if (isFar && snapshot.state !== "empty" && transaction.number === 1) transaction.releaseKeys()
+    if (isFar && snapshot.state !== "empty" && transaction.number === 1) transaction.contender?.releaseKeys()
     const wanted = fetch.operations > 1 ? distinct(fetch) : { keys: fetch.keys, ranges: fetch.ranges }
     // Moves the snapshot over the commits of this process first, so that the request doesn't fetch data that they have
     // overwritten.
@@ -169,7 +172,7 @@ export class Fetcher {
       if (isFar && snapshot.state !== "speculative" && fetch.behind === undefined)
         return this.readAtSnapshot(attempt, wanted, this.speculativeReads.positionAt(snapshot.version))
       snapshot.fetched.expected = concat(snapshot.fetched.expected, wanted)
-      attempt.stale ??= overwrittenBy(reached)
+      attempt.abort(overwrittenBy(reached))
       return Effect.void
     }
     if (snapshot.state === "speculative")
@@ -183,7 +186,7 @@ export class Fetcher {
    * Whether the attempt has writes, and this process has changed some of the wanted data since the snapshot. Reading
    * that data at the snapshot would end in a conflict.
    */
-  private isOverwritten({ journal, snapshot: { position, version } }: AttemptState, { keys, ranges }: Reads): boolean {
+  private isOverwritten({ journal, snapshot: { position, version } }: AsyncAttempt, { keys, ranges }: Reads): boolean {
     if (!journal.hasWrites || this.engine.lastVersion <= version) return false
     const hasChanged = (range: Range) => this.speculativeReads.mayHaveChanged(range, version, position)
     return keys.some((key) => hasChanged(rangeOf(key))) || ranges.some(hasChanged)
@@ -193,7 +196,7 @@ export class Fetcher {
    * Returns what to fetch ahead: the `expected` reads that the attempt has not made yet, and that are not `wanted`
    * anyway.
    */
-  private ahead(attempt: AttemptState, expected: Reads, wanted: Reads): Reads {
+  private ahead(attempt: AsyncAttempt, expected: Reads, wanted: Reads): Reads {
     if (sizeOf(expected) === 0 || this.maxOperations.has(attempt)) return noReads
     return distinct(unread(attempt.journal, expected), wanted)
   }
@@ -206,7 +209,7 @@ export class Fetcher {
    * overwritten its read may still fail, and the snapshot must then be compared with all commits since.
    */
   private readAtSnapshot(
-    attempt: AttemptState,
+    attempt: AsyncAttempt,
     wanted: Reads,
     position = this.groupCommit.settledPosition
   ): Effect.Effect<void, StoreError> {
@@ -235,7 +238,7 @@ export class Fetcher {
    * Returns the keys that have changed between the snapshot and a newer reply. A read cache may know only some channels.
    * That is enough if they have all that the attempt has read or fetched.
    */
-  private changedSince(attempt: AttemptState, request: Reads, reply: ReadReply): ReadonlyArray<Key> | "unknown" {
+  private changedSince(attempt: AsyncAttempt, request: Reads, reply: ReadReply): ReadonlyArray<Key> | "unknown" {
     if (typeof reply.changed === "object") return reply.changed
     const { fetched, version } = attempt.snapshot
     const channels = new Set([...attempt.journal.readChannels(), ...fetched.channels, ...channelsOfReads(request)])
@@ -252,21 +255,21 @@ export class Fetcher {
    * - If the attempt has neither read nor fetched a changed key, the snapshot moves. The next reply then names fewer
    *   keys.
    * - Otherwise, if the reply contains no changed key, it is valid at the old version, too. The snapshot stays.
-   * - Otherwise the snapshot must move. If the read set has a changed key, the attempt is stale instead.
+   * - Otherwise the snapshot must move. If the read set has a changed key, the attempt is aborted instead.
    */
   private followChanges(
-    attempt: AttemptState,
+    attempt: AsyncAttempt,
     request: Reads,
     reply: ReadReply,
     changed: ReadonlyArray<Key>,
     position: number
   ): void {
     const { snapshot } = attempt
-    const read = attempt.readsAmong(changed)
+    const read = readsAmong(attempt.journal, changed)
     const losesData = read !== undefined || sizeOf(snapshot.fetched.among(changed)) > 0
     if (losesData && !isAffected(request, reply, changed)) return
     if (read === undefined) snapshot.moveToStored(reply.version, position, changed)
-    else attempt.stale ??= { ...read, local: this.groupCommit.isLocalSince(snapshot.version, reply.version) }
+    else attempt.abort(conflictOn(read, this.groupCommit.isLocalSince(snapshot.version, reply.version)))
   }
 
   /**
@@ -274,7 +277,7 @@ export class Fetcher {
    * skipped.
    */
   private keep(
-    { snapshot: { fetched, version } }: AttemptState,
+    { snapshot: { fetched, version } }: AsyncAttempt,
     wanted: Reads,
     ahead: Reads,
     reply: ReadReply,
@@ -288,19 +291,19 @@ export class Fetcher {
   }
 
   /**
-   * Makes the attempt stale if the store has begun a new epoch since the attempt began. The store may have lost the
+   * Aborts the attempt if the store has begun a new epoch since the attempt began. The store may have lost the
    * Schemas of the open collections, and the next attempt opens them again. `version` is any version that the store has
    * just reported.
    */
-  leaveOldEpoch(attempt: AttemptState, version: Version): void {
+  leaveOldEpoch(attempt: AsyncAttempt, version: Version): void {
     this.engine.noticeEpoch(version)
-    if (attempt.opened !== this.engine.opened) attempt.stale ??= { keys: [], ranges: [], local: false }
+    attempt.checkEpoch()
   }
 
   // Speculative rows -------------------------------------------------------------------------------------------------
 
   /** Loads rows that the speculative state lacks. All attempts can read them afterwards. */
-  private loadRows(attempt: AttemptState, fetch: Fetch, wanted: Reads): Effect.Effect<void, StoreError> {
+  private loadRows(attempt: AsyncAttempt, fetch: Fetch, wanted: Reads): Effect.Effect<void, StoreError> {
     const { rows, unacknowledged } = this.speculativeReads
     const { fetched } = attempt.snapshot
     // A single key is loaded as a range, because ranges come with the first row after them. That row proves that all
@@ -357,7 +360,7 @@ export class Fetcher {
    * Ends the speculation of an attempt. Waits for the outcomes of all commits that the attempt may have read from, and
    * then has the store `check` its reads.
    */
-  returnToStore(attempt: AttemptState, wanted: Reads = noReads): Effect.Effect<void, StoreError> {
+  returnToStore(attempt: AsyncAttempt, wanted: Reads = noReads): Effect.Effect<void, StoreError> {
     return Effect.suspend(() => {
       const { position, state } = attempt.snapshot
       const open = state === "speculative" ? this.groupCommit.openUpTo(position) : undefined
@@ -369,9 +372,9 @@ export class Fetcher {
 
   /**
    * Checks that what an attempt has read from the read cache is still current, by asking the store for its version.
-   * Sets `attempt.stale` if a read has changed.
+   * Aborts the attempt if a read has changed.
    */
-  checkCached(attempt: AttemptState): Effect.Effect<void, StoreError> {
+  checkCached(attempt: AsyncAttempt): Effect.Effect<void, StoreError> {
     const { backend } = this.engine
     // The version alone would not tell whether the reads have changed.
     if (backend.readCache?.willHear?.([...attempt.journal.readChannels()]) === false)
@@ -384,9 +387,9 @@ export class Fetcher {
         const commits = this.recentKeys(before, version, [...attempt.journal.readChannels()])
         if (commits.length === 0) return Effect.asVoid(this.check(attempt))
         this.groupCommit.noticeVersion(version)
-        const read = attempt.readsAmong(commits.flat())
+        const read = readsAmong(attempt.journal, commits.flat())
         if (read !== undefined) {
-          attempt.stale ??= { ...read, local: this.groupCommit.isLocalSince(before, version) }
+          attempt.abort(conflictOn(read, this.groupCommit.isLocalSince(before, version)))
           return Effect.void
         }
       }
@@ -397,10 +400,10 @@ export class Fetcher {
 
   /**
    * Reads everything that the attempt has read again, together with `wanted`, and moves the snapshot to that version.
-   * Returns the version, or sets `attempt.stale` if something has changed. All commits that the attempt has read from
+   * Returns the version, or aborts the attempt if something has changed. All commits that the attempt has read from
    * must have an outcome.
    */
-  check(attempt: AttemptState, wanted: Reads = noReads): Effect.Effect<Version | undefined, StoreError> {
+  check(attempt: AsyncAttempt, wanted: Reads = noReads): Effect.Effect<Version | undefined, StoreError> {
     return Effect.suspend(() => {
       const { journal, snapshot } = attempt
       const entries = journal.reads()
@@ -418,10 +421,11 @@ export class Fetcher {
           this.groupCommit.noticeVersion(version)
           // A fiber that has outlived the body has read more while the request was in flight. The reply does not cover
           // those reads, so the check starts over.
-          if (snapshot.version !== before || attempt.readCount !== sizeOf(readSet)) return this.check(attempt, wanted)
+          if (snapshot.version !== before || readCount(journal) !== sizeOf(readSet)) return this.check(attempt, wanted)
           this.leaveOldEpoch(attempt, version)
-          attempt.stale ??= changedReads(entries, reads, reply, this.groupCommit.isLocalSince(before, version))
-          if (attempt.stale !== undefined) {
+          const changed = changedReads(entries, reads, reply)
+          if (changed !== undefined) attempt.abort(conflictOn(changed, this.groupCommit.isLocalSince(before, version)))
+          if (attempt.ending !== undefined) {
             snapshot.fetched.expected = concat(snapshot.fetched.expected, wanted)
             return Effect.succeed(undefined)
           }
@@ -441,7 +445,27 @@ export class Fetcher {
   }
 }
 
-const readSetOf = ({ journal }: AttemptState): Reads => ({
+/**
+ * Compares what an attempt has read with a `reply` that has read the same keys and ranges again. Returns those that
+ * have changed, or `undefined`.
+ */
+export const changedReads = (
+  entries: ReadonlyArray<JournalEntry>,
+  reads: ReadonlyArray<RangeRead>,
+  reply: ReadReply
+): ChangedReads | undefined => {
+  const keys = entries
+    .map((entry, i) => ({ entry, now: reply.cells[i] }))
+    .filter(({ entry, now }) => dependencyOf(entry)?.status === "failed" || !isSameCell(now, entry.base))
+    .map(({ entry: { base, key }, now }) => ({ key, expected: base?.version ?? 0, actual: now?.version ?? 0 }))
+  const ranges = reads.filter((read, i) => !isSame(reply.ranges[i]!, read))
+  return keys.length + ranges.length > 0 ? { keys, ranges } : undefined
+}
+
+const readCount = ({ entries, ranges }: Journal): number =>
+  entries.reduce((count, entry) => (entry.read ? count + 1 : count), ranges?.length ?? 0)
+
+const readSetOf = ({ journal }: AsyncAttempt): Reads => ({
   keys: journal.reads().map(({ key }) => key),
   ranges: journal.ranges?.map(({ end, start }) => ({ start, end })) ?? []
 })

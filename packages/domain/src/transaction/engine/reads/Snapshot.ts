@@ -3,8 +3,17 @@
  * diagram of its states.
  */
 import type { Version } from "../../../core/commits/Version.ts"
-import type { Lineage } from "../PendingCommit.ts"
-import { Fetched, type ReadPoint } from "./Fetched.ts"
+
+/** When data was read. */
+export interface ReadPoint {
+  /** The store's version. */
+  readonly version: Version
+  /**
+   * The data includes all commits of this process up to this position. Later commits may have changed the data, unless
+   * they are part of `version`.
+   */
+  readonly position: number
+}
 
 /**
  * - `empty`: the attempt has read nothing.
@@ -20,8 +29,7 @@ export class Snapshot implements ReadPoint {
   private ownState: SnapshotState = "empty"
   private ownVersion: Version = -1
   private ownPosition = -1
-  private ownLineage: Lineage | undefined = undefined
-  private ownFetched: Fetched | undefined = undefined
+  private ownLineage: object | undefined = undefined
 
   get state(): SnapshotState {
     return this.ownState
@@ -36,22 +44,9 @@ export class Snapshot implements ReadPoint {
     return this.ownPosition
   }
 
-  /** The lineage of a speculative snapshot. */
-  get lineage(): Lineage | undefined {
+  /** Identifies the unbroken series of commits that a speculative snapshot has read from. */
+  get lineage(): object | undefined {
     return this.ownLineage
-  }
-
-  /**
-   * The data that was fetched for this snapshot. A move over foreign commits drops what they may have changed, so only
-   * commits of this process can have outdated the rest.
-   */
-  get fetched(): Fetched {
-    return (this.ownFetched ??= new Fetched())
-  }
-
-  /** Like `fetched`, but `undefined` if the attempt has never needed the store. */
-  get fetchedIfAny(): Fetched | undefined {
-    return this.ownFetched
   }
 
   /** Whether the store must confirm the reads before a result without writes is returned. */
@@ -60,16 +55,14 @@ export class Snapshot implements ReadPoint {
   }
 
   /**
-   * Changes the state to `stored`, at a version that the store has just reported. All reads of the attempt must be
-   * valid at that version. `changed` are the keys that differ from the snapshot's previous version. If they are not
-   * given, all fetched data is dropped.
+   * Changes the state to `stored`, at a version that the store has just named. All reads of the attempt must be
+   * valid at that version.
    */
-  moveToStored(version: Version, position: number, changed?: ReadonlyArray<string>): void {
+  moveToStored(version: Version, position: number): void {
     this.ownState = "stored"
     this.ownVersion = version
     this.ownPosition = position
     this.ownLineage = undefined
-    this.ownFetched?.invalidate(changed)
   }
 
   /** Changes the state from `stored` to `held`. */
@@ -94,7 +87,7 @@ export class Snapshot implements ReadPoint {
   }
 
   /** Changes the state to `speculative`. The snapshot must be at the newest state of the lineage. */
-  speculate(lineage: Lineage): void {
+  speculate(lineage: object): void {
     this.ownState = "speculative"
     this.ownLineage = lineage
   }

@@ -4,8 +4,9 @@
  * is read.
  */
 import type { Journal } from "../../../core/commits/Journal.ts"
-import type { AttemptState } from "../AttemptState.ts"
-import { concat, distinct, noReads, type Reads } from "./Fetched.ts"
+import { concat, noReads, type Reads } from "../../../core/commits/Reads.ts"
+import type { AsyncAttempt } from "../../reads/AsyncSnapshot.ts"
+import { distinct } from "./Fetched.ts"
 
 /** The most that a retry fetches ahead: keys, ranges, and bytes of values as the last attempt saw them. */
 const maxExpectedKeys = 4096
@@ -16,10 +17,10 @@ const maxExpectedBytes = 4 * 1024 * 1024
  * Returns what the attempt after `last` is expected to read. If the body of `last` did not reach its end, its read set
  * is incomplete. Then what `last` had fetched or expected counts, too.
  */
-export const expectedAfter = (last: AttemptState): Reads => {
+export const expectedAfter = (last: AsyncAttempt): Reads => {
   const { hasBodyEnded, journal, snapshot } = last
   if (bytesRead(journal) > maxExpectedBytes) return noReads
-  const read = { keys: journal.reads().map(({ key }) => key), ranges: last.rangesAsked ?? [] }
+  const read = { keys: journal.reads().map(({ key }) => key), ranges: snapshot.rangesAsked ?? [] }
   const { keys, ranges } = distinct(hasBodyEnded ? read : concat(read, snapshot.fetchedIfAny?.all ?? noReads))
   return { keys: keys.slice(0, maxExpectedKeys), ranges: ranges.slice(0, maxExpectedRanges) }
 }

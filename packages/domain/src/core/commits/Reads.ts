@@ -1,0 +1,28 @@
+/** Lists of keys and ranges to read. */
+import type { Key } from "../keys/Key.ts"
+import type { Entry, Range } from "./Commit.ts"
+
+export interface Reads {
+  readonly keys: ReadonlyArray<Key>
+  readonly ranges: ReadonlyArray<Range>
+}
+
+export const noReads: Reads = { keys: [], ranges: [] }
+
+export const sizeOf = ({ keys, ranges }: Reads): number => keys.length + ranges.length
+
+export const concat = (first: Reads, second: Reads): Reads => {
+  if (sizeOf(second) === 0) return first
+  if (sizeOf(first) === 0) return second
+  return { keys: [...first.keys, ...second.keys], ranges: [...first.ranges, ...second.ranges] }
+}
+
+/** Returns the range that holds only this key. */
+export const rangeOf = (key: Key): Range => ({ start: key, end: `${key}\0` })
+
+/** Returns the part of a range that a read depends on: up to the last row if the limit was reached, else all. */
+export const readPartOf = ({ end, limit, reverse, start }: Range, found: ReadonlyArray<Entry>): Range => {
+  if (limit === undefined || found.length < limit) return { start, end }
+  const last = found[found.length - 1]!.key
+  return reverse === true ? { start: last, end } : { start, end: `${last}\0` }
+}

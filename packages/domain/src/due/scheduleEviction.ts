@@ -1,0 +1,28 @@
+/** Lets an operation tell its process that a value will expire. */
+import type { Chore, EvictionCause } from "../transaction/engine/DueWork.ts"
+import { engineIn } from "../transaction/engine/Engine.ts"
+import { asAttempt } from "../transaction/run/Attempt.ts"
+import type { TxView } from "../transaction/run/TxView.ts"
+
+/** The chore that removes the expired values of a collection. */
+export interface ExpiringCollection extends Chore {
+  /** Records in the store that a value expires at this time, in case this process does not live that long. */
+  readonly remind?: (tx: TxView, millis: number) => void
+}
+
+/**
+ * Tells the engine that a value expires at this time of the store. This process then evicts the
+ * value soon after that time. `cause` says whether this transaction writes the value, or another process may have
+ * written it. The writer may also set a reminder for other processes, which reads nothing.
+ */
+export const scheduleEviction = (
+  tx: TxView,
+  expiring: ExpiringCollection,
+  millis: number,
+  cause: EvictionCause
+): void => {
+  const { backend, dueWork } = engineIn(tx)
+  // A store in memory ends with its process, so no other one needs a reminder.
+  if (cause === "ownWrite" && backend.capabilities.reach !== "process") expiring.remind?.(tx, millis)
+  dueWork.schedule(expiring, millis, asAttempt(tx).transaction.clock(), cause)
+}

@@ -1,0 +1,94 @@
+/** Counts transactions for the reports: each that has a name, and each other one from its first conflict on. */
+import * as Cause from "effect/Cause"
+import type * as Clock from "effect/Clock"
+import type * as Effect from "effect/Effect"
+import type * as Exit from "effect/Exit"
+import { monotonicMillis } from "../backend/StoreClock.ts"
+import { asRange } from "../core/keyNames.ts"
+import { isSystemKey } from "../core/SystemKeys.ts"
+import { typeId } from "../core/typeId.ts"
+import type { Ending, Loss } from "../transaction/kernel/Ending.ts"
+import type { Participant } from "../transaction/kernel/Participant.ts"
+import type { TransactOptions } from "../transaction/kernel/TransactOptions.ts"
+import type { Reporter } from "../transaction/reports/Reporter.ts"
+import type { OpenCall, Tally } from "../transaction/reports/Tally.ts"
+import type { RunningTransaction } from "../transaction/run/RunningTransaction.ts"
+
+/** The changed keys of one conflict that reports count. */
+const maxCountedKeys = 8
+
+interface Engine {
+  readonly reporter: Reporter | undefined
+  readonly clock: Clock.Clock
+}
+
+export class CountedCall implements Participant, OpenCall {
+  static readonly is = typeId(this, "CountedCall")
+  declare readonly tally: Tally
+  declare private readonly transaction: RunningTransaction
+  declare private readonly clock: Clock.Clock
+  /** For how many calls its time stands. If that is 0, it is not timed. */
+  declare private readonly timeWeight: number
+  private isRunning = false
+  beganMillis = 0
+
+  constructor({ clock }: Engine, transaction: RunningTransaction, tally: Tally, timeWeight: number) {
+    this.tally = tally
+    this.transaction = transaction
+    this.clock = clock
+    this.timeWeight = timeWeight
+  }
+
+  beforeBody(): undefined {
+    if (this.timeWeight === 0 || this.isRunning) return
+    this.isRunning = true
+    this.beganMillis = monotonicMillis(this.clock)
+    this.tally.enter(this)
+  }
+
+  /** A transaction that waits for a change is not slow, so its time begins anew. */
+  aroundWait(wait: Effect.Effect<void, unknown>, { _tag }: Ending): Effect.Effect<void, unknown> {
+    if (_tag !== "Wait") return wait
+    this.isRunning = false
+    this.tally.leave(this)
+    return wait
+  }
+
+  /** A transaction that was interrupted has neither a result nor a time. */
+  afterEnd(exit: Exit.Exit<unknown, unknown>): void {
+    const { isRunning, tally } = this
+    if (isRunning) tally.leave(this)
+    if (exit._tag === "Failure" && Cause.hasInterruptsOnly(exit.cause)) return
+    tally.call(exit._tag === "Failure" ? exit.cause : undefined, this.transaction.roundTrips)
+    if (isRunning) tally.time(monotonicMillis(this.clock) - this.beganMillis, this.timeWeight)
+  }
+}
+
+/** Returns what counts a named transaction. */
+export const tallyOf = ({ reporter }: Engine, { isOwn, label }: TransactOptions): Tally | undefined =>
+  label === undefined || isOwn === true ? undefined : reporter?.transaction(label)
+
+/** Counts a lost attempt. Conflicts on Weft's own keys are its normal work, and no user could prevent them. */
+export const countConflict = (engine: Engine, transaction: RunningTransaction, { keys, ranges }: Loss): void => {
+  const { reporter } = engine
+  if (reporter === undefined) return
+  const changed = [
+    ...keys.slice(0, maxCountedKeys).map(({ key }) => key),
+    ...ranges.slice(0, 1).map(({ start }) => asRange(start))
+  ]
+  const lost = changed.filter((key) => !isSystemKey(key))
+  if (lost.length > 0 && transaction.find(CountedCall.is) === undefined)
+    transaction.join(
+      new CountedCall(engine, transaction, reporter.tally("unnamed", transaction.label ?? "(no name)"), 0)
+    )
+  transaction.find(CountedCall.is)?.tally.conflict(lost)
+}
+
+/** Counts the failure of a transaction that no `CountedCall` has joined. */
+export const countFailure = (
+  { reporter }: Engine,
+  transaction: RunningTransaction,
+  cause: Cause.Cause<unknown>
+): void => {
+  if (transaction.find(CountedCall.is) === undefined) reporter?.failed(transaction.label ?? "(no name)", cause)
+}

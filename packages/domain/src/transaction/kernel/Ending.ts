@@ -1,0 +1,58 @@
+/** Why an attempt has ended without a result. `RunLoop.ts` says what follows each ending. */
+import type * as Effect from "effect/Effect"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Conflict } from "./TransactOptions.ts"
+
+/** Some of an attempt's reads. */
+export type ChangedReads = Pick<Conflict, "keys" | "ranges">
+
+/**
+ * A read differs from the store.
+ * - `Conflict`: another transaction has changed it since the attempt began.
+ * - `WrongGuess`: the attempt took it from the memory of its process, where it may have been outdated from the start.
+ *
+ * Whoever finds the difference calls it a `Conflict`. The run loop then asks whether the attempt has guessed.
+ */
+export interface Loss extends Pick<Conflict, "keys" | "ranges" | "local" | "cause"> {
+  readonly _tag: "Conflict" | "WrongGuess"
+}
+
+/** Something that Weft itself has relied on has changed. No other transaction competes with this one. */
+export interface Restart {
+  readonly _tag: "Restart"
+  /** Continues "It started over because", in the error at `maxRestarts`. */
+  readonly reason: string
+  /** Runs before the next attempt, with the services of the transaction's caller. */
+  readonly first?: Effect.Effect<void, StoreError, any> | undefined
+}
+
+/** The body has asked to wait until one of its reads changes (`Tx.retry`). */
+interface Wait {
+  readonly _tag: "Wait"
+}
+
+/** The body has done what no transaction may do. The transaction dies, even if the body has handled the failure. */
+interface Refused {
+  readonly _tag: "Refused"
+  readonly defect: Error
+}
+
+export type Ending = Loss | Restart | Wait | Refused
+
+/** The endings that hold whatever the body goes on to do. A wait is none: `Tx.orElse` or a race may find another way. */
+export type Abort = Exclude<Ending, Wait>
+
+export const conflictOn = ({ keys, ranges }: ChangedReads, local: boolean): Loss => ({
+  _tag: "Conflict",
+  keys,
+  ranges,
+  local
+})
+
+export const wait: Wait = { _tag: "Wait" }
+
+/** The store may have lost commits, and with them what this process has set up there. */
+export const newEpoch: Restart = { _tag: "Restart", reason: "the store had begun a new epoch" }
+
+/** The store has answered `TooOld`. */
+export const tooOld: Restart = { _tag: "Restart", reason: "the store no longer accepted the version that it had read" }

@@ -1,0 +1,108 @@
+/** All that the kernel needs from outside. The other folders of `transaction/` implement these interfaces. */
+import type * as Cause from "effect/Cause"
+import type * as Effect from "effect/Effect"
+import type * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
+import type { Backend } from "../../backend/Backend.ts"
+import type { Outages } from "../../backend/Outages.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Entry, Range } from "../../core/commits/Commit.ts"
+import type { JournalEntry } from "../../core/commits/Journal.ts"
+import type { Limits } from "../../core/commits/Limits.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import type { Reads } from "../../core/commits/Reads.ts"
+import type { Snapshot } from "../engine/reads/Snapshot.ts"
+import type { Attempt } from "../run/Attempt.ts"
+import type { RunningTransaction } from "../run/RunningTransaction.ts"
+import type { Loss } from "./Ending.ts"
+
+/** What all transactions of a process on one store share (`engine/`). */
+export interface EngineParts {
+  readonly reader: Reader
+  readonly committer: Committer
+  /** Returns the transaction's contender, and makes one if it has none. */
+  contenderOf(transaction: RunningTransaction): Contender
+  /** Waits until something that an attempt has read changes, or until its `wakeMillis` (`waiting/`). */
+  waitForChange(attempt: Attempt): Effect.Effect<void, StoreError>
+  /** Hears of a failure that no caller gets. */
+  noteFailure(label: string, cause: Cause.Cause<unknown>): void
+  readonly backend: Backend["Service"]
+  readonly limits: Limits
+  readonly outages: Outages
+  readonly stats: { attempts: number; waits: number }
+  /** The highest epoch that this process has seen, or -1. A store begins a new epoch if it may have lost commits. */
+  readonly epoch: number
+  /** Stands for what the process has set up in the store (`Opening`). A new epoch replaces this object. */
+  readonly opened: object
+  readonly isClosed: boolean
+  closedError(): StoreError
+  /** Returns a higher number at each call. */
+  nextStartNumber(): number
+}
+
+/** Answers the reads of an attempt, all from one state. Each method may throw `suspend` or `restart` (`signals.ts`). */
+export interface ReadSource {
+  /** Loads `entry.base`. */
+  cell(attempt: Attempt, entry: JournalEntry): void
+  /** Returns the entries of a range, without the attempt's own writes. */
+  range(attempt: Attempt, range: Range): ReadonlyArray<Entry>
+  /** Ensures that the version of a cell from a pending commit is known. */
+  awaitVersion?(attempt: Attempt, entry: JournalEntry): void
+  /** Missing if all data is in memory. */
+  prefetch?(attempt: Attempt, keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>): void
+}
+
+/** Reads from the store: `memory/` if it is in this process, else `reads/`. Only the latter has the optional methods. */
+export interface Reader extends ReadSource {
+  /** Makes the empty snapshot of the attempt after `last`. After a wrong guess, that snapshot comes from the store. */
+  openSnapshot(last: Attempt | undefined): Snapshot
+  closeSnapshot(snapshot: Snapshot): void
+  /** Fetches the first reads of an attempt, and then calls `next`. */
+  fetchFirst?<A>(attempt: Attempt, reads: Reads, next: () => Effect.Effect<A, StoreError>): Effect.Effect<A, StoreError>
+  /** Waits for the outcomes of the pending commits that an attempt has read from. Aborts it if a read was not valid. */
+  awaitDependencies?(attempt: Attempt): Effect.Effect<void, StoreError>
+  /** Whether the reads of a conflict may have been outdated before the attempt began. */
+  hasGuessed?(attempt: Attempt, conflict: Loss): boolean
+}
+
+/** Commits to the store: `memory/` in one synchronous call, `commits/` in batches. */
+export interface Committer {
+  /**
+   * Has the store validate an attempt's reads, and apply its writes if the body has succeeded. Returns `true` if the
+   * caller may get `exit`. Returns `false` if it has aborted the attempt, or had to wait and must be called again.
+   */
+  commit(attempt: Attempt, exit: Exit.Exit<unknown, unknown>): Effect.Effect<boolean, StoreError>
+}
+
+/** What a transaction holds to win against others (`contention/`). It affects speed and fairness, never correctness. */
+export interface Contender {
+  /** Whether commits that would change the transaction's reads wait for it. */
+  readonly isPrioritized: boolean
+  /** Whether it has queued for a key on which this process has recently lost to another one. */
+  readonly isContended: boolean
+  /**
+   * Waits until the next attempt should begin. Only after a `Conflict` does it ask the caller's Schedule, count the loss,
+   * or get priority. Fails if the Schedule has ended.
+   */
+  afterLoss(attempt: Attempt, loss: Loss): Effect.Effect<void, unknown>
+  /** Extends a priority to a key or a range, before a commit can change it while it is being fetched. */
+  willRead(read: Key | Range): void
+  /** Lets the transactions go on that queue for the same keys. */
+  releaseKeys(): void
+  /** Also gives up its priority. */
+  releaseAll(): void
+  /** Also forgets its losses, so that they neither earn priority nor use up the Schedule. */
+  reset(): void
+}
+
+type AnyFiber = Fiber.Fiber<unknown, unknown>
+
+/** Keeps a body from using Effect in ways that a transaction could not undo (`run/`). */
+export interface Guard {
+  /** Gives the transaction's fiber the context of the body, which has the attempt as its `Transaction`. */
+  enter(attempt: Attempt): void
+  /** Returns a failure if a fiber must not use the attempt. */
+  refuseUse(fiber: AnyFiber, attempt: Attempt): Effect.Effect<never> | undefined
+  /** Returns an error if a fiber must not make the write that it has just made. */
+  refuseWrite(fiber: AnyFiber, attempt: Attempt): StoreError | undefined
+}

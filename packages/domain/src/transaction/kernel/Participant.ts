@@ -1,0 +1,63 @@
+/**
+ * How a feature takes part in a transaction. The feature makes a *participant*, which has the hooks that it needs and its
+ * own state for that transaction. The participant joins by `RunningTransaction.join`, and stays for all attempts:
+ *
+ * - An operation lets it join at its first use: `transaction.find(Mine.is) ?? transaction.join(new Mine())`.
+ * - Whoever starts a transaction lets it join before the first attempt, or passes the option `participant`.
+ *
+ * The hooks run in the order of joining, and only for whole attempts, not for their branches. The model is the set of
+ * life-cycle handlers in ScalaSTM's `Txn`.
+ */
+import * as Effect from "effect/Effect"
+import type * as Exit from "effect/Exit"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Attempt } from "../run/Attempt.ts"
+import type { Ending, Loss, Restart } from "./Ending.ts"
+
+/** Work in an attempt, by `Attempt.perform`. Its failure counts as that of the body. `undefined` if there is none. */
+export type Work = Effect.Effect<void, StoreError> | undefined
+
+export interface Participant {
+  /** An attempt begins. This is also the place to forget what belonged to the attempt before. */
+  beforeBody?(attempt: Attempt): Work
+  /** The body has returned, failed or asked to wait. After any work, all participants are asked again. */
+  afterBody?(attempt: Attempt): Work
+  /**
+   * The attempt is about to commit. Unless it `isWriting`, it only returns its result or error. This hook may add to the
+   * read set, or call `attempt.abort`. It runs again if the commit had to wait.
+   */
+  beforeCommit?(attempt: Attempt, isWriting: boolean): void
+  /** A read has changed. If the participant has added that read itself, it may turn the conflict into a restart. */
+  onConflict?(conflict: Loss): Restart | undefined
+  /** Wraps all that the transaction does between an ending and its next attempt. */
+  aroundWait?(wait: Effect.Effect<void, unknown>, ending: Ending): Effect.Effect<void, unknown>
+  /** The transaction has ended, in whatever way. */
+  afterEnd?(exit: Exit.Exit<unknown, unknown>): void
+}
+
+const inOrder = (first: Work, second: Work): Work =>
+  first === undefined || second === undefined ? (first ?? second) : Effect.andThen(first, second)
+
+export const workBeforeBody = (attempt: Attempt): Work => {
+  const { participants } = attempt.transaction
+  let work: Work
+  for (let i = 0; i < participants.length; i++) work = inOrder(work, participants[i]!.beforeBody?.(attempt))
+  return work
+}
+
+export const workAfterBody = (attempt: Attempt): Work => {
+  if (!attempt.active || attempt.ending !== undefined) return undefined
+  const { participants } = attempt.transaction
+  let work: Work
+  for (let i = 0; i < participants.length; i++) work = inOrder(work, participants[i]!.afterBody?.(attempt))
+  return work
+}
+
+/** Makes the checks that precede every commit, whoever sends it. Returns whether the attempt may commit. */
+export const mayCommit = (attempt: Attempt, isWriting: boolean): boolean => {
+  const { participants } = attempt.transaction
+  if (isWriting) attempt.checkEpoch()
+  for (let i = 0; i < participants.length && attempt.ending === undefined; i++)
+    participants[i]!.beforeCommit?.(attempt, isWriting)
+  return attempt.ending === undefined
+}

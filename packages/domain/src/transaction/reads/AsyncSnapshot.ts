@@ -1,0 +1,53 @@
+/** The snapshot of an attempt on a store that answers asynchronously, with all that the reader keeps for that attempt. */
+import type { Range } from "../../core/commits/Commit.ts"
+import type { Version } from "../../core/commits/Version.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import type { Fetch } from "../engine/reads/Fetch.ts"
+import { Fetched } from "../engine/reads/Fetched.ts"
+import { Snapshot } from "../engine/reads/Snapshot.ts"
+import type { Attempt } from "../run/Attempt.ts"
+
+export class AsyncSnapshot extends Snapshot {
+  /** The one request to the store that the attempt's fibers are filling or waiting for. */
+  fetch: Fetch | undefined = undefined
+  /**
+   * The first ranges that the attempt has read, as it asked for them, so that a retry can fetch them ahead. The journal
+   * can't serve for that: it has only the parts that were returned, without their limits.
+   */
+  rangesAsked: Array<Range> | undefined = undefined
+  /** Positions of the pending commits that the attempt has waited for, because it could not read their writes. */
+  awaitedCommits: Set<number> | undefined = undefined
+  /** Whether the attempt's first read goes to the store even if this process has the data in memory. */
+  distrustsCache = false
+  /** Whether the read set has cells or ranges that came neither from the store nor from its cache (`guesses.ts`). */
+  hasAssumptions = false
+  /** The monotonic time before the first read, in milliseconds. The snapshot is no older. */
+  firstReadMillis: number | undefined = undefined
+  private ownFetched: Fetched | undefined = undefined
+
+  /**
+   * The data that was fetched for this snapshot. A move over foreign commits drops what they may have changed, so only
+   * commits of this process can have outdated the rest.
+   */
+  get fetched(): Fetched {
+    return (this.ownFetched ??= new Fetched())
+  }
+
+  /** Like `fetched`, but `undefined` if the attempt has never needed the store. */
+  get fetchedIfAny(): Fetched | undefined {
+    return this.ownFetched
+  }
+
+  /** `changed` are the keys that differ from the previous version. If they are not given, all fetched data is dropped. */
+  override moveToStored(version: Version, position: number, changed?: ReadonlyArray<Key>): void {
+    super.moveToStored(version, position)
+    this.ownFetched?.invalidate(changed)
+  }
+}
+
+/** An attempt whose snapshot `AsyncReader` has opened. */
+export interface AsyncAttempt extends Attempt {
+  readonly snapshot: AsyncSnapshot
+}
+
+export const isAsync = (attempt: Attempt): attempt is AsyncAttempt => attempt.engine.reader.prefetch !== undefined

@@ -1,0 +1,71 @@
+/**
+ * Lets an operation guess what the store has, which saves the round trip of a read. The guess joins the read set, so the
+ * commit validates it. A wrong one costs an attempt, but is no conflict. Only a first attempt guesses, and none on a
+ * store in memory.
+ */
+import type { Cell, Range } from "../../core/commits/Commit.ts"
+import { JournalEntry, WriteKind } from "../../core/commits/JournalEntry.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import type { Value } from "../../core/values/Value.ts"
+import type { AsyncReader } from "../engine/AsyncReader.ts"
+import { asAttempt, type Attempt } from "../run/Attempt.ts"
+import type { TxView } from "../run/TxView.ts"
+import { type AsyncAttempt, isAsync } from "./AsyncSnapshot.ts"
+
+/** The maximum number of keys that an engine remembers for `getUsuallyAbsent`. */
+const maxAbsentKeys = 65_536
+
+export const mayGuess = (attempt: Attempt): attempt is AsyncAttempt =>
+  isAsync(attempt) && attempt.parent === undefined && attempt.transaction.number === 1
+
+// The cast is right, because no other reader opens such a snapshot.
+const readerOf = ({ engine }: AsyncAttempt) => engine.reader as AsyncReader
+
+/** Returns a cell that was read, for a later `assume`. Never waits: `undefined` if it came from a pending commit. */
+export const acknowledgedCell = (tx: TxView, key: Key): Cell | undefined => {
+  const entry = asAttempt(tx).root.journal.find(key)
+  return entry?.dependsOn === undefined ? entry?.base : undefined
+}
+
+/**
+ * Guesses that a cell is as this process last saw it, so that a `get` of that key needs no round trip. This is only for
+ * operations that write, and that are a transaction of their own.
+ */
+export const assume = (tx: TxView, key: Key, cell: Cell | undefined): void => {
+  const attempt = asAttempt(tx)
+  if (!mayGuess(attempt)) return
+  const { journal, snapshot } = attempt
+  // If the operation runs again after a fetch, its journal entries still exist, but `rollback` has cleared their cells.
+  const entry = journal.find(key) ?? journal.addEntry(new JournalEntry(key))
+  if (entry.known || entry.kind !== WriteKind.none) return
+  entry.base = cell
+  entry.known = true
+  snapshot.hasAssumptions = true
+}
+
+/** Like `assume`, for empty ranges. Returns `false` if the operation must read them instead, also where that is cheap. */
+export const assumeEmpty = (tx: TxView, ranges: ReadonlyArray<Range>): boolean => {
+  const attempt = asAttempt(tx)
+  if (!mayGuess(attempt) || attempt.engine.backend.capabilities.reach === "host") return false
+  if (ranges.some(({ end, start }) => readerOf(attempt).speculativeReads.isWritten(start, end))) return false
+  for (const { end, start } of ranges) attempt.journal.addRange({ start, end, entries: [], isAssumed: true })
+  attempt.snapshot.hasAssumptions = true
+  return true
+}
+
+/**
+ * Like `get`, for a key that in most stores never exists. If the key was absent the last time, this assumes that it
+ * still is, and costs no round trip. Only the commit checks that assumption. So the result may decide what is
+ * written, but nothing that the caller sees.
+ */
+export const getUsuallyAbsent = (tx: TxView, key: Key): Value | undefined => {
+  const { root } = asAttempt(tx)
+  if (!isAsync(root)) return tx.get(key)
+  const { journal } = root
+  const { absentKeys } = readerOf(root)
+  if (mayGuess(root) && absentKeys.has(key) && journal.find(key)?.read !== true) journal.addRead(key, undefined)
+  const value = tx.get(key)
+  if (value !== undefined || absentKeys.size >= maxAbsentKeys) absentKeys.delete(key)
+  else absentKeys.add(key)
+  return value
+}

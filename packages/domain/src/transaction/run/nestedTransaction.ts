@@ -1,0 +1,30 @@
+/** Runs a transaction inside another one. Each of its options holds, or is refused. */
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
+import type { TransactOptions } from "../kernel/TransactOptions.ts"
+import type { Attempt } from "./Attempt.ts"
+import { branch } from "./branch.ts"
+import { engineIn } from "../engine/Engine.ts"
+import { NestedLimits } from "./NestedLimits.ts"
+
+type AnyEffect = Effect.Effect<any, any, any>
+
+export const nestedTransaction = (
+  self: AnyEffect,
+  parent: Attempt,
+  fiber: Fiber.Fiber<any, any>,
+  options: TransactOptions
+): AnyEffect => {
+  const { transaction } = parent
+  if (options.isExclusive === true && transaction.options.isExclusive !== true)
+    return Exit.die(
+      new Error(
+        "Store.runLocked can't stop other writers inside a transaction that has begun. Put it around the outermost transaction."
+      )
+    )
+  if (options.escalate !== undefined) engineIn(parent).contenderOf(transaction).noteEscalate(options.escalate)
+  if (options.retry === undefined && options.timeout === undefined) return branch(self, parent, fiber)
+  const limits = transaction.find(NestedLimits.is) ?? transaction.join(new NestedLimits(transaction))
+  return Effect.flatMap(limits.limit(self, options), (limited) => branch(limited, parent, fiber))
+}

@@ -1,0 +1,28 @@
+/** What an operation that may wait can know and ask for, beyond `retry`. */
+import { engineIn } from "../engine/Engine.ts"
+import { QueuedWait } from "../engine/WaitQueues.ts"
+import { asAttempt } from "./Attempt.ts"
+import { fencesOf } from "./LockFences.ts"
+import { retry, type TxView } from "./TxView.ts"
+
+/** Whether the attempt before this one waited for a change (`retry`). */
+export const isAfterWait = (tx: TxView): boolean => asAttempt(tx).transaction.lastEnding?._tag === "Wait"
+
+/** Whether the transaction may wait after this operation. If not, the operation need not read a time for `wakeAt`. */
+export const mayWait = (tx: TxView): boolean => !asAttempt(tx).transaction.isOneOperation
+
+/**
+ * Waits like `retry`, in a queue of all operations with the same `waitsFor`, such as all takers of one collection.
+ * Waking them all for a single item would only make them conflict. So if the operation is a transaction of its own, a
+ * change wakes only the first operation in the queue. The next is woken when the first has succeeded.
+ */
+export const waitInQueue = (tx: TxView, waitsFor: object): never => {
+  const { transaction } = asAttempt(tx)
+  const engine = engineIn(tx)
+  // In a wait queue, a transaction sees no change until it is the first. A body of several operations may also wait for
+  // something else, and a transaction under a lock must notice the loss of the lock.
+  const mayQueue = transaction.isOneOperation && fencesOf(transaction.context, engine).length === 0
+  if (mayQueue && transaction.find(QueuedWait.is) === undefined)
+    transaction.join(new QueuedWait(engine.waitQueues, waitsFor))
+  throw retry
+}
