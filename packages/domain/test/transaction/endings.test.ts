@@ -23,7 +23,7 @@ const twoProcesses = Effect.gen(function* () {
   const server = MemoryBackend.make()
   const open = farStore(server)
   const [own, other] = [yield* open({ hasCache: true }), yield* open()]
-  yield* own.run(Effect.all([accounts.set("ada", 0), Effect.sleep(50), accounts.get("ada")]))
+  yield* own.run(Effect.all([accounts.set("ada", 0), Effect.sleep(50), accounts.update("ada", () => 0)]))
   yield* other.run(accounts.get("ada"))
   const reasons: Array<string> = []
   const note = Effect.map(Tx.attempt, ({ reason = "first" }) => void reasons.push(reason))
@@ -71,7 +71,7 @@ it("a new epoch and a new index are no conflicts", () =>
     })
     yield* other.run(indexed.set("bob", 5))
     yield* own.run(Tx.transactWith(deposit, never))
-    expect(yield* other.run(Tx.transactWith(indexed.indexes.sum.get(2), never))).toHaveLength(1)
+    expect(yield* other.run(Tx.transactWith(indexed.by.sum.get(2), never))).toHaveLength(1)
   }))
 
 it("only one loss passes as a wrong guess, and the Schedule counts the others from 1", () =>

@@ -94,8 +94,8 @@ const engineOf = (store: ModelStore): Engine =>
 
 const transactionAt = (store: ModelStore, nowMillis: number): RunningTransaction => {
   const clock = () => ({ currentTimeMillisUnsafe: () => nowMillis })
-  // An attempt uses only these two fields of its transaction.
-  return { engine: engineOf(store), clock } as unknown as RunningTransaction
+  // An attempt uses only these members of its transaction. The model has no run loop, so no participant is called.
+  return { engine: engineOf(store), clock, find: () => undefined, join: () => {} } as unknown as RunningTransaction
 }
 
 /** Runs an operation on a store. `nowMillis` is its wall clock. */
