@@ -7,7 +7,7 @@ import { ask, serverOf } from "../../packages/backends/test/redis/support.ts"
 import { withRedis } from "../../packages/backends/test/services/onRedis.ts"
 
 withRedis("a move from a Redis that keeps only snapshots", () =>
-  it.live("warns, and its fence survives a crash", () =>
+  it.live("needs force for a target without a disk, warns, and its fence survives a crash", () =>
     Effect.gen(function* () {
       const [old, next] = [yield* serverOf({ save: "3600 1" }), yield* serverOf()]
       const [from, to] = [RedisBackend.layer({ url: old.url }), RedisBackend.layer({ url: next.url })]
@@ -15,9 +15,13 @@ withRedis("a move from a Redis that keeps only snapshots", () =>
       yield* visit
       yield* ask(old, "SAVE")
 
+      const refusal = yield* Effect.flip(Move.run({ from, to, name: "next" }))
+      assert.deepInclude(refusal.reason, { code: "NeedsForce" })
+      assert.include(refusal.message, "keeps nothing on a disk")
+
       const lines: Array<string> = []
       const logger = Logger.layer([Logger.make(({ message }) => lines.push(String(message)))])
-      yield* Effect.provide(Move.run({ from, to, name: "next" }), logger)
+      yield* Effect.provide(Move.run({ from, to, name: "next", force: true }), logger)
       assert.include(lines.join(), "the fence of this move")
       // A server that saves nothing gets no file, which it would load at its next start.
       assert.include(yield* ask(next, "INFO", "persistence"), "rdb_saves:0")
@@ -28,6 +32,8 @@ withRedis("a move from a Redis that keeps only snapshots", () =>
       })
       yield* Effect.promise(() => old.stop().then(() => old.start()))
       assert.include((yield* Effect.flip(visit)).message, 'The store has moved to "next"')
+      // Snapshots are enough for a target.
+      yield* Move.run({ from: to, to: from, name: "old" })
     })
   )
 )

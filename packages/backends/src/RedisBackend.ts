@@ -145,6 +145,7 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
     capabilities: {
       name: "redis",
       warning: settings.warnings.join(" ") || undefined,
+      isDiskless: settings.isDiskless,
       get durability() {
         return connection.health.isDurable ? ("disk" as const) : ("memory" as const)
       },

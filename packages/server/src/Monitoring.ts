@@ -35,6 +35,7 @@ import { checkPort, portProblem } from "./serve/net/listen.ts"
 import { layerForwarding } from "./serve/store/layerForwarding.ts"
 import { defaultHttpPort } from "./protocol/address.ts"
 import { RecentSpans } from "./monitoring/recentSpans.ts"
+import { watchWrites } from "./monitoring/writeProblems.ts"
 
 /** The port that the guide uses for `weft serve --http-port`. */
 export const defaultPort = defaultHttpPort
@@ -99,9 +100,15 @@ export const layerTraces: Layer.Layer<never> = Layer.effectContext(
 
 const routes = HttpRouter.use(
   Effect.fnUntraced(function* (router) {
-    const health = yield* healthOf
+    const writeProblems = yield* watchWrites
+    const health = yield* healthOf(writeProblems)
+    // A server whose store only reads is ready, so this tries no write.
+    const readiness = yield* healthOf(Effect.succeed([]))
     const spans = yield* Spans
-    const measure = Effect.all([yield* jobGauges, yield* problemGauges], { concurrency: 2, discard: true })
+    const measure = Effect.all([yield* jobGauges, yield* problemGauges(writeProblems)], {
+      concurrency: 2,
+      discard: true
+    })
     const json = (body: unknown, isGood = true) => HttpServerResponse.jsonUnsafe(body, { status: isGood ? 200 : 503 })
     yield* router.add(
       "GET",
@@ -111,7 +118,7 @@ const routes = HttpRouter.use(
     yield* router.add(
       "GET",
       "/readyz",
-      Effect.map(health, ({ status }) => json({ ready: status !== "unavailable" }, status !== "unavailable"))
+      Effect.map(readiness, ({ status }) => json({ ready: status !== "unavailable" }, status !== "unavailable"))
     )
     yield* router.add(
       "GET",
@@ -122,7 +129,7 @@ const routes = HttpRouter.use(
       "GET",
       "/metrics",
       // Asking for the health brings the metrics of the cluster up to date.
-      Effect.map(Effect.andThen(health, metricsWithoutKeys(measure)), (text) =>
+      Effect.map(Effect.andThen(readiness, metricsWithoutKeys(measure)), (text) =>
         HttpServerResponse.text(text, { contentType: "text/plain; version=0.0.4; charset=utf-8" })
       )
     )

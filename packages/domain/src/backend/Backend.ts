@@ -86,6 +86,10 @@ export interface Capabilities {
    * a store of your own: `Store.layer` then does both.
    */
   readonly followsMoves?: boolean | undefined
+  /** The name of the store's place, once this backend has followed it away from its own address. */
+  readonly movedTo?: string | undefined
+  /** Whether the store's server is known to keep nothing on a disk. A store moves there only if forced. */
+  readonly isDiskless?: boolean | undefined
 }
 
 export type { ChangesRequest, Limits, ReadReply, ReadRequest }

@@ -44,6 +44,8 @@ export interface Fence extends Ids {
   readonly state: "idle" | "copying" | "fenced" | "moved"
   /** What the configuration of the processes calls the target. */
   readonly name: string
+  /** If the store returns to a place, the mover that has taken it away from there. */
+  readonly undoes?: string | undefined
 }
 
 export interface Claim extends Ids {

@@ -85,6 +85,8 @@ const pagesOf = (backend: Reads, ranges: ReadonlyArray<KeySpan>) => {
 /** The content of a range at `version`: its `rows`, except for the keys in `changed`, which have the cells given there. */
 export interface Scanned<A> {
   readonly version: Version
+  /** The time before the last page. By a later one, a row that was renewed after `version` would seem to have expired. */
+  readonly nowMillis: number
   readonly rows: ReadonlyArray<A>
   readonly changed: ReadonlyMap<Key, Cell | undefined>
 }
@@ -96,11 +98,13 @@ export interface Scanned<A> {
 export const scanToEnd = <A, R>(
   backend: Reads,
   span: KeySpan,
+  now: Effect.Effect<number>,
   convert: (entries: ReadonlyArray<Entry>, version: Version) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
 ): Effect.Effect<Scanned<A> | undefined, StoreError, R> =>
   Effect.gen(function* () {
     const read = pagesOf(backend, [span])
     const start: ScanPosition = { range: 0, from: span.start }
+    let nowMillis = yield* now
     const first = yield* read(start)
     const changed = new Map<Key, Cell | undefined>()
     let next = first.next
@@ -111,6 +115,7 @@ export const scanToEnd = <A, R>(
     const pages = [yield* convert(first.ranges[0]!, first.version)]
     let newest = first.version
     while (next !== undefined && changes.error === undefined) {
+      nowMillis = yield* now
       const page: PageReply = yield* read(next)
       // A store that lags, or has lost commits, may answer from before the first page. No change would correct that page.
       if (page.version < first.version) return undefined
@@ -120,7 +125,7 @@ export const scanToEnd = <A, R>(
     }
     yield* next === undefined ? changes.waitUntilKnown(newest) : Effect.fail(changes.error!)
     if (following !== undefined) yield* Fiber.interrupt(following)
-    return { version: changes.version, rows: pages.flat(), changed }
+    return { version: changes.version, nowMillis, rows: pages.flat(), changed }
   }).pipe(
     Effect.scoped,
     Effect.catchIf(

@@ -17,11 +17,11 @@ it.effect("a scan gives up if a later page is older than its first one", () =>
     const fill = numbers.setMany(Array.makeBy(1_500, (n) => [n, n] as const))
     yield* (yield* openProcess(lagging)).run(fill)
     yield* (yield* openProcess(current)).run(Effect.andThen(fill, numbers.remove(1_499)))
-    assert.isDefined(yield* scanToEnd(current, span, Effect.succeed))
+    assert.isDefined(yield* scanToEnd(current, span, Effect.succeed(0), Effect.succeed))
 
     let reads = 0
     const read: typeof current.read = (request) => (reads++ === 0 ? current : lagging).read(request)
-    const scanned = yield* scanToEnd({ ...current, read }, span, Effect.succeed)
+    const scanned = yield* scanToEnd({ ...current, read }, span, Effect.succeed(0), Effect.succeed)
     assert.deepStrictEqual([reads, scanned?.version], [2, undefined])
   })
 )

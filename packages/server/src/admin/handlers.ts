@@ -16,6 +16,7 @@ import type { Identity } from "../auth/Authenticator.ts"
 import { noRights } from "../auth/needs.ts"
 import { rights } from "../auth/Rights.ts"
 import { healthOf } from "../monitoring/health.ts"
+import { watchWrites } from "../monitoring/writeProblems.ts"
 import { AdminRpcs, maxRows, pageRows } from "../protocol/AdminRpcs.ts"
 import { partsOf } from "./contents.ts"
 import { diskProblems } from "./disk.ts"
@@ -39,7 +40,7 @@ export const makeShared = Effect.fnUntraced(function* (file: string | undefined)
   // A spread would lose the name `Insight`, and the build can't name the types of its fields.
   return Object.assign(yield* makeInsight, {
     storeName: (yield* Backend).capabilities.name,
-    storeProblems: Effect.zipWith(yield* healthOf, diskProblems(file), ({ problems }, ofDisk) => [
+    storeProblems: Effect.zipWith(yield* healthOf(yield* watchWrites), diskProblems(file), ({ problems }, ofDisk) => [
       ...problems,
       ...ofDisk
     ]),

@@ -11,21 +11,22 @@ import { makeInsight, statusOf } from "./status.ts"
 import { administrator, withoutPatterns } from "./Viewer.ts"
 import { OfferedNames } from "../auth/rawStore.ts"
 import { cachedMeasurement } from "./jobGauges.ts"
+import type { WriteProblems } from "../monitoring/writeProblems.ts"
 
 const problems = Metric.gauge("weft_problems", { description: "Problems of a kind that the web page lists" })
 
 const isMeasured = Metric.gauge("weft_problems_measured", { description: "1 if the store could be checked, else 0" })
 
 /**
- * Gives an effect that sets the gauges, in the registry of whoever runs it. The store's own problems are left out. They
- * have metrics that are there also if it does not answer.
+ * Gives an effect that sets the gauges, in the registry of whoever runs it. Of the store's own problems, it counts only
+ * refused writes. The others have metrics that are there also if it does not answer.
  */
-export const problemGauges = Effect.gen(function* () {
+export const problemGauges = Effect.fnUntraced(function* (writeProblems: WriteProblems) {
   const layer = Store.layer(Layer.succeed(Backend, yield* Backend), { reportMillis: 0 })
   const inStore = Effect.provideService(Store, Context.get(yield* Layer.build(layer), Store))
   const [insight, lostWorkers, offered] = [yield* inStore(makeInsight), yield* watchWorkers, yield* OfferedNames]
-  const read = Effect.flatMap(withoutPatterns(Catalog.list), (entries) =>
-    statusOf(administrator, entries, [], lostWorkers, insight)
+  const read = Effect.flatMap(Effect.all([withoutPatterns(Catalog.list), writeProblems]), ([entries, ofStore]) =>
+    statusOf(administrator, entries, ofStore, lostWorkers, insight)
   )
   const cached = yield* cachedMeasurement(inStore(read))
   return Effect.gen(function* () {

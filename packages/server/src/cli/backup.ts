@@ -92,12 +92,16 @@ export const backup = Command.make(
     isCorrupted: toggle(
       "corrupted",
       "Saves what can still be read of a corrupt file store. No process may have it open"
+    ),
+    force: toggle(
+      "force",
+      "Copies the old place of a store that has moved, as it was then. For a new place that is lost"
     )
   },
-  ({ isCorrupted, json, to, ...options }) =>
+  ({ force, isCorrupted, json, to, ...options }) =>
     Effect.gen(function* () {
       const salvaged = yield* sourceOf(options.store, to, isCorrupted)
-      const copy = Backup.toFile(to, { onProgress: yield* showProgress() })
+      const copy = Backup.toFile(to, { force, onProgress: yield* showProgress() })
       return yield* salvaged === undefined
         ? onStore(options, copy)
         : Effect.provide(copy, Store.layer(salvaged, { reportMillis: 0 }))
@@ -108,6 +112,10 @@ export const backup = Command.make(
         records > 0 ? Effect.void : Console.error(`The backup is empty. ${checkAddress}`)
       ),
       (self) => showFileError(self, () => "No backup was made"),
+      Effect.catchIf(
+        (error) => hasCode(error, "Moved"),
+        ({ message }) => refuse(`${message} If the new place is lost, add --force to copy the old one.`)
+      ),
       showStoreError
     )
 ).pipe(Command.withDescription("Copies a whole store of any kind into a new file, also while it is in use"))

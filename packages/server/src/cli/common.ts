@@ -18,6 +18,7 @@ import * as Backends from "@weft/backends/Backends"
 import type * as FileBackend from "@weft/backends/FileBackend"
 import { FileMode, splitAddress } from "@weft/backends/Settings"
 import { Store } from "@weft/domain"
+import { refuseIfMoved } from "@weft/domain/internal"
 import { StoreError } from "@weft/domain/StoreError"
 import { defaultPort } from "../protocol/address.ts"
 import * as RemoteStore from "../RemoteStore.ts"
@@ -157,6 +158,9 @@ export const onStore = Effect.fnUntraced(function* <A, E, R>(target: Target, sel
     opened
   )
 })
+
+/** Precedes a command that destroys data. Such a command acts only on the place that it names, and follows no move. */
+export const onlyInNamedPlace = refuseIfMoved(Store)
 
 /** The message of a store's error for somebody who can't call `Store.outcome`. */
 const messageOf = ({ reason }: StoreError): string =>

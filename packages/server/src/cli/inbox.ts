@@ -5,7 +5,7 @@ import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import { InspectInbox } from "@weft/domain/internal"
-import { inStore, NothingThere, refuse, target } from "./common.ts"
+import { inStore, NothingThere, onlyInNamedPlace, refuse, target } from "./common.ts"
 import { limit, optional, printPage, toggle } from "./flags.ts"
 import { printRows, type Row } from "./output.ts"
 
@@ -39,6 +39,7 @@ const remove = Command.make(
   Effect.fnUntraced(function* ({ all, id, json, queue, refused }) {
     if (all === (refused || Option.isSome(id)))
       return yield* refuse("Nothing was removed. Say which jobs: with --id or --refused, or else with --all.")
+    yield* onlyInNamedPlace
     const state = refused ? "refused" : undefined
     const removed = yield* InspectInbox.remove(queue, { id: Option.getOrUndefined(id), state })
     if (removed === 0) return yield* new NothingThere({ message: `The inbox has no such job for ${queue}.` })

@@ -12,7 +12,7 @@ import * as Catalog from "@weft/domain/Catalog"
 import { findEntries } from "../admin/maps.ts"
 import { Entry, rights } from "../Rights.ts"
 import { fromText, name, open, toJson, writable } from "./collections.ts"
-import { inStore, NothingThere, onStore, refuse, showStoreError, target } from "./common.ts"
+import { inStore, NothingThere, onlyInNamedPlace, onStore, refuse, showStoreError, target } from "./common.ts"
 import { duration, optional, toggle } from "./flags.ts"
 import { printRows, type Row, textOf } from "./output.ts"
 
@@ -65,6 +65,7 @@ export const remove = Command.make(
   "delete",
   { ...target, name, keys: key.pipe(Argument.atLeast(1)) },
   Effect.fnUntraced(function* ({ keys, name }) {
+    yield* onlyInNamedPlace
     const { handle, key } = yield* open(name, "DMap")
     const removed = yield* handle.removeMany(yield* Effect.forEach(keys, (each) => fromText("key", key, each)))
     if (removed === 0) return yield* new NothingThere({ message: `${name} had none of these.` })
@@ -102,6 +103,7 @@ export const indexes = Command.make(
   },
   Effect.fnUntraced(function* ({ drop, json, name }) {
     const id = Option.getOrUndefined(drop)
+    if (id !== undefined) yield* onlyInNamedPlace
     const { handle } = yield* open(name, "DMap")
     const found = yield* id === undefined ? DMap.storedIndexes(handle) : DMap.dropUnusedIndexes(handle, { id })
     if (id !== undefined && found.length === 0)

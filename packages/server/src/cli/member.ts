@@ -13,7 +13,16 @@ import { Store } from "@weft/domain/Store"
 import * as Members from "../Members.ts"
 import * as RemoteStore from "../RemoteStore.ts"
 import { readable } from "./collections.ts"
-import { checkAddress, connectionTo, onStore, refuse, showStoreError, target, type Target } from "./common.ts"
+import {
+  checkAddress,
+  connectionTo,
+  onlyInNamedPlace,
+  onStore,
+  refuse,
+  showStoreError,
+  target,
+  type Target
+} from "./common.ts"
 import { json, optional, toggle } from "./flags.ts"
 import { printRows } from "./output.ts"
 
@@ -116,6 +125,7 @@ const recover = Command.make(
 
 const raiseEpoch = Command.make("raise-epoch", target, (options) => {
   const raise = Effect.gen(function* () {
+    yield* onlyInNamedPlace
     yield* Backup.raiseEpoch()
     const { version } = yield* (yield* Store).engine.backend.read({ keys: [], ranges: [] })
     yield* printRows(options.json, [{ epoch: epochOf(version) }])

@@ -64,7 +64,7 @@ export const move = Command.make(
     ),
     force: toggle(
       "force",
-      "Also moves if a process can't follow, a cell barely fits, or your own SQL shares transactions with the store"
+      "Also moves if a process can't follow, a cell barely fits, the new place has no disk, or your own SQL shares transactions with the store"
     ),
     cancel: toggle("cancel", "Undoes a move that is not complete, and empties the new place"),
     ...credentials,

@@ -17,6 +17,7 @@ import * as Processes from "../admin/processes.ts"
 import { statusOf } from "../admin/status.ts"
 import { administrator } from "../admin/Viewer.ts"
 import * as Members from "../Members.ts"
+import { writeProblemsOf } from "../monitoring/writeProblems.ts"
 import { problemLine } from "../protocol/problemLine.ts"
 import * as RemoteStore from "../RemoteStore.ts"
 import { readable } from "./collections.ts"
@@ -113,8 +114,10 @@ export const problems = Command.make(
       const cluster = isCluster ? yield* clusterAt(server) : undefined
       const ofDisk = yield* diskProblems(fileOf(options.store)?.path)
       const entries = yield* readable
+      const ofWrites = yield* Effect.flatten(writeProblemsOf((yield* Store).engine.backend))
+      const ofStore = [...ofWrites, ...(cluster?.problems ?? ofDisk)]
       // The server checks the rights, so this process need not.
-      const status = yield* statusOf(administrator, entries, cluster?.problems ?? ofDisk, awaitWorkers)
+      const status = yield* statusOf(administrator, entries, ofStore, awaitWorkers)
       return { found: status.problems, isEmpty: entries.length === 0 }
     })
     const { found, isEmpty } = yield* onStore(options, read)

@@ -11,7 +11,7 @@ import { cut, dateOf } from "../admin/columns.ts"
 import { byIdOrKey, executionDetail, executionsIn } from "../admin/workflows.ts"
 import { type Execution, type ExecutionDetail, type ExecutionEvent, ExecutionState } from "../protocol/AdminAnswers.ts"
 import { readable } from "./collections.ts"
-import { inStore, NothingThere, refuse, target } from "./common.ts"
+import { inStore, NothingThere, onlyInNamedPlace, refuse, target } from "./common.ts"
 import { limit, optional, printPage, toggle } from "./flags.ts"
 import { printRows, printValue, type Row, table, textOf } from "./output.ts"
 
@@ -161,6 +161,7 @@ const interrupt = Command.make(
     force: toggle("force", "Ends them at once, without a worker. Runs no compensation, and lists those that are owed")
   },
   Effect.fnUntraced(function* ({ executions, force, json, name }) {
+    yield* onlyInNamedPlace
     yield* change(yield* open(name), executions, force ? "abort" : "interrupt", json)
   }, inStore)
 ).pipe(Command.withDescription("Lets executions run their compensations and end. Prints their ids"))

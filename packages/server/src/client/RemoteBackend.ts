@@ -116,6 +116,7 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
     return Effect.map(open(), (opened) => {
       capabilities.limits = opened.limits
       capabilities.reads = opened.reads
+      capabilities.movedTo = opened.movedTo
       epoch = epochOf(response.version)
       return response
     })

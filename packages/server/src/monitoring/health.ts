@@ -11,6 +11,7 @@ import { Backend } from "@weft/domain/Backend"
 import * as Version from "@weft/domain/core/commits/Version"
 import { lastRefusal } from "./withMetrics.ts"
 import { problemsOf } from "./problems.ts"
+import type { WriteProblems } from "./writeProblems.ts"
 
 /** Time in which the store must answer, in milliseconds. */
 const answerMillis = 2_000
@@ -46,7 +47,9 @@ interface Node {
 }
 
 /** Gives an effect that asks the store of the context. */
-export const healthOf: Effect.Effect<Effect.Effect<Health>, never, Backend> = Effect.gen(function* () {
+export const healthOf = Effect.fnUntraced(function* (
+  writeProblems: WriteProblems
+): Effect.fn.Return<Effect.Effect<Health>, never, Backend> {
   const backend = yield* Backend
   const replica = yield* Effect.serviceOption(Replica)
   const started = yield* Clock.currentTimeMillis
@@ -66,9 +69,11 @@ export const healthOf: Effect.Effect<Effect.Effect<Health>, never, Backend> = Ef
     const now = yield* Clock.currentTimeMillis
     // Later, nobody knows whether it still does. So a short failure does not alarm people for as long as nothing is written.
     const refuses = now / 1000 - refusedSeconds < refusalSeconds
+    const ofProbe = isThere ? yield* writeProblems : []
     const problems = [
       ...(isThere ? [] : [`The store does not answer: ${version}`]),
-      ...(isThere && refuses
+      ...ofProbe,
+      ...(isThere && refuses && ofProbe.length === 0
         ? ["The store refuses commits, for example because its disk is full. The log of the server says why"]
         : []),
       ...(node?.problems ?? [])

@@ -190,7 +190,9 @@ const StoreCapabilities = wire<
     identity: Schema.optional(Schema.String),
     warning: Schema.optional(Schema.String),
     hasInbox: Schema.optional(Schema.Boolean),
-    user: Schema.optional(Schema.String)
+    user: Schema.optional(Schema.String),
+    movedTo: Schema.optional(Schema.String),
+    isDiskless: Schema.optional(Schema.Boolean)
   })
 )
 

@@ -68,14 +68,15 @@ const maxIdleMillis = 60_000
 const spareMillis = 10_000
 
 const sessionSql = `select pg_backend_pid() as pid, current_setting('transaction_isolation') as isolation,
-  current_setting('transaction_read_only') as read_only, current_setting('fsync') as fsync`
+  pg_is_in_recovery() as is_standby, current_setting('fsync') as fsync`
 
+/** A standby may lack commits, so it must not even answer reads. A primary that is set to read-only has them all. */
 const inspect = ({ driver, tag, watched }: Connection): Effect.Effect<Session, CallFailed> =>
   watched(driver.query(tag + sessionSql, [], false)).pipe(
     Effect.mapError((error) => callFailed(error, false)),
     Effect.flatMap(({ rows: [row = {}] }) =>
-      row["read_only"] === "on"
-        ? Effect.fail(new CallFailed({ kind: "standby", message: "it is a standby, or read-only", mayHaveRun: false }))
+      row["is_standby"] === true
+        ? Effect.fail(new CallFailed({ kind: "standby", message: "it is a standby", mayHaveRun: false }))
         : Effect.succeed({
             // A pooler makes up the number that it gives its clients.
             isDirect: row["pid"] === driver.processId,

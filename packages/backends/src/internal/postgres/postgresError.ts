@@ -32,12 +32,19 @@ export class CallFailed extends Data.TaggedError("CallFailed")<{
 const incompleteMillis = 2000
 
 /**
+ * A switchover makes the old primary read-only for a moment, and a full disk for hours. Reads of a process may wait behind
+ * its writes, so these fail after this time, in milliseconds.
+ */
+const readOnlyMillis = 5000
+
+/**
  * For how long other attempts may succeed, in milliseconds. A failover, a restore or a reset takes the database away for a
  * while, and a running process waits for that. A process that is still opening reports it at once: its address may be wrong.
  */
 export const transientMillis = ({ kind }: CallFailed, isOpening: boolean): number => {
   if (["unreachable", "lost", "busy"].includes(kind)) return Infinity
   if (["standby", "subscriber", "noDatabase", "missing", "restoring"].includes(kind)) return isOpening ? 0 : Infinity
+  if (kind === "readOnly") return isOpening ? 0 : readOnlyMillis
   return kind === "incomplete" ? incompleteMillis : 0
 }
 
@@ -49,7 +56,8 @@ export const isMissing = (error: StoreError): boolean => hasCode(error, "StoreMi
 const kindsByState: ReadonlyArray<readonly [RegExp, Kind]> = [
   [/^(28|42501)/, "denied"],
   [/^3D000/, "noDatabase"],
-  [/^25006/, "standby"],
+  [/^25006/, "readOnly"],
+  [/^53100/, "full"],
   [missingStates, "missing"],
   [/^54000/, "tooLarge"],
   [/^XX00[12]/, "corrupt"],
@@ -164,6 +172,11 @@ const outages = {
     "PostgreSQL is too busy for",
     "Look for waiting sessions in pg_stat_activity. If connections have run out, allow more, or lower maxConnections."
   ],
+  readOnly: [
+    "PostgreSQL is read-only for",
+    "Check default_transaction_read_only. Hosted databases turn it on when their disk is nearly full."
+  ],
+  full: ["The disk of PostgreSQL is full for", "Free some space. The store then works again by itself."],
   missing: ["Tables or functions are missing for", "If the schema was dropped, restore it, or restart this process."],
   restoring: ["A restore has not finished for", "Wait for its end. If it has failed, run it again."],
   incomplete: [

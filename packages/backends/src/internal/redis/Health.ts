@@ -30,6 +30,8 @@ export interface Settings {
   /** `maxmemory`. `undefined` also if there is no limit. */
   readonly maxMemoryBytes: number | undefined
   readonly nodeTimeoutMillis: number | undefined
+  /** Whether the server has neither an append-only file nor snapshots. `false` if it does not tell. */
+  readonly isDiskless: boolean
   /** Warnings for the operator, one sentence each. */
   readonly warnings: ReadonlyArray<string>
 }
@@ -72,11 +74,13 @@ export class Health {
 
   private async readSettings(): Promise<Settings> {
     const { ask } = this
-    const [server, memory, timeout, clientsLimit] = await Promise.all([
+    const [server, memory, timeout, clientsLimit, appends, saves] = await Promise.all([
       ask(["INFO", "server"]),
       ask(["INFO", "memory"]),
       readSetting(ask, "cluster-node-timeout"),
       readSetting(ask, "maxmemory-clients"),
+      readSetting(ask, "appendonly"),
+      readSetting(ask, "save"),
       this.checkServer()
     ])
     const warnings: Array<string> = []
@@ -97,6 +101,7 @@ export class Health {
       evictionPolicy: infoField(memory, "maxmemory_policy"),
       maxMemoryBytes,
       nodeTimeoutMillis: timeout === undefined ? undefined : Number(timeout),
+      isDiskless: appends === "no" && saves === undefined,
       warnings
     }
   }

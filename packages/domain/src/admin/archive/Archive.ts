@@ -11,7 +11,7 @@
  * Each value is written under the Schema that it was stored with, and an import stores the same bytes. Only numbers of
  * schemas and positions in queues change.
  *
- * All lines are of one version of the store. Expiry times are in milliseconds since 1970, so they stay the same. If
+ * All lines are of one version and one time. Expiry times are in milliseconds since 1970, so they stay the same. If
  * you import an export into an empty store and export it again, you get the same bytes.
  *
  * docs/guide/collections.md shows a file. Locks, sessions and tuple spaces are not collections.
@@ -27,6 +27,7 @@ import { Importer, type ImportError, type ImportOptions, type Progress } from ".
 import { endLine, firstLine, type PreparedCollection, prepareCollections } from "./exportFormat.ts"
 import type { ServicesOf } from "../../collections/base/Description.ts"
 import { scan } from "../../transaction/scan.ts"
+import { refuseIfMoved } from "../move/refuseIfMoved.ts"
 
 export { ImportError, type ImportOptions, type Progress } from "./Importer.ts"
 
@@ -57,16 +58,18 @@ const contentOf = (prepared: ReadonlyArray<PreparedCollection>): Stream.Stream<s
   const [first, ...others] = exporter.ranges
   if (first === undefined) return Stream.succeed(firstLine([]))
   const { store } = prepared[0]!.base
-  const backend = Effect.map(storeIn(store), ({ engine }) => engine.backend)
-  return Stream.unwrap(Effect.map(backend, (opened) => scan(opened, [first, ...others]))).pipe(
-    Stream.mapEffect((page) =>
+  const pages = Effect.gen(function* () {
+    const { backend } = (yield* storeIn(store)).engine
+    // By a later time, an entry that was renewed since the first page would seem to have expired.
+    const startMillis = yield* storeNow(backend)
+    return Stream.mapEffect(scan(backend, [first, ...others]), (page) =>
       Effect.catchDefect(
-        Effect.map(Effect.flatMap(backend, storeNow), (now) => exporter.linesOf(page, now)),
+        Effect.sync(() => exporter.linesOf(page, startMillis)),
         (thrown) => (StoreError.is(thrown) ? Effect.fail(thrown) : Effect.die(thrown))
       )
-    ),
-    Stream.flattenIterable
-  )
+    )
+  })
+  return Stream.flattenIterable(Stream.unwrap(pages))
 }
 
 /** On a store without an inbox no call looks for rows, so the imported jobs of `toSql` would wait for a worker. */
@@ -85,6 +88,7 @@ const relayImported = Effect.fnUntraced(function* (collection: object) {
  * Fails with `ImportError` at a line that is wrong, and if the last line is missing. Steps before it remain stored, so
  * check a text with `dryRun` before you `replace` something by it. Fails before it changes anything with `InvalidInput`
  * if a collection is not empty, and with `SchemaMismatch` if the store has another kind or other keys under its name.
+ * `replace` also fails with `InvalidInput` if the store has moved away from its address.
  *
  * - Conflicts: writers of these collections.
  * - Cost: writes each line's cells, in many transactions.
@@ -95,9 +99,12 @@ const importLines = <const C extends Collections, E, R>(
   options: ImportOptions = {}
 ): Stream.Stream<Progress, E | ImportError | StoreError, R | ServicesOf<C[number]>> =>
   Stream.suspend(() => {
-    const importer = new Importer(prepareCollections(collections), options)
+    const prepared = prepareCollections(collections)
+    const importer = new Importer(prepared, options)
+    const replacedIn = options.replace === true ? prepared[0]?.base.store : undefined
     const relayed = options.dryRun === true ? Effect.void : Effect.forEach(collections, relayImported)
     return text.pipe(
+      Stream.onStart(replacedIn === undefined ? Effect.void : refuseIfMoved(replacedIn)),
       Stream.splitLines,
       Stream.grouped(Importer.stepLines),
       Stream.mapEffect((lines) => importer.store(lines)),

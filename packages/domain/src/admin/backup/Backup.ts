@@ -20,7 +20,9 @@ import { type StoreKey, storeIn } from "../../transaction/engine/StoreKey.ts"
 import { Fences } from "../../transaction/run/LockFences.ts"
 import { withOwnCommits } from "../../transaction/run/ownCommits.ts"
 import { Store } from "../../transaction/Store.ts"
+import { refuseIfMoved } from "../move/refuseIfMoved.ts"
 import { type CheckedFrame, decode, encode, type Frame } from "./backupFormat.ts"
+import { copyFirstPlace } from "./copyFirstPlace.ts"
 import { copyStore, fellBehind } from "./copyStore.ts"
 import { checkLimits, isBackedUp, Restorer, withoutEpochs } from "./Restorer.ts"
 import { writeAtomically } from "./writeAtomically.ts"
@@ -52,6 +54,14 @@ export interface Options<Id> {
   readonly onProgress?: ((progress: Progress) => Effect.Effect<void>) | undefined
 }
 
+export interface BackupOptions<Id> extends Options<Id> {
+  /**
+   * If the store has moved, copies what its old place had at the move, and does not follow. That lacks all later commits,
+   * so use it only if the new place is lost.
+   */
+  readonly force?: boolean | undefined
+}
+
 export interface RestoreOptions<Id> extends Options<Id> {
   /** Deletes everything that the store has. Without it, the store must be empty. */
   readonly replace?: boolean | undefined
@@ -74,11 +84,12 @@ const withoutTransient = (frame: Frame): Frame =>
  * - Conflicts: none.
  * - Cost: reads each cell once, and each commit until the end. Keeps at most 16 MiB of changes in memory.
  */
-export const stream = <Id = Store>(options: Options<Id> = {}): Stream.Stream<Uint8Array, StoreError, Id> =>
+export const stream = <Id = Store>(options: BackupOptions<Id> = {}): Stream.Stream<Uint8Array, StoreError, Id> =>
   Stream.unwrap(
     Effect.map(storeIn(storeOf(options)), ({ engine }) => {
+      const frames = options.force === true ? copyFirstPlace(engine.backend) : copyStore(engine.backend)
       let bytes = 0
-      return Stream.tap(encode(Stream.map(copyStore(engine.backend), withoutTransient)), ({ length }) => {
+      return Stream.tap(encode(Stream.map(frames, withoutTransient)), ({ length }) => {
         bytes += length
         return options.onProgress?.({ phase: "backup", bytes }) ?? Effect.void
       })
@@ -96,7 +107,7 @@ export const stream = <Id = Store>(options: Options<Id> = {}): Stream.Stream<Uin
  */
 export const toFile = <Id = Store>(
   path: string,
-  options: Options<Id> = {}
+  options: BackupOptions<Id> = {}
 ): Effect.Effect<Summary, StoreError | PlatformError, Id | FileSystem.FileSystem> =>
   Effect.retry(
     writeAtomically(path, stream(options), (written) => verify(fromFile(written), options)),
@@ -151,7 +162,7 @@ export const verify = <E, R>(
  *
  * Nothing changes if the backup is incomplete or corrupt (`Corrupt`), if a cell is too large for the store
  * (`LimitExceeded`), if you may not write the whole store (`Denied`), or if the store is not empty and `replace` is not
- * set (`InvalidInput`).
+ * set (`InvalidInput`). A store that has moved away from its address fails with `InvalidInput`, too.
  *
  * From then on until the end, all operations on collections fail with `Unavailable`, and all sessions and locks of the
  * store are lost. If the restore fails or is killed, the store stays so until you run it again. Afterwards the store is
@@ -170,6 +181,7 @@ export const restore = <E, R, Id = Store>(
     const { onProgress = () => Effect.void, replace = false } = options
     const { engine } = yield* storeIn(storeOf(options))
     const steps = new Restorer(storeOf(options), engine)
+    yield* refuseIfMoved(storeOf(options))
     yield* steps.check(replace)
     const summary = yield* readFrames(backup, (frame) =>
       Effect.andThen(

@@ -135,7 +135,7 @@ interface Position {
 }
 
 /** Returns a function that reads the page at a position, up to `last`. The first page has up to `wanted` cells. */
-const pageReader = (backend: Backend["Service"], last = allKeys.end, wanted = 16) => {
+export const pageReader = (backend: Pick<Backend["Service"], "read">, last = allKeys.end, wanted = 16) => {
   const read = (position: Position): Effect.Effect<Page, StoreError> => {
     const page = inSmallSteps(wanted, (limit) =>
       Effect.map(

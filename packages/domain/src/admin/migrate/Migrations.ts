@@ -198,7 +198,7 @@ export interface DropOptions<E, R, Id> {
  * `SchemaMismatch` until they are started again. So they can't change a new collection with that name. The process that
  * calls `drop` can go on using its handles.
  *
- * Fails with `InvalidInput` inside a transaction.
+ * Fails with `InvalidInput` inside a transaction, or if the store has moved away from its address.
  *
  * - Conflicts: writers of the cells that a step removes.
  * - Cost: reads and deletes every cell of the collection.
@@ -236,7 +236,7 @@ export const drop = <C extends Named | string, E = never, R = never, Id = Store>
  * of more than 500 cells fails with `Unavailable` while it is being removed, and its workers wait. If it fails or is
  * interrupted, a part of the store is gone. Call it again, which removes the rest.
  *
- * - Errors: `InvalidInput` inside a transaction.
+ * - Errors: `InvalidInput` inside a transaction, or if the store has moved away from its address.
  * - Conflicts: writers of the cells that a step removes.
  * - Cost: reads and deletes every cell. The commits for small collections share a batch.
  */

@@ -27,6 +27,7 @@ import { thenPause } from "./rewrite.ts"
 import { keysOf } from "../../schema/valueCells.ts"
 import { inSmallSteps } from "../../transaction/StepLimit.ts"
 import { retentionKey } from "../../jobs/stored/retention.ts"
+import { movedAway, refuseIfMoved } from "../move/refuseIfMoved.ts"
 
 /** How far `drop` is. */
 export interface DropProgress {
@@ -99,7 +100,14 @@ export const dropInSteps = <E, R>(
   Effect.gen(function* () {
     const { engine }: StoreShape = yield* store
     const operation = <A>(run: (tx: TxView) => A) => Operation.make(store, `${name}.drop`, run)
-    const { droppedIn, existed } = yield* operation((tx) => begin(tx, name))
+    const { droppedIn, existed } = yield* operation((tx) => {
+      const { movedTo } = engine.backend.capabilities
+      const hasInboxRows = () => tx.range({ ...InboxCells.cellsOf(name), limit: 1 }).length > 0
+      const begun = begin(tx, name)
+      // An application may drop a collection at each start. If nothing is left of it, that must also work after a move.
+      if (movedTo !== undefined && (begun.existed || hasInboxRows())) throw movedAway(movedTo)
+      return begun
+    })
     if (droppedIn > 0) {
       // The handles of this process open the collection again, which fails until the drop has ended.
       noteOwnDrop(engine, name, droppedIn)
@@ -140,7 +148,7 @@ const resetOne = Effect.fnUntraced(function* (store: StoreKey<any>, name: string
 
 /** Removes all reports and their history. Returns the number of their cells. */
 export const clearReports = <Id>(store: StoreKey<Id>): Effect.Effect<number, StoreError, Id> =>
-  removeAll(store, "reports.clear", keysBelow(shared.reports))
+  Effect.andThen(refuseIfMoved(store), removeAll(store, "reports.clear", keysBelow(shared.reports)))
 
 /**
  * Removes the application's collections and latches, the jobs that SQL has added, and the reports. Returns the names of the
@@ -148,6 +156,7 @@ export const clearReports = <Id>(store: StoreKey<Id>): Effect.Effect<number, Sto
  */
 export const resetInSteps = Effect.fnUntraced(function* (store: StoreKey<any>) {
   const { engine }: StoreShape = yield* store
+  yield* refuseIfMoved(store)
   // The inbox comes first. A worker could otherwise move one of its rows into a queue that is reset already.
   const ranges = [InboxCells.all, keysBelow(shared.latches), keysBelow(shared.reports)]
   yield* Effect.forEach(ranges, (range) => removeAll(store, "reset", range), { concurrency: ranges.length })

@@ -34,7 +34,10 @@ export interface Options<E, R> {
   readonly to: Layer.Layer<Backend, E, R>
   /** The name by which processes find `to` in their `Places`. It is stored, so it must have no secret. */
   readonly name: string
-  /** Moves the store although processes could not follow, it shares transactions with your SQL, or a cell barely fits. */
+  /**
+   * Moves the store although processes could not follow, it shares transactions with your SQL, a cell barely fits, or the
+   * target keeps nothing on a disk.
+   */
   readonly force?: boolean | undefined
   /** Runs when a phase begins, and after each of its steps. The mover waits for it. */
   readonly onProgress?: ((progress: Progress) => Effect.Effect<void>) | undefined
@@ -77,8 +80,8 @@ interface Mover {
 
 /**
  * Moves a store: copies it, follows its changes, compares the copy, fences the old place, and hands over. Processes go on
- * at the place that their `Places` has under `name`. The old place never again acknowledges a write or returns data. Keep
- * it until no process has its address.
+ * at the place that their `Places` has under `name`. The old place never again acknowledges a write, and only a forced
+ * backup reads it. Keep it until no process has its address.
  *
  * If the move fails or is interrupted before `handOver`, the store stays where it is. Run it again to resume it, also after
  * the mover was killed. A second mover takes over from the first. Running a finished move again does nothing.
@@ -152,7 +155,7 @@ const leave = Effect.fnUntraced(function* (mover: Mover, name: string) {
   yield* Effect.andThen(mirror.advanceTo(source.fenceVersion), target.complete(source.fence!)).pipe(
     Effect.timeoutOrElse({ duration: maxFencedMillis, orElse: () => Effect.fail(tooSlow()) })
   )
-  yield* Effect.mapError(source.enter("moved"), unfinished)
+  yield* Effect.mapError(source.enter("moved", target.leftBy), unfinished)
   return fencedMillis
 }, Effect.scoped)
 
@@ -194,7 +197,7 @@ const resume = Effect.fnUntraced(function* (mover: Mover) {
   if (hasArrived) return yield* target.tellSql
   if (claim?.mover !== fence.mover)
     return yield* invalidInput(
-      `The store has moved to "${fence.name}", which is not this target. Nothing was changed. Name that place as the target to finish the move, or as the source to move on`
+      `The store has moved to "${fence.name}", which is not this target. Nothing was changed. Name that place as the target to finish the move, or as the source to move on. ${ifLost}`
     )
   // The target has lost its last commits in a failover. The old place still has everything.
   if (!claim.isComplete) {
@@ -241,7 +244,7 @@ export const cancel = <E, R>(options: {
     if (fence === undefined) return false
     if (fence.state === "moved")
       return yield* invalidInput(
-        `The store has moved to "${fence.name}", so it is too late to cancel. Nothing was changed. If the mover was stopped, run it again. You can then move the store back`
+        `The store has moved to "${fence.name}", so it is too late to cancel. Nothing was changed. If the mover was stopped, run it again. You can then move the store back. ${ifLost}`
       )
     if (options.name !== undefined && options.name !== fence.name)
       return yield* invalidInput(
@@ -253,6 +256,8 @@ export const cancel = <E, R>(options: {
       yield* Effect.andThen(target.claim(source), target.release)
     return yield* Effect.as(source.forget, true)
   }).pipe(Effect.scoped)
+
+const ifLost = "If the new place is lost, save the data of the old one with `weft backup --force`"
 
 const tooSlow = (): StoreError =>
   unavailable(

@@ -86,8 +86,8 @@ export class Source {
   }
 
   /** Fails once a restore has begun, which would go on in the target without its marker. */
-  enter(state: Exclude<Cells.Fence["state"], "idle">): Effect.Effect<void, StoreError> {
-    return this.#set({ ...this.fence!, state }, [], [{ key: restoreMarker, version: 0 }])
+  enter(state: Exclude<Cells.Fence["state"], "idle">, undoes?: string): Effect.Effect<void, StoreError> {
+    return this.#set({ ...this.fence!, state, undoes }, [], [{ key: restoreMarker, version: 0 }])
   }
 
   get closeInbox(): Effect.Effect<void, StoreError> {

@@ -27,6 +27,8 @@ export class Target {
   readonly backend: Backend["Service"]
   /** Precedes each write. Processes write within the limits of the old place until the fence. */
   checkSizes: (records: ReadonlyArray<BackupRecord>) => Effect.Effect<void, StoreError> = () => Effect.void
+  /** If a store has left the inspected target, the mover that has taken it away. */
+  leftBy: string | undefined
   readonly #writer: DirectWriter
   #markerVersion: Version = 0
   #fenceVersion: Version = 0
@@ -46,6 +48,7 @@ export class Target {
       this.#fenceVersion = fence?.version ?? 0
       this.#markerVersion = marker?.version ?? 0
       this.#version = version
+      this.leftBy = Cells.fenceOf(fence)?.mover
       return {
         fence: Cells.fenceOf(fence),
         claim: Cells.claimOf(marker),

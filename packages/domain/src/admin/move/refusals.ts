@@ -85,6 +85,11 @@ export const refuseUnfit = Effect.fnUntraced(function* (from: Service, to: Servi
       "The store shares transactions with your SQL (PostgresTx or add_job), and your tables would stay behind",
       "Force the move if these calls may fail from then on"
     )
+  if (!force && to.capabilities.isDiskless === true)
+    return yield* needsForce(
+      "The target keeps nothing on a disk, so a restart of its server would lose the whole store",
+      "Turn on its persistence, or force the move if the data may be lost"
+    )
   if (from.capabilities.durability === "memory")
     yield* Effect.logWarning(
       "The old place may lose its last commits in a crash, and with them the fence of this move. A process with the old address would then use the old data. So give all processes the new address soon"

@@ -20,6 +20,7 @@ import type { KeyOf } from "../../schema/Key.ts"
 import { type Bounds, rangeOf } from "../../schema/KeyRange.ts"
 import { type Page, scan } from "../../transaction/scan.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { storeNow } from "../../backend/storeTime.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
 import { despiteOutages } from "../../transaction/run/patiently.ts"
@@ -297,18 +298,24 @@ export const entries = <K, V>(
   options: Options | undefined
 ): Stream.Stream<Change<K, V>, StoreError, any> => stream(base, entriesOf(base, key), options)
 
-/** Streams the items of a map or set, in pages that are all of one version. */
+/**
+ * Streams the items of a map or set, in pages that are all of one version and one time. By a later time, an item that was
+ * renewed since would seem to have expired. So the time is taken before the first page.
+ */
 export const pages = <K, V>(
   base: Collection<V>,
   key: KeyOf<K>,
   bounds?: Bounds<K>
 ): Stream.Stream<Omit<Snapshot<K, V>, "_tag">, StoreError, any> => {
-  const decoded = ({ entries, version }: Page) =>
+  const decoded = ({ entries, version }: Page, startMillis: number) =>
     despiteOutages(
       base.store,
       base.operation("stream", (tx) => {
         const { keyOf, valueOf } = sourceAt(base, entriesOf(base, key), version)
-        const live = entries.filter(({ cell }) => !base.isExpired(tx, cell.value))
+        // The second test also schedules the removal.
+        const live = entries.filter(
+          ({ cell }) => !(isExpired(cell.value, startMillis) && base.isExpired(tx, cell.value))
+        )
         const values = base.values.convertAll(live, ({ cell, key }) => tryRead(() => valueOf(tx, cell.value, key)))
         const readable: Array<readonly [K, V]> = []
         const unreadable: Array<UnreadableEntry<K>> = []
@@ -330,7 +337,8 @@ export const pages = <K, V>(
     Effect.gen(function* () {
       const { engine } = yield* storeIn(base.store)
       const { end, start } = yield* within
-      return Stream.mapEffect(scan(engine.patient, [{ start, end }]), decoded)
+      const startMillis = yield* storeNow(engine.backend)
+      return Stream.mapEffect(scan(engine.patient, [{ start, end }]), (page) => decoded(page, startMillis))
     })
   )
 }

@@ -72,9 +72,12 @@ class Follower<K, V> {
   /** Streams one snapshot and its changes. Ends at a gap in the changes. */
   readonly untilGap: Stream.Stream<Followed<K, V>, StoreError, any> = Stream.unwrap(
     Effect.gen({ self: this }, function* () {
-      const scanned = yield* scanToEnd(this.#engine.patient, this.#span, (entries, at) => this.#decode(entries, at))
+      const { backend, patient } = this.#engine
+      const scanned = yield* scanToEnd(patient, this.#span, storeNow(backend), (entries, at) =>
+        this.#decode(entries, at)
+      )
       if (scanned === undefined) return Stream.empty
-      const { changed, rows, version } = scanned
+      const { changed, nowMillis, rows, version } = scanned
       const capacity = Math.max(minQueuedChanges, rows.length + changed.size)
       const queue = yield* Stream.toQueue(this.#changesAfter(version), { capacity })
       // This comes after the subscription, which must begin while the store still remembers `version`.
@@ -82,7 +85,6 @@ class Follower<K, V> {
       const written = [...changed].flatMap(([key, cell]) => (cell === undefined ? [] : [{ key, cell }]))
       const newRows = yield* this.#decode(written, version)
       const copy = new FollowedCopy<K, V>()
-      const nowMillis = yield* storeNow(this.#engine.backend)
       const snapshot = copy.begin([], version, nowMillis)
       const parts: Array<typeof snapshot> = []
       // In one piece, a million rows would block the process for seconds. A busy store forgets its commits in that time.

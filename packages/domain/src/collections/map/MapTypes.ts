@@ -478,6 +478,8 @@ export interface DMap<in out K, in out V, out R = Store> {
    * Streams the entries in key order, all of one version, whatever others write meanwhile. For maps that are too large
    * for `entries`. It joins no transaction. Needs memory for about 1,000 entries.
    *
+   * An entry that expires after the stream has begun is still in it.
+   *
    * - Conflicts: none.
    * - Cost: 1 range per page. It also reads the changes that commit meanwhile.
    */

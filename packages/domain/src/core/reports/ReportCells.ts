@@ -6,6 +6,7 @@
  * | `(null, "report", "new", user, stamp)` | a report that is not in the history yet. `user` is `null` for an administrator |
  * | `(null, "report", span, start)` | the sum of all reports in one step of a span |
  * | `(null, "report", "rollups")` | a counter that rises whenever the history changes |
+ * | `(null, "report", "probe")` | random bytes, for the moment in which a check for problems tries a write |
  *
  * Reports are appended, so they never conflict. A *rollup* adds them to one step of each span, and deletes them. The spans
  * have 451 steps of at most `maxBytes`, so the history never takes more than 21 MB.
@@ -39,6 +40,8 @@ export const newReports: Range = { start: newPrefix, end: prefixEnd(newPrefix) }
 export const newReportsOf = (user: string | undefined): Key => newPrefix + encodePart(user ?? null)
 
 export const rollupsKey: Key = shared.reports + encodePart("rollups")
+
+export const probeKey: Key = shared.reports + encodePart("probe")
 
 /** Returns when the step begins that a time is in. */
 export const stepAt = (span: Span, millis: number): number =>

@@ -21,12 +21,14 @@ type Commit = (
 export class DirectWriter {
   readonly client: string
   readonly #backend: Backend["Service"]
+  readonly #send: typeof withRetries
   #sequence = 0
 
-  static readonly make = (backend: Backend["Service"]): Effect.Effect<DirectWriter> =>
-    Effect.map(Effect.flatten(SessionNames), (client) => new DirectWriter(backend, client))
+  static readonly make = (backend: Backend["Service"], send = withRetries): Effect.Effect<DirectWriter> =>
+    Effect.map(Effect.flatten(SessionNames), (client) => new DirectWriter(backend, client, send))
 
-  private constructor(backend: Backend["Service"], client: string) {
+  private constructor(backend: Backend["Service"], client: string, send: typeof withRetries) {
+    this.#send = send
     this.#backend = backend
     this.client = client
   }
@@ -39,7 +41,7 @@ export class DirectWriter {
     const id = { client: this.client, sequence: ++this.#sequence }
     const atMillis = yield* storeNow(this.#backend)
     const request = { ...checked, id, resolvedBelow: id.sequence, atMillis, ranges: [] }
-    const [reply] = yield* withRetries(() => this.#backend.commit([request]))
+    const [reply] = yield* this.#send(() => this.#backend.commit([request]))
     if (reply?._tag === "Refused") return yield* refusedError(reply)
     return reply?._tag === "Committed" ? reply.version : undefined
   })

@@ -43,9 +43,10 @@ const isCommitted = ({ _tag }: Reply | Outcome): boolean => _tag === "Committed"
 const endOf = (change: Change) => (change._tag === "Gap" ? change.to : change.version)
 
 /** What differs from place to place. `capabilities` may have getters. Clients of a server know the store by its identity. */
-const membersOf = ({ capabilities, external, hasTurn, inbox }: Service, first: Service) => ({
+const membersOf = ({ capabilities, external, hasTurn, inbox }: Service, first: Service, movedTo?: string) => ({
   capabilities: Object.defineProperties({} as Capabilities, {
     ...Object.getOwnPropertyDescriptors(capabilities),
+    ...Object.getOwnPropertyDescriptors({ movedTo }),
     ...Object.getOwnPropertyDescriptors({ followsMoves: true, identity: first.capabilities.identity })
   }),
   external,
@@ -70,13 +71,15 @@ const withCheck = (request: CommitRequest, check: ReadCheck): CommitRequest => {
 
 class Forwarding {
   readonly backend: Service
+  readonly first: Service
   readonly #where: Whereabouts
   /** Clients of this process that a move has stopped. Their ids are in no place that this process has not been to. */
   readonly #ownClients = new Set<string>()
 
   constructor(first: Service, scope: Scope.Scope, context: Context.Context<never>) {
+    this.first = first
     const where = (this.#where = new Whereabouts(first, scope, context, () => {
-      Object.assign(this.backend, membersOf(where.place.backend, first))
+      Object.assign(this.backend, membersOf(where.place.backend, first, where.away?.name))
       // Engines still report to the log of an earlier place, which may be up while the store is down, or the reverse.
       const log = backendLogs.get(where.place.origin?.place.backend)
       if (log !== undefined) log.probe = askForTime(this.backend)
@@ -224,6 +227,9 @@ export const forwarding = Effect.fnUntraced(function* (backend: Service) {
   const made = new Forwarding(backend, yield* Scope.fork(yield* Effect.scope), yield* Effect.context<never>())
   return forwardings.set(made.backend, made)
 })
+
+/** Returns the backend at the address of this process, wherever the store is now. */
+export const firstPlaceOf = (backend: Service): Service => forwardings.get(backend)?.first ?? backend
 
 /** Fences a request that `send` takes to the store past `backend.commit`. */
 export const sendFenced = <E>(

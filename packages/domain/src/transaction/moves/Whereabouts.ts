@@ -84,6 +84,8 @@ const moverIsGone = (): StoreError =>
 
 export class Whereabouts {
   place: Place
+  /** Unless the store is at the address of this process: the mover that has taken it from there, and where it is now. */
+  away: { readonly mover: string; readonly name: string } | undefined
   readonly #scope: Scope.Scope
   readonly #context: Context.Context<never>
   readonly #onMove: () => void
@@ -142,6 +144,8 @@ export class Whereabouts {
       if (arrival === undefined) return "moved"
       this.#target = undefined
       this.place = new Place(backend, { place: this.place, mover: fence.mover, arrivedAt: arrival.version })
+      const { mover } = this.away ?? fence
+      this.away = fence.undoes === mover ? undefined : { mover, name: fence.name }
       this.#onMove()
       yield* Effect.logInfo(`The store has moved to "${fence.name}", and this process has followed it`)
       return yield* this.#look

@@ -130,8 +130,11 @@ const open = (shared: Store, epoch: number, oldest: number, newest: number) =>
 
 /** The wrappers of a connection have copied the capabilities, and the store may have moved since. */
 const capabilitiesOf = (shared: Store, fiber: AnyFiber): Store["capabilities"] => {
-  const { durability, hasInbox, limits, name, reads, warning } = shared.capabilities
-  return { ...ownStore(fiber).capabilities, durability, hasInbox, limits, name, reads, warning }
+  const { durability, hasInbox, isDiskless, limits, movedTo: place, name, reads, warning } = shared.capabilities
+  const own = ownStore(fiber).capabilities
+  // The name of a place has a host or a path, which only administrators may know.
+  const movedTo = place === undefined || own.user === undefined ? place : "another place"
+  return { ...own, durability, hasInbox, isDiskless, limits, movedTo, name, reads, warning }
 }
 
 const encodedChanges = (store: Effect.Effect<Store, StoreError>, request: ChangesRequest) => {

@@ -1,0 +1,61 @@
+/**
+ * Reads the place that a store has left, for a backup after the new place is lost. That place takes no writes, so its pages
+ * need no change stream. Each read names the fence first, and so passes a server as that of a mover does.
+ */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Stream from "effect/Stream"
+import type { Backend } from "../../backend/Backend.ts"
+import { invalidInput, unavailable } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { storeNow } from "../../backend/storeTime.ts"
+import { nextEpoch } from "../../core/commits/Version.ts"
+import * as Cells from "../../core/MoveCells.ts"
+import { restoreMarker } from "../../core/SystemKeys.ts"
+import { firstPlaceOf } from "../../transaction/moves/Forwarding.ts"
+import type { Frame } from "./backupFormat.ts"
+import { allKeys, copyStore, pageReader } from "./copyStore.ts"
+
+const keys = [Cells.fence, restoreMarker]
+
+/** Streams the frames of a backup of the place at the address of this process, whether the store has left it or not. */
+export const copyFirstPlace = (backend: Backend["Service"]): Stream.Stream<Frame, StoreError> =>
+  Stream.unwrap(
+    Effect.gen(function* () {
+      const place = firstPlaceOf(backend)
+      const { cells, version } = yield* place.read({ keys, ranges: [] })
+      const { movedTo } = place.capabilities
+      if (movedTo !== undefined) return yield* serverHasFollowed(movedTo)
+      const fence = Cells.fenceOf(cells[0])
+      if (fence?.state !== "moved") return copyStore(place)
+      yield* Effect.logWarning(`The store has moved to "${fence.name}". This backup lacks all commits since that move`)
+      const readPage = pageReader({
+        read: (request) =>
+          Effect.filterOrFail(
+            place.read({ ...request, keys }),
+            ({ cells: [now, marker] }) => now?.version === cells[0]!.version && marker === undefined,
+            hasChanged
+          )
+      })
+      const pages = Stream.paginate(allKeys.start, (from) =>
+        Effect.map(readPage({ from, version }), ({ end, records }) => {
+          const frame: Frame = { _tag: "Records", records }
+          return [[frame], end === allKeys.end ? Option.none() : Option.some(end)] as const
+        })
+      )
+      // The lost place has begun in the next epoch. A restore must go beyond that, or it would repeat its fencing tokens.
+      const last: Frame = { _tag: "End", version: nextEpoch(version), takenMillis: yield* storeNow(place) }
+      return Stream.concat(pages, Stream.succeed(last))
+    })
+  )
+
+const serverHasFollowed = (movedTo: string): StoreError =>
+  invalidInput(
+    `The server has followed the store to "${movedTo}", and no longer serves the old place. No backup was made. ` +
+      "Name the old place itself, or restart the server without the new address"
+  )
+
+const hasChanged = (): StoreError =>
+  unavailable(
+    "A move back has begun to overwrite the old place, or its server has followed the store. No backup was made. Back up the live store"
+  )
