@@ -25,3 +25,14 @@ it.effect("a scan gives up if a later page is older than its first one", () =>
     assert.deepStrictEqual([reads, scanned?.version], [2, undefined])
   })
 )
+
+it.effect("a scan has the time before its last page, however long that takes to convert", () =>
+  Effect.gen(function* () {
+    const store = MemoryBackend.make()
+    yield* (yield* openProcess(store)).run(numbers.setMany(Array.makeBy(1_500, (n) => [n, n] as const)))
+    let millis = 0
+    const now = Effect.sync(() => millis)
+    const scanned = yield* scanToEnd(store, span, now, () => Effect.sync(() => [(millis += 1_000)]))
+    assert.deepStrictEqual([scanned?.nowMillis, millis], [1_000, 2_000])
+  })
+)

@@ -12,6 +12,7 @@ import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import * as SubscriptionRef from "effect/SubscriptionRef"
 import { TestClock } from "effect/testing"
+import * as Archive from "../../src/admin/archive/Archive.ts"
 import type { Change } from "../../src/collections/base/Changes.ts"
 import * as DMap from "../../src/collections/map/DMap.ts"
 import * as DQueue from "../../src/collections/queue/DQueue.ts"
@@ -269,6 +270,26 @@ export const timeLaws: ReadonlyArray<Law> = [
       yield* passTimeUntilEmpty(queue)
       yield* queue.offer(2)
       ensure((yield* withinRealTime("the take", Fiber.join(taking))) === 2, "the expired item was delivered")
+    })
+  },
+  {
+    name: "a slow stream and a slow export have each entry that was renewed in time",
+    run: Effect.gen(function* () {
+      const logins = DMap.make("law-renewed", { key: Schema.Int, value: Schema.String, timeToLive: 600 })
+      // More than one page.
+      const entries = Array.from({ length: 1_100 }, (_, id) => [id, "active"] as const)
+      const renew = Effect.andThen(TestClock.adjust(400), logins.setMany(entries))
+      const streams: Record<string, Stream.Stream<unknown, StoreError, Store>> = {
+        stream: logins.stream(),
+        export: Stream.filter(Archive.export([logins]), (line) => line.includes("active"))
+      }
+      for (const [what, stream] of Object.entries(streams)) {
+        yield* logins.set(-1, "active, but not renewed", { timeToLive: 400 })
+        yield* renew
+        let count = 0
+        yield* Stream.runForEach(stream, () => (++count === 1 ? Effect.andThen(renew, renew) : Effect.void))
+        ensure(count === entries.length, `the ${what} has ${count} entries`)
+      }
     })
   },
   {

@@ -171,7 +171,7 @@ export interface Insight {
   readonly lockRequests: Effect.Effect<ReadonlyArray<InspectProcesses.LockRequest>, StoreError>
 }
 
-const ofTheStore = (message: string, rest?: Partial<Problem>): Problem => ({
+export const ofTheStore = (message: string, rest?: Partial<Problem>): Problem => ({
   kind: "failing",
   subject: "store",
   level: "error",

@@ -14,7 +14,7 @@ import { Store } from "@weft/domain/Store"
 import { diskProblems } from "../admin/disk.ts"
 import { awaitWorkers } from "../admin/lostWorkers.ts"
 import * as Processes from "../admin/processes.ts"
-import { statusOf } from "../admin/status.ts"
+import { ofTheStore, statusOf } from "../admin/status.ts"
 import { administrator } from "../admin/Viewer.ts"
 import * as Members from "../Members.ts"
 import { writeProblemsOf } from "../monitoring/writeProblems.ts"
@@ -108,11 +108,11 @@ export const problems = Command.make(
   "problems",
   target,
   Effect.fnUntraced(function* ({ json, ...options }) {
+    const ofDisk = yield* diskProblems(fileOf(options.store)?.path)
     const read = Effect.gen(function* () {
       const server = yield* Server
       const isCluster = server !== undefined && (yield* Store).capabilities.name.startsWith("raft")
       const cluster = isCluster ? yield* clusterAt(server) : undefined
-      const ofDisk = yield* diskProblems(fileOf(options.store)?.path)
       const entries = yield* readable
       const ofWrites = yield* Effect.flatten(writeProblemsOf((yield* Store).engine.backend))
       const ofStore = [...ofWrites, ...(cluster?.problems ?? ofDisk)]
@@ -120,7 +120,14 @@ export const problems = Command.make(
       const status = yield* statusOf(administrator, entries, ofStore, awaitWorkers)
       return { found: status.problems, isEmpty: entries.length === 0 }
     })
-    const { found, isEmpty } = yield* onStore(options, read)
+    const { found, isEmpty } = yield* onStore(options, read).pipe(
+      // Opening a file needs some space, too.
+      Effect.catchTag("StoreError", (error) =>
+        ofDisk.length > 0 && error.isOutage
+          ? Effect.succeed({ found: [error.reason.message, ...ofDisk].map((line) => ofTheStore(line)), isEmpty: false })
+          : Effect.fail(error)
+      )
+    )
     if (isEmpty) yield* Console.error(`The store has no collections. ${checkAddress}`)
     else if (found.length === 0) yield* Console.error("Nothing is wrong.")
     // A table would cut the lines to the terminal, and a long cause would hide what has failed.

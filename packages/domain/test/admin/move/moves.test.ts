@@ -5,13 +5,25 @@ import { backendLogs, makeBackendLog } from "../../../src/backend/backendLogs.ts
 import { commitUnknown, unavailable } from "../../../src/backend/errors.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import type { Write } from "../../../src/core/commits/Commit.ts"
+import { epochOf } from "../../../src/core/commits/Version.ts"
 import { encode } from "../../../src/core/keys/KeyCodec.ts"
 import { prefixEnd } from "../../../src/core/keys/Key.ts"
 import { claimOf, fence, fenceOf } from "../../../src/core/MoveCells.ts"
 import { restoreMarker } from "../../../src/core/SystemKeys.ts"
 import { jsonValue } from "../../../src/core/values/JsonValue.ts"
 import { fromCounter } from "../../../src/core/values/Value.ts"
-import { Backend, Backup, DCounter, DMap, DQueue, Lock, type Move, Store } from "../../../src/index.ts"
+import {
+  Archive,
+  Backend,
+  Backup,
+  DCounter,
+  DMap,
+  DQueue,
+  Lock,
+  Migrations,
+  type Move,
+  Store
+} from "../../../src/index.ts"
 import * as Sessions from "../../../src/sessions/Sessions.ts"
 import { DirectWriter } from "../../../src/transaction/moves/DirectWriter.ts"
 import { forwarding } from "../../../src/transaction/moves/Forwarding.ts"
@@ -392,4 +404,61 @@ test("a mover that marks the target after a cancel leaves it free", function* (w
   expect(yield* refusalOf(world.move("a", "late"))).toContain("has stopped")
   yield* world.move("a", "b")
   expect(yield* run(visits.get)).toBe(1)
+})
+
+test("what destroys data does not follow a move, and works again when the store is back", function* (world, run) {
+  const backup = Stream.fromIterable(yield* run(Stream.runCollect(Backup.stream())))
+  const lines = Stream.fromIterable(yield* run(Stream.runCollect(Archive.export([notes]))))
+  const calls: ReadonlyArray<Effect.Effect<unknown, Error, Store>> = [
+    Migrations.drop(notes),
+    Migrations.reset(),
+    Stream.runDrain(Archive.import([notes], lines, { replace: true })),
+    Backup.restore(backup, { replace: true })
+  ]
+  for (const [from, to] of [
+    ["a", "b"],
+    ["b", "c"],
+    ["c", "b"]
+  ] as const) {
+    yield* world.move(from, to)
+    const before = yield* world.cellsOf(to)
+    for (const call of calls)
+      for (const inProcess of [run, yield* world.start("new")])
+        expect(yield* refusalOf(inProcess(call))).toContain(`from this address to "${to}"`)
+    expect(yield* world.cellsOf(to)).toEqual(before)
+  }
+  expect(yield* run(Migrations.drop("dropped long ago"))).toMatchObject({ existed: false })
+  yield* world.move("b", "a")
+  for (const call of calls) yield* run(call)
+})
+
+test("a forced backup has the old place as it was, and its restore repeats no epoch", function* (world, run) {
+  const forced = Effect.map(Stream.runCollect(Backup.stream({ force: true })), Stream.fromIterable)
+  const backups = [yield* run(forced)]
+  yield* world.move("a", "b")
+  yield* run(visits.add(1))
+  const epochAt = (place: string) =>
+    Effect.map(world.places[place]!.read({ keys: [], ranges: [] }), ({ version }) => epochOf(version))
+  const [before, lostEpoch] = [yield* world.cellsOf("a"), yield* epochAt("b")]
+  world.places["b"] = makePlace()
+  backups.push(yield* run(forced), yield* (yield* world.start("new"))(forced))
+  for (const backup of backups) {
+    world.places["c"] = makePlace()
+    const inC = yield* world.start("restored", { first: "c" })
+    yield* inC(Backup.restore(backup))
+    expect(yield* inC(Effect.all([notes.size, visits.get]))).toEqual([100, 1])
+  }
+  expect(yield* epochAt("c")).toBeGreaterThan(lostEpoch)
+  expect(yield* world.cellsOf("a")).toEqual(before)
+})
+
+test("a forced backup fails if a move back overwrites the old place", function* (world, run) {
+  yield* world.move("a", "b")
+  const moveBack = yield* Effect.cached(world.move("b", "a"))
+  const overtaken = Stream.runForEach(Stream.drop(Backup.stream({ force: true }), 1), () => moveBack)
+  expect(yield* refusalOf(run(overtaken))).toContain("overwrite the old place")
+
+  yield* world.move("a", "b")
+  yield* tamper(world.places["a"]!, { _tag: "Set", key: restoreMarker, value: fromCounter(1) })
+  expect(yield* refusalOf(run(Stream.runDrain(Backup.stream({ force: true }))))).toContain("overwrite the old place")
 })

@@ -1,0 +1,96 @@
+/** A store that refuses writes is a problem, although it has no report of that. Reads go on. */
+import { spawnSync } from "node:child_process"
+import { fileURLToPath } from "node:url"
+import { it } from "@effect/vitest"
+import { Effect, Fiber, Layer, Stream } from "effect"
+import { expect } from "vitest"
+import * as Backends from "@weft/backends/Backends"
+import { Backup, DCounter, Store, Tx } from "@weft/domain"
+import { until } from "@weft/domain/testing/until"
+import * as Postgres from "../packages/backends/test/postgres/operations/support.ts"
+import * as Redis from "../packages/backends/test/redis/support.ts"
+import { describeUnless } from "../packages/backends/test/services/describeUnless.ts"
+import { withPostgres } from "../packages/backends/test/services/onPostgres.ts"
+import { withRedis } from "../packages/backends/test/services/onRedis.ts"
+import { runWeft } from "../packages/server/test/support/runWeft.ts"
+import { serveStoreHere } from "../packages/server/test/support/serveHere.ts"
+import { directory } from "../packages/server/test/support/serveProcess.ts"
+
+const visits = DCounter.make("visits")
+
+const problemsOf = (store: string) => Effect.promise(() => runWeft({})("problems", "--store", store))
+
+const isAProblem = Effect.fnUntraced(function* (
+  address: string,
+  cause: string,
+  setRefusal: (isOn: boolean) => Effect.Effect<unknown>
+) {
+  const start = Effect.suspend(() => Layer.build(Store.layer(Backends.layer(address), { reportMillis: 0 })))
+  const running = yield* start
+  yield* Effect.provide(visits.add(1), running)
+  yield* setRefusal(true)
+  const untilSecond = Tx.transact(Effect.flatMap(visits.get, (count) => (count < 2 ? Tx.retry : Effect.void)))
+  const waiting = yield* Effect.forkScoped(Effect.provide(untilSecond, yield* start))
+
+  const { get, url } = yield* serveStoreHere(address, {})
+  yield* until(Effect.map(get("/healthz"), (health) => health.includes(cause)))
+  yield* until(Effect.map(get("/metrics"), (text) => /^weft_problems(?=.*"store")(?=.*"error")/m.test(text)))
+  expect(yield* get("/readyz")).toContain("true")
+  for (const store of [address, url])
+    expect(yield* problemsOf(store)).toMatchObject({ exitCode: 3, printed: expect.stringContaining(cause) })
+  for (const store of [running, yield* start]) {
+    expect(yield* Effect.provide(visits.get, store)).toBe(1)
+    yield* Effect.provide(Stream.runDrain(Backup.stream()), store)
+  }
+
+  yield* setRefusal(false)
+  yield* Effect.provide(visits.add(1), running)
+  yield* Fiber.join(waiting)
+  for (const store of [address, url]) expect(yield* problemsOf(store)).toMatchObject({ exitCode: 0 })
+})
+
+withRedis("a Redis that refuses writes", () =>
+  it.live("is full", () =>
+    Effect.flatMap(Redis.serverOf(), (server) =>
+      isAProblem(server.url, "out of memory", (isOn) => Redis.ask(server, "CONFIG", "SET", "maxmemory", Number(isOn)))
+    )
+  )
+)
+
+withPostgres("a PostgreSQL that refuses writes", () =>
+  it.live("has turned read-only", () =>
+    Effect.flatMap(Postgres.serverOf(), (server) =>
+      isAProblem(`${server.url}?patienceMillis=500`, "is read-only", (isOn) =>
+        Effect.all([
+          Postgres.ask(server, `alter system set default_transaction_read_only = ${isOn}`),
+          Postgres.ask(server, "select pg_reload_conf()"),
+          Postgres.untilRow(server, `select where current_setting('transaction_read_only')::boolean = ${isOn}`)
+        ])
+      )
+    )
+  )
+)
+
+const onSmallDisk = (folder: string, script: string) =>
+  spawnSync("unshare", [
+    "--mount",
+    "--map-root-user",
+    "sh",
+    "-c",
+    `mount -t tmpfs -o size=1m none ${folder} && ${script}`
+  ])
+
+describeUnless(
+  onSmallDisk("/tmp", "true").status === 0 ? undefined : "this user may not mount a file system",
+  "a file",
+  () =>
+    it.live("has a disk that is too full to open it", () =>
+      Effect.map(directory, (here) => {
+        const program = fileURLToPath(new URL("../packages/server/src/weft.ts", import.meta.url))
+        const weft = (line: string) => `'${process.execPath}' '${program}' ${line} --store file:${here}/store`
+        const script = `${weft("set notes a b --create")}; cat /dev/zero > ${here}/pad; ${weft("problems")}`
+        const { status, stdout } = onSmallDisk(here, script)
+        expect([status, String(stdout)]).toEqual([3, expect.stringContaining("the disk is full")])
+      })
+    )
+)
