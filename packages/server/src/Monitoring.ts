@@ -35,7 +35,7 @@ import { checkPort, portProblem } from "./serve/net/listen.ts"
 import { layerForwarding } from "./serve/store/layerForwarding.ts"
 import { defaultHttpPort } from "./protocol/address.ts"
 import { RecentSpans } from "./monitoring/recentSpans.ts"
-import { watchWrites } from "./monitoring/writeProblems.ts"
+import { watchWrites } from "./admin/writeProblems.ts"
 
 /** The port that the guide uses for `weft serve --http-port`. */
 export const defaultPort = defaultHttpPort

@@ -11,7 +11,7 @@ import { makeInsight, statusOf } from "./status.ts"
 import { administrator, withoutPatterns } from "./Viewer.ts"
 import { OfferedNames } from "../auth/rawStore.ts"
 import { cachedMeasurement } from "./jobGauges.ts"
-import type { WriteProblems } from "../monitoring/writeProblems.ts"
+import type { WriteProblems } from "./writeProblems.ts"
 
 const problems = Metric.gauge("weft_problems", { description: "Problems of a kind that the web page lists" })
 

@@ -11,7 +11,6 @@ import { Backend } from "@weft/domain/Backend"
 import * as Version from "@weft/domain/core/commits/Version"
 import { lastRefusal } from "./withMetrics.ts"
 import { problemsOf } from "./problems.ts"
-import type { WriteProblems } from "./writeProblems.ts"
 
 /** Time in which the store must answer, in milliseconds. */
 const answerMillis = 2_000
@@ -48,7 +47,7 @@ interface Node {
 
 /** Gives an effect that asks the store of the context. */
 export const healthOf = Effect.fnUntraced(function* (
-  writeProblems: WriteProblems
+  writeProblems: Effect.Effect<ReadonlyArray<string>>
 ): Effect.fn.Return<Effect.Effect<Health>, never, Backend> {
   const backend = yield* Backend
   const replica = yield* Effect.serviceOption(Replica)

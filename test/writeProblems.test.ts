@@ -3,8 +3,8 @@ import { Effect } from "effect"
 import { expect, it } from "vitest"
 import { Backend } from "@weft/domain"
 import { denied } from "@weft/domain/internal/errors"
-import { simulate, World } from "../../../domain/test/admin/move/World.ts"
-import { watchWrites, writeProblemsOf } from "../../src/monitoring/writeProblems.ts"
+import { simulate, World } from "../packages/domain/test/admin/move/World.ts"
+import { watchWrites, writeProblemsOf } from "../packages/server/src/admin/writeProblems.ts"
 
 it("a server shares one probe, notices commits that hang, and sees their end", () =>
   simulate(
