@@ -39,7 +39,7 @@ export {
 export { defaultLifetimeMillis, lifetimeOption, withLifetime } from "./transaction/run/lifetime.ts"
 export { attemptOf, isInTransaction } from "./transaction/run/runTransaction.ts"
 export { isPauseNear, withoutYield } from "./transaction/run/withoutYield.ts"
-export { isInEffectTx, refusingOnlyWithin, writeInEffectTx } from "./transaction/sharing/effectTx.ts"
+export { isInEffectTx, refusingOnlyWithin, writeInEffectTx } from "./interop/effectTx.ts"
 export { outsideTransactions } from "./transaction/run/outsideTransactions.ts"
 export * as ClientLocks from "./coordination/internal/ClientLocks.ts"
 export * as ClientRequests from "./sessions/ClientRequests.ts"

@@ -11,7 +11,7 @@ import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Supervisor from "effect/Supervisor"
 import { Branch, type Compensation, type Interruption, type OuterStep } from "./Branch.ts"
-import type { AnyExit, AnyFiber } from "./effectInternals.ts"
+import type { AnyExit, AnyFiber } from "../interop/compensations.ts"
 
 interface Listener {
   readonly changed: () => void

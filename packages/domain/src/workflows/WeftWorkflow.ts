@@ -45,7 +45,7 @@ import { decodeExit, defects, encodeExit, forever, jsonCodec, stalls } from "./o
 import { CurrentRun, type WorkflowRun } from "./WorkflowRun.ts"
 import type { Shared } from "./RunState.ts"
 import { runStep } from "./steps.ts"
-import { makeRecognizer } from "./effectInternals.ts"
+import { makeRecognizer } from "../interop/compensations.ts"
 import { isOutage } from "../backend/errors.ts"
 
 export { Transact, type Transactor } from "./steps.ts"

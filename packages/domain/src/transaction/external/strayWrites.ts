@@ -8,8 +8,8 @@ import * as Effect from "effect/Effect"
 import type { Write } from "../../core/commits/Commit.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
 import { isSystemKey } from "../../core/SystemKeys.ts"
-import { withoutEffectTx } from "../sharing/effectTx.ts"
-import { CurrentSqlTransaction } from "./CurrentSqlTransaction.ts"
+import { withoutEffectTx } from "../../interop/effectTx.ts"
+import { CurrentSqlTransaction } from "../../interop/CurrentSqlTransaction.ts"
 
 /**
  * Hides the SQL transaction and the `Effect.tx` around an effect, so that the effect's writes are allowed to outlast

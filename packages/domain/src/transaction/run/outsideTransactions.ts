@@ -2,7 +2,7 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import { hideForeignTransactions } from "../external/strayWrites.ts"
-import { withoutEffectTx } from "../sharing/effectTx.ts"
+import { withoutEffectTx } from "../../interop/effectTx.ts"
 import { Transaction } from "../Transaction.ts"
 
 /** Whether an effect is meant to be outside the transactions of its callers, so that it may be shared work. */

@@ -13,7 +13,7 @@ import { restart, suspend } from "../engine/signals.ts"
 import { RunningTransaction } from "./RunningTransaction.ts"
 import { retry } from "./TxView.ts"
 import { isPauseNear } from "./withoutYield.ts"
-import { isInEffectTx } from "../sharing/effectTx.ts"
+import { isInEffectTx } from "../../interop/effectTx.ts"
 
 type AnyFiber = Fiber.Fiber<unknown, unknown>
 

@@ -4,8 +4,8 @@
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import { invalidInput } from "../../backend/errors.ts"
-import type { StoreError } from "../../backend/StoreError.ts"
+import { invalidInput } from "../backend/errors.ts"
+import type { StoreError } from "../backend/StoreError.ts"
 
 type State = Effect.Transaction["Service"]
 

@@ -16,8 +16,8 @@ import * as Request from "effect/Request"
 import type { RequestResolver } from "effect/RequestResolver"
 import * as Scope from "effect/Scope"
 import * as ScopedCache from "effect/ScopedCache"
-import { sharedByCopies } from "../../backend/copies.ts"
-import type { SharedKind } from "../run/defects.ts"
+import { sharedByCopies } from "../backend/copies.ts"
+import type { SharedKind } from "../transaction/run/defects.ts"
 
 type AnyFiber = Fiber.Fiber<unknown, unknown>
 

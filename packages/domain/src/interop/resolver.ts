@@ -9,9 +9,9 @@ import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import type * as Request from "effect/Request"
 import type * as RequestResolver from "effect/RequestResolver"
-import { Fences } from "../run/LockFences.ts"
-import { attemptOf } from "../run/runTransaction.ts"
-import { Transaction } from "../Transaction.ts"
+import { Fences } from "../transaction/run/LockFences.ts"
+import { attemptOf } from "../transaction/run/runTransaction.ts"
+import { Transaction } from "../transaction/Transaction.ts"
 import { assignWork, type SharedWork, sharedWorkOf } from "./sharedWork.ts"
 
 /** What is known of a request when its caller makes it. */
