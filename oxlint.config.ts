@@ -99,13 +99,14 @@ const layer = (name: string, files: ReadonlyArray<string>, ...bans: Array<Ban>):
     [...inSource(`packages/${name}`), ...bans]
   )
 
-const engine = ["backend", "transaction", "schema"]
+const engine = ["backend", "interop", "transaction", "schema"]
 const structures = [...engine, "sessions", "collections", "due"]
 
 /** The other folders of `domain/src` that each folder may import, besides `core`. */
 const domainArrows: Readonly<Record<string, ReadonlyArray<string>>> = {
   backend: [],
-  transaction: ["backend"],
+  interop: ["backend"],
+  transaction: ["backend", "interop"],
   schema: engine,
   sessions: structures,
   due: [...structures, "jobs"],

@@ -42,7 +42,21 @@ const decisionByText = [
   /\bcause\)?\??\.name\b/
 ]
 
+/** A private field of a fiber or a scope, a replaced method of a fiber, or a context key that Effect does not export. */
+const effectInternals = [
+  /\b_(stack|observers|interruptedCause|children|parent|exit|yielded|running|dispatcher)\b/,
+  /\bFiberInternals\b|(?<!\bEffect)\.(interruptible|supervisor)\b|\bstate\.finalizers?\b/,
+  /"interruptUnsafe"|\.interruptUnsafe =|\b(Reflect\.\w+|Object\.(assign|defineProperty))\(fiber\b/,
+  /(?<!from |import\()"effect\/([a-z]+\/)?[A-Z]/
+]
+
 const rules: ReadonlyArray<Rule> = [
+  {
+    files: /^packages\/domain\/src\/(?!interop\/)/,
+    line: new RegExp(effectInternals.map(({ source }) => source).join("|")),
+    unless: /"effect\/schema\//,
+    message: "Effect may change this in any version: use it only in interop/, with a check that notices a change"
+  },
   {
     files: published,
     line: new RegExp(` instanceof ${noneOf(`${foreignClasses} ${privateClasses}`)}`),

@@ -42,6 +42,7 @@ const rejected: Readonly<Record<string, ReadonlyArray<Example>>> = {
     ...imports("tuplespace/src/core/*.ts", "@weft/domain/Store"),
     ...texts(core, `import { Option, Ref } from "effect"`, `import * as E from "effect"`, `import("../../Store.ts")`),
     ...imports("domain/src/transaction/run/*.ts", "../../sessions/Sessions.ts", "../../collections/DMap.ts", "node:fs"),
+    ...imports("domain/src/interop/*.ts", "../transaction/Transaction.ts", "../workflows/entries.ts"),
     ...imports("domain/src/collections/*.ts", "../transaction/run/Attempt.ts"),
     ...imports("domain/src/transaction/*.ts", "../schema/Codec.ts", "../admin/Catalog.ts"),
     ...imports("domain/src/schema/json/*.ts", "../../collections/DRef.ts", "../../jobs/DJobs.ts"),
@@ -149,6 +150,14 @@ describe("conventions", () => {
       "export const byName = new Map<string, number>()",
       `const mark: unique symbol = Symbol("mark")`,
       "const a = b.store === Store"
+    ),
+    ...texts(
+      "packages/domain/src/workflows/a.ts",
+      "fiber._stack",
+      "fiber.interruptible",
+      "scope.state.finalizers",
+      `Reflect.get(fiber, "a")`,
+      `Context.Reference("effect/sql/Hidden")`
     ),
     ...texts("packages/domain/src/jobs/a.ts", "const now = yield* Clock.currentTimeMillis", "const now = Date.now()"),
     ...texts(

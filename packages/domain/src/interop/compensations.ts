@@ -7,13 +7,12 @@
  */
 import * as Effect from "effect/Effect"
 import type * as Exit from "effect/Exit"
-import type * as Fiber from "effect/Fiber"
 import * as Scope from "effect/Scope"
-import * as Workflow from "effect/workflow/Workflow"
+import type * as Workflow from "effect/workflow/Workflow"
 import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import { unknownEffect } from "../backend/errors.ts"
+import { type AnyFiber, type FiberInternals, isInterruptible } from "./fibers.ts"
 
-export type AnyFiber = Fiber.Fiber<unknown, unknown>
 export type AnyExit = Exit.Exit<unknown, unknown>
 export type Finalizer = (exit: AnyExit) => Effect.Effect<unknown>
 
@@ -21,14 +20,6 @@ export type Finalizer = (exit: AnyExit) => Effect.Effect<unknown>
 export interface Frame {
   payload: (value: unknown) => Effect.Effect<void, never, WorkflowInstance>
 }
-
-/** Fields of a fiber that Effect does not publish. */
-interface FiberInternals {
-  readonly _stack?: ReadonlyArray<Partial<Frame>>
-  readonly interruptible?: boolean
-}
-
-export const isInterruptible = (fiber: AnyFiber): boolean => (fiber as FiberInternals).interruptible === true
 
 /** Returns the frames of a fiber that may be those of compensations, the outermost first. */
 export const framesOf = (fiber: AnyFiber): ReadonlyArray<Frame> =>
@@ -50,15 +41,14 @@ export const takeFinalizers = (scope: Scope.Scope, exit: AnyExit): Array<Finaliz
   return finalizers
 }
 
-export interface Recognizer {
-  readonly isCompensation: (frame: Frame) => boolean
-  /** Whether `Workflow.addFinalizer` has added a finalizer. Any other releases a resource of one run. */
-  readonly isDurable: (finalizer: Finalizer) => boolean
-}
-
-/** With another Effect, a compensation could be lost without a word. So the engine refuses to start. */
-export const makeRecognizer: Effect.Effect<Recognizer> = Effect.gen(function* () {
-  const instance = WorkflowInstance.initial(Workflow.make("check", { payload: {}, idempotencyKey: () => "" }), "")
+/**
+ * Samples the copy of Effect that has made a workflow, because a bundler gives each copy other source text. With an
+ * unknown Effect, a compensation could be lost without a word. So that dies with `UnsupportedEffect`.
+ */
+const sampleTexts = Effect.fnUntraced(function* (workflow: Workflow.Any) {
+  const instance = WorkflowInstance.initial(workflow, "")
+  // The cast is right: each workflow has this method, but the type `Any` leaves it out.
+  const { withCompensation } = workflow as Workflow.Any & Pick<typeof Workflow, "withCompensation">
   let [frameText, registrations] = ["", 0]
   const step = Effect.withFiber((fiber) => {
     const frame = framesOf(fiber).at(-1)
@@ -68,7 +58,7 @@ export const makeRecognizer: Effect.Effect<Recognizer> = Effect.gen(function* ()
     frame.payload = (value) => Effect.map(register(value), () => void registrations++)
     return Effect.void
   })
-  const sample = Workflow.withCompensation(step, () => Effect.void).pipe(
+  const sample = withCompensation(step, () => Effect.void).pipe(
     Effect.interruptible,
     Effect.provideService(WorkflowInstance, instance),
     Scope.provide(instance.scope)
@@ -76,9 +66,31 @@ export const makeRecognizer: Effect.Effect<Recognizer> = Effect.gen(function* ()
   yield* sample
   const finalizerText = String(finalizersOf(instance.scope)[0])
   yield* sample
+  yield* Scope.provide(
+    Effect.addFinalizer(() => Effect.void),
+    instance.scope
+  )
   const isDurable = (finalizer: Finalizer) => String(finalizer) === finalizerText
   // A runtime that hides source text gives the same text for all functions.
   if (registrations !== 2 || finalizersOf(instance.scope).filter(isDurable).length !== 2 || frameText === finalizerText)
     return yield* Effect.die(unknownEffect("control the compensations of a workflow"))
-  return { isCompensation: ({ payload }) => String(payload) === frameText, isDurable }
+  return { frameText, finalizerText }
 })
+
+/** Recognizes the compensations of each copy of Effect that it has learned. */
+export class Recognizer {
+  readonly #frameTexts = new Set<string>()
+  readonly #finalizerTexts = new Set<string>()
+
+  learnCopyOf(workflow: Workflow.Any): Effect.Effect<void> {
+    return Effect.map(sampleTexts(workflow), ({ finalizerText, frameText }) => {
+      this.#frameTexts.add(frameText)
+      this.#finalizerTexts.add(finalizerText)
+    })
+  }
+
+  readonly isCompensation = ({ payload }: Frame): boolean => this.#frameTexts.has(String(payload))
+
+  /** Whether `Workflow.addFinalizer` has added a finalizer. Any other releases a resource of one run. */
+  readonly isDurable = (finalizer: Finalizer): boolean => this.#finalizerTexts.has(String(finalizer))
+}

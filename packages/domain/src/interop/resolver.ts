@@ -9,9 +9,8 @@ import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import type * as Request from "effect/Request"
 import type * as RequestResolver from "effect/RequestResolver"
-import { Fences } from "../transaction/run/LockFences.ts"
-import { attemptOf } from "../transaction/run/runTransaction.ts"
-import { Transaction } from "../transaction/Transaction.ts"
+import type { AnyFiber } from "./fibers.ts"
+import { attemptAround, type GuardedAttempt } from "./GuardedAttempt.ts"
 import { assignWork, type SharedWork, sharedWorkOf } from "./sharedWork.ts"
 
 /** What is known of a request when its caller makes it. */
@@ -24,8 +23,11 @@ interface Origin {
   readonly complete: unknown
 }
 
+/** `Fences` has the locks under which a caller runs. */
 export const perTransaction = <A extends Request.Any>(
-  self: RequestResolver.RequestResolver<A>
+  self: RequestResolver.RequestResolver<A>,
+  attemptOf: (fiber: AnyFiber) => GuardedAttempt | undefined,
+  Fences: Context.Key<never, object>
 ): RequestResolver.RequestResolver<A> => {
   type Entry = Request.Entry<A>
   const origins = new WeakMap<Entry, Origin>()
@@ -40,7 +42,7 @@ export const perTransaction = <A extends Request.Any>(
   /** Requests outside of transactions share a batch if they run under the same locks. */
   const partOf = (entry: Entry): object =>
     origins.get(entry)?.attempt ??
-    Context.getOrUndefined(entry.context, Transaction) ??
+    attemptAround(entry) ??
     Context.getOrUndefined(entry.context, Effect.Transaction) ??
     Context.get(entry.context, Fences)
 

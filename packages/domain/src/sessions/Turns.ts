@@ -21,6 +21,7 @@ import * as Scheduler from "effect/Scheduler"
 import { sharedByCopies } from "../backend/copies.ts"
 import { typeId } from "../core/typeId.ts"
 import { hasHostTimers } from "../backend/hostClock.ts"
+import { isInterrupted } from "../interop/fibers.ts"
 
 /** A turn is long after this time, in milliseconds. */
 const longTurnMillis = 50
@@ -165,9 +166,6 @@ export const turnsOf = (fiber: AnyFiber): Turns | undefined => {
   const clock = fiber.getRef(Clock.Clock)
   return hasHostTimers(clock) ? hostTurns : fiber.getRef(SimulatedTurns)
 }
-
-/** Effect has no public way to ask this. */
-const isInterrupted = (fiber: AnyFiber): boolean => Reflect.get(fiber, "_interruptedCause") !== undefined
 
 /** The scheduler of one handler, and of the fibers that it forks. */
 class HandlerScheduler implements Scheduler.Scheduler {

@@ -4,6 +4,7 @@
  * with `TransactionEnded`.
  */
 import * as Context from "effect/Context"
+import { transactionKey } from "../backend/transactionKey.ts"
 
 /** Marks the body of a running transaction. */
 export interface TransactionHandle {
@@ -12,4 +13,4 @@ export interface TransactionHandle {
 }
 
 /** The running transaction. */
-export class Transaction extends Context.Service<Transaction, TransactionHandle>()("@weft/domain/Tx/Transaction") {}
+export class Transaction extends Context.Service<Transaction, TransactionHandle>()(transactionKey) {}

@@ -22,6 +22,7 @@ import type { Attempt } from "./run/Attempt.ts"
 import { branch } from "./run/branch.ts"
 import { explain as explainOn } from "./run/explain.ts"
 import { lifetimeOption, withLifetime } from "./run/lifetime.ts"
+import { Fences } from "./run/LockFences.ts"
 import { liveQuery } from "./run/liveQuery.ts"
 import { attemptOf, transact as run } from "./run/runTransaction.ts"
 import { versionedOf } from "./run/withVersion.ts"
@@ -553,7 +554,8 @@ export const outside = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A,
  * - Conflicts: what a batch reads and writes counts for its transaction.
  * - Cost: a fiber for each batch.
  */
-export const resolver = <A extends Request.Any>(self: RequestResolver<A>): RequestResolver<A> => perTransaction(self)
+export const resolver = <A extends Request.Any>(self: RequestResolver<A>): RequestResolver<A> =>
+  perTransaction(self, attemptOf, Fences)
 
 /**
  * Returns the number of this attempt, counted from 1, and why the previous one ended.

@@ -1,6 +1,6 @@
 /** A fiber of a workflow, and what it owns. */
 import * as Effect from "effect/Effect"
-import { type AnyFiber, isInterruptible } from "../interop/compensations.ts"
+import { type AnyFiber, isInterruptible } from "../interop/fibers.ts"
 import type { Path } from "./entries.ts"
 import { UnhandledFailures } from "./UnhandledFailures.ts"
 

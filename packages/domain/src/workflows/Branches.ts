@@ -11,7 +11,8 @@ import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Supervisor from "effect/Supervisor"
 import { Branch, type Compensation, type Interruption, type OuterStep } from "./Branch.ts"
-import type { AnyExit, AnyFiber } from "../interop/compensations.ts"
+import type { AnyExit } from "../interop/compensations.ts"
+import { type AnyFiber, interceptInterruptions } from "../interop/fibers.ts"
 
 interface Listener {
   readonly changed: () => void
@@ -73,16 +74,12 @@ export class Branches implements Supervisor.Supervisor {
 
   /** Lets the interruptions of a branch wait while `mustDefer` says so. One by the fiber itself is a suspension. */
   deferInterruptions(branch: Branch, mustDefer: () => boolean): void {
-    const { fiber } = branch
-    if (Object.hasOwn(fiber, "interruptUnsafe")) return
-    const interrupt = fiber.interruptUnsafe.bind(fiber)
-    const interruptUnsafe: typeof interrupt = (by, annotations) => {
-      if (by === fiber.id || !mustDefer()) return interrupt(by, annotations)
-      branch.deferred ??= { reason: this.reason, interrupt: () => interrupt(by, annotations) }
+    interceptInterruptions(branch.fiber, (by, interrupt) => {
+      if (by === branch.fiber.id || !mustDefer()) return interrupt()
+      branch.deferred ??= { reason: this.reason, interrupt }
       this.deferred.add(branch)
       this.#listener.changed()
-    }
-    Object.assign(fiber, { interruptUnsafe })
+    })
   }
 
   /** Interrupts a branch at once, also one inside `withCompensation`. */

@@ -5,7 +5,7 @@ import type { Store } from "../transaction/Store.ts"
 import type { Transaction } from "../transaction/Tx.ts"
 import type { Branch, Compensation, Interruption, OuterStep } from "./Branch.ts"
 import type { Probe } from "./DataWaits.ts"
-import type { AnyFiber } from "../interop/compensations.ts"
+import type { AnyFiber } from "../interop/fibers.ts"
 import type { Entry } from "./entries.ts"
 
 /** A part of a run's commit. */

@@ -45,7 +45,7 @@ import { decodeExit, defects, encodeExit, forever, jsonCodec, stalls } from "./o
 import { CurrentRun, type WorkflowRun } from "./WorkflowRun.ts"
 import type { Shared } from "./RunState.ts"
 import { runStep } from "./steps.ts"
-import { makeRecognizer } from "../interop/compensations.ts"
+import { Recognizer } from "../interop/compensations.ts"
 import { isOutage } from "../backend/errors.ts"
 
 export { Transact, type Transactor } from "./steps.ts"
@@ -181,11 +181,13 @@ const makeShared = Effect.fnUntraced(function* (options: Options) {
   wholeOption("maxJournalEntries of WeftWorkflow", maxJournalEntries, 1)
   wholeOption("maxJournalBytes of WeftWorkflow", maxJournalBytes, 1)
   const executions = new Executions(options.name ?? "workflow", { maxActive, rateLimit })
+  const recognizer = new Recognizer()
+  yield* recognizer.learnCopyOf(Workflow.make("check", { payload: {}, idempotencyKey: () => "" }))
   return {
     store: yield* Store,
     executions,
     dataWaits: new DataWaits(executions),
-    recognizer: yield* makeRecognizer,
+    recognizer,
     maxJournalEntries,
     maxJournalBytes,
     settleMillis: Math.min(millisOption("settleTime of WeftWorkflow", settleTime), Number.MAX_SAFE_INTEGER),
@@ -212,6 +214,7 @@ const make = Effect.fnUntraced(function* (options: Options) {
   )
   const register = Effect.fnUntraced(
     function* (workflow: Workflow.Any, body: Parameters<WorkflowEngine.Encoded["register"]>[1]) {
+      yield* shared.recognizer.learnCopyOf(workflow)
       yield* startChores
       const registered = { shared, engine, workflow, body, watch: yield* dataWaits.watcher(concurrency) }
       const queue = executions.queue(workflow._tag)

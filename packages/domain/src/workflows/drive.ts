@@ -2,7 +2,7 @@
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import type { Store } from "../transaction/Store.ts"
-import type { AnyFiber } from "../interop/compensations.ts"
+import type { AnyFiber } from "../interop/fibers.ts"
 import { isTimer, labelOf } from "./entries.ts"
 import { now, WorkflowFailed } from "./Executions.ts"
 import { type Move, nextMove, stepsToSettle, stopPath } from "./nextMove.ts"

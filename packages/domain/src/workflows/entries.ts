@@ -1,5 +1,6 @@
 /** The entries of an execution's journal, and their names. Pure. */
 import * as Schema from "effect/Schema"
+import { effectPrefixes } from "../interop/workflowNames.ts"
 
 /** Names an execution. */
 export const Ref = Schema.Tuple([Schema.String, Schema.String])
@@ -127,12 +128,9 @@ export const partsOf = (label: string): readonly [Kind, name: string] => {
   return [label.slice(0, space) as Kind, label.slice(space + 1)]
 }
 
-/** The prefixes of the names that no user has chosen. All but that of a child are Effect's. */
+/** The prefixes of the names that no user has chosen. */
 export const prefixes = {
-  clock: "DurableClock/",
-  retry: "Activity.retry/",
-  race: "raceAll/",
-  item: "DurableQueue/",
+  ...effectPrefixes,
   child: "child/"
 } as const
 

@@ -6,7 +6,7 @@
  */
 import * as Latch from "effect/Latch"
 import type { Branch, OuterStep } from "./Branch.ts"
-import { isInterruptible } from "../interop/compensations.ts"
+import { isInterruptible } from "../interop/fibers.ts"
 import { type Entry, isFailure, isTimer, labelOf, type Path } from "./entries.ts"
 import { idOf, type StoredTurn } from "./History.ts"
 import { type HeadStart, isCancelled, type Wait } from "./Wait.ts"

@@ -20,17 +20,11 @@ import { isPromise, returnedPromise } from "../../transaction/run/promises.ts"
 import { transact } from "../../transaction/run/runTransaction.ts"
 import { Store } from "../../transaction/Store.ts"
 import * as Tx from "../../transaction/Tx.ts"
-import { unknownEffect } from "../../backend/errors.ts"
+import { AfterCommit, checkAfterCommit, clockEntity } from "../../interop/cluster.ts"
 import { refuseRepeat, watchTries } from "./repeatedActivity.ts"
 
 type Storage = MessageStorage.MessageStorage["Service"]
 type Step = Effect.Effect<unknown, unknown>
-
-/** Effect keeps here what it does after the commit of a transaction. */
-const AfterCommit = Context.Reference<Array<Step> | undefined>(
-  "effect/cluster/MessageStorage/TransactionNotifications",
-  { defaultValue: () => undefined }
-)
 
 /** What one run of a handler has saved in the storage. */
 interface Saved {
@@ -41,9 +35,6 @@ interface Saved {
   /** Set if the response is no success. An activity that only suspends has no cause. */
   setback?: { readonly cause: Cause.Cause<unknown> | undefined } | undefined
 }
-
-/** The entity of Effect's workflow engine that keeps durable timers. */
-const clockEntity = "Workflow/-/DurableClock"
 
 const CurrentSaved = Context.Reference<Saved | undefined>("@weft/domain/WeftCluster/Saved", {
   defaultValue: () => undefined
@@ -107,12 +98,6 @@ const attemptOf = Effect.fnUntraced(function* <A, E, R>(handler: Effect.Effect<A
 const aroundWait = (wait: Effect.Effect<void, unknown>) =>
   Effect.catchCauseIf(Effect.interruptible(wait), Cause.hasInterruptsOnly, () =>
     Effect.die(new Error("A handler was interrupted while it waited for a change. Nothing was written. It runs again"))
-  )
-
-/** If Effect had another key for `AfterCommit`, callers would get responses before their commit. */
-const checkAfterCommit = (storage: Storage): Effect.Effect<void> =>
-  Effect.flatMap(storage.withTransaction(AfterCommit), (steps) =>
-    steps === undefined ? Effect.die(unknownEffect("delay a response until its commit")) : Effect.void
   )
 
 /** Makes a storage whose `withTransaction` runs transactions of the store. */

@@ -10,7 +10,7 @@ import type { Backend } from "../../backend/Backend.ts"
 import type { AskedId, Outcome } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { SessionNames } from "./SessionNames.ts"
-import { unavailable, unknownEffect } from "../../backend/errors.ts"
+import { unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
 import { AsyncReader } from "./AsyncReader.ts"
@@ -30,6 +30,7 @@ import { WaitQueues } from "./WaitQueues.ts"
 import type { Reporter } from "../reports/Reporter.ts"
 import { backendVersions } from "../../backend/copies.ts"
 import { StreamStarts } from "./StreamStarts.ts"
+import { checkInterruptions } from "../../interop/fibers.ts"
 
 export class Engine extends StoreClient {
   /** Number of transactions so far. */
@@ -176,10 +177,8 @@ export const make = (backend: Backend["Service"], options: EngineOptions): Effec
     const context = yield* Effect.context<never>()
     const clientId = yield* yield* SessionNames
     const engine = new Engine(backend, options, scope, context, clientId)
+    yield* checkInterruptions()
     // This finalizer is registered first, so it runs after all others.
-    // `sessions/Turns.ts` reads this field, and would otherwise hold interrupted handlers back.
-    if (!("_interruptedCause" in (yield* Effect.fiber)))
-      return yield* Effect.die(unknownEffect("tell whether a fiber is interrupted"))
     yield* Effect.addFinalizer(() => engine.close)
     const { sync } = backend
     if (sync !== undefined) engine.noticeEpoch(sync.version)

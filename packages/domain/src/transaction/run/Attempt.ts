@@ -151,6 +151,14 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     if (this.parent !== undefined) this.parent.check()
   }
 
+  /** Ends the whole transaction with a defect, even if its body handles the failure. */
+  refuse(defect: Error): void {
+    const { root } = this
+    if (!root.active) return
+    root.refusal ??= defect
+    root.stale ??= { keys: [], ranges: [], local: true }
+  }
+
   /** The result of an effect that asks this attempt to wait for a change. */
   get retryExit(): Exit.Exit<never> {
     return Exit.die((this.root.retrySignal ??= new TransactionSignal("retry")))

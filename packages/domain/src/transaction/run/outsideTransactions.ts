@@ -4,9 +4,7 @@ import * as Effect from "effect/Effect"
 import { hideForeignTransactions } from "../external/strayWrites.ts"
 import { withoutEffectTx } from "../../interop/effectTx.ts"
 import { Transaction } from "../Transaction.ts"
-
-/** Whether an effect is meant to be outside the transactions of its callers, so that it may be shared work. */
-export const IsOutside = Context.Reference<boolean>("@weft/domain/IsOutside", { defaultValue: () => false })
+import { IsOutside } from "../../interop/sharedWork.ts"
 
 /** Returns the context of a body without its transaction. `omit` would copy even a context that has none. */
 export const withoutTransaction = <R>(context: Context.Context<R>): Context.Context<R> =>

@@ -1,0 +1,60 @@
+/**
+ * Tells the kind of a fiber by its mark (`samples.ts`).
+ *
+ * A minifier gives each copy of Effect other source text, and a fiber of one copy may run the code of another. So each
+ * copy of Weft adds its own samples to one table. They are taken when the table is next used.
+ */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import { CurrentLoggers } from "effect/References"
+import type { AnyFiber } from "./fibers.ts"
+
+export interface Sample<Kind> {
+  readonly kind: Kind | "ordinary"
+  readonly mark: string | undefined
+}
+
+export class Marks<Kind extends string> {
+  private readonly kinds = new Map<string, Kind>()
+  private readonly ordinary = new Set<string>()
+  private readonly samplers: Array<() => ReadonlyArray<Sample<Kind>>> = []
+  /** Logged once if a kind can't be recognized. */
+  private warning: string | undefined
+
+  constructor(warning: string) {
+    this.warning = warning
+  }
+
+  add(sampler: () => ReadonlyArray<Sample<Kind>>): this {
+    this.samplers.push(sampler)
+    return this
+  }
+
+  /** Returns the kind of a fiber with this mark. The fiber's loggers get the warning. */
+  kindOf(mark: string | undefined, fiber: AnyFiber): Kind | undefined {
+    // This comes first, because an Effect that has no marks at all must get the warning, too.
+    if (this.samplers.length > 0) this.takeSamples(fiber)
+    if (mark === undefined) return undefined
+    // Each mark is a new, long string. Comparing it with a few others is cheaper than its hash.
+    for (const known of this.kinds.keys()) if (known === mark) return this.kinds.get(known)
+    return undefined
+  }
+
+  private takeSamples(fiber: AnyFiber): void {
+    for (const { kind, mark } of this.samplers.splice(0).flatMap((sampler) => sampler())) {
+      if (kind === "ordinary") {
+        if (mark !== undefined) this.ordinary.add(mark)
+      } else if (mark === undefined) this.warn(fiber)
+      else this.kinds.set(mark, kind)
+    }
+    // A guard would refuse correct programs for a mark that ordinary fibers have, too. So it turns itself off for that
+    // mark. In a runtime that hides source text, all functions have the same one.
+    for (const mark of this.ordinary) if (this.kinds.delete(mark)) this.warn(fiber)
+  }
+
+  private warn({ context }: AnyFiber): void {
+    if (this.warning !== undefined)
+      Effect.runForkWith(Context.pick(CurrentLoggers)(context))(Effect.logWarning(this.warning))
+    this.warning = undefined
+  }
+}

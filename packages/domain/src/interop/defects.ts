@@ -1,0 +1,43 @@
+/** The defects of a transaction whose body uses a part of Effect that can't work there. Each names the cure. */
+
+const nameOf = (label: string | undefined): string =>
+  label === undefined ? "A transaction" : `The transaction "${label}"`
+
+/** The kinds of work that Effect does once for several callers. */
+export type SharedKind = "cache" | "resource" | "batch"
+
+const sharedWorkAdvice: Record<SharedKind, string> = {
+  cache:
+    "fills a cache from the store (Cache, ScopedCache, PersistedCache, Effect.cached, or a resolver with a cache). " +
+    "The cache could keep a value that is never committed, so the transaction was refused. " +
+    "Wrap the lookup in Tx.outside. If the transaction needs the current value, read it without the cache.",
+  resource:
+    "acquires a shared resource that uses the store (RcRef, RcMap, LayerMap or Stream.share). " +
+    "The resource would outlive a rollback, so the transaction was refused. " +
+    "Wrap the acquisition and the release in Tx.outside, or get the resource before the transaction.",
+  batch:
+    "uses the store through a plain RequestResolver. " +
+    "Its batch does not run in the transaction of each caller, so the transaction was refused. " +
+    "Wrap the whole resolver in Tx.resolver."
+}
+
+/** Work that Effect shares between callers has used the transaction of one of them. That transaction wrote nothing. */
+export class SharedWorkInTransaction extends Error {
+  readonly _tag = "SharedWorkInTransaction"
+  constructor(label: string | undefined, kind: SharedKind) {
+    super(`${nameOf(label)} ${sharedWorkAdvice[kind]}`)
+    this.name = "SharedWorkInTransaction"
+  }
+}
+
+/** One of Effect's `Tx…` types was used inside a transaction of Weft. It was not changed. */
+export class TxRefInTransaction extends Error {
+  readonly _tag = "TxRefInTransaction"
+  constructor() {
+    super(
+      "A TxRef, a TxQueue or another type of Effect.tx was used inside a transaction of Weft, which could not undo that. It was not changed. " +
+        "Use a DRef or a DQueue instead, or move the call into Tx.onCommit. If it may run again with each attempt, wrap it in Tx.outside."
+    )
+    this.name = "TxRefInTransaction"
+  }
+}
