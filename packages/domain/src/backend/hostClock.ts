@@ -10,18 +10,26 @@ export const hostClock: Clock.Clock = Context.get(Context.empty(), Clock.Clock)
 /** A bundler that evaluates Weft twice does the same with Effect, and each copy of Effect has a clock of its own. */
 const hostClocks = sharedByCopies("hostClocks", () => new WeakSet<Clock.Clock>()).add(hostClock)
 
+/** Marks the result of `observedClock`. */
+const isObserved = Symbol.for("@weft/domain/isObservedClock")
+
+/** Undoes `observedClock`. A clock that is derived from an observed one may have another time, and stays as it is. */
+export const unobservedClock = (clock: Clock.Clock): Clock.Clock =>
+  Object.hasOwn(clock, isObserved) ? Object.getPrototypeOf(clock) : clock
+
 /** Whether a clock is Effect's own. */
-export const isHostClock = (clock: Clock.Clock): boolean => hostClocks.has(clock)
+export const isHostClock = (clock: Clock.Clock): boolean => hostClocks.has(unobservedClock(clock))
 
 /** Whether two clocks have the same time and timers. */
-export const isSameClock = (a: Clock.Clock, b: Clock.Clock): boolean => a === b || (isHostClock(a) && isHostClock(b))
+export const isSameClock = (a: Clock.Clock, b: Clock.Clock): boolean =>
+  a === b || unobservedClock(a) === unobservedClock(b) || (isHostClock(a) && isHostClock(b))
 
 /**
  * Whether a clock is Effect's own, or is derived from it. Simulated time is neither. A check that runs in real time would
  * keep a simulation from being replayed.
  */
 export const hasHostTimers = (clock: Clock.Clock): boolean =>
-  isHostClock(clock) || isHostClock(Object.getPrototypeOf(clock))
+  isHostClock(clock) || isHostClock(Object.getPrototypeOf(unobservedClock(clock)))
 
 /**
  * Returns the same clock, but runs `onRead` when an effect reads the time. Logs, spans and the engine use the unsafe
@@ -32,13 +40,11 @@ export const observedClock = (clock: Clock.Clock, onRead: Effect.Effect<void>): 
   const members: Clock.Clock = {
     currentTimeMillis: Effect.andThen(onRead, clock.currentTimeMillis),
     currentTimeNanos: Effect.andThen(onRead, clock.currentTimeNanos),
-    monotonicTimeNanos: clock.monotonicTimeNanos,
+    monotonicTimeNanos: Effect.andThen(onRead, clock.monotonicTimeNanos),
     currentTimeMillisUnsafe: () => clock.currentTimeMillisUnsafe(),
     currentTimeNanosUnsafe: () => clock.currentTimeNanosUnsafe(),
     monotonicTimeNanosUnsafe: () => clock.monotonicTimeNanosUnsafe(),
     sleep: (duration) => clock.sleep(duration)
   }
-  const observed: Clock.Clock = Object.create(clock, Object.getOwnPropertyDescriptors(members))
-  if (isHostClock(clock)) hostClocks.add(observed)
-  return observed
+  return Object.create(clock, { ...Object.getOwnPropertyDescriptors(members), [isObserved]: { value: true } })
 }

@@ -1,5 +1,6 @@
 /** What the guards of this folder know of a transaction. */
 import * as Context from "effect/Context"
+import type * as Exit from "effect/Exit"
 import { transactionKey } from "../backend/transactionKey.ts"
 import type { AnyFiber } from "./fibers.ts"
 
@@ -8,6 +9,10 @@ export interface GuardedAttempt {
   readonly label: string | undefined
   readonly transaction: { readonly fiber: AnyFiber }
   readonly root: GuardedAttempt
+  /** Only in the root: the number of operations that wait for data from the store. */
+  readonly suspendedOperations: number
+  /** Whether a fiber that ends with `exit` has asked to wait for a change, or passes on that another one has. */
+  hasAskedToWait(fiber: AnyFiber, exit: Exit.Exit<unknown, unknown>): boolean
   /** Ends the whole transaction with a defect, even if its body handles the failure. */
   refuse(defect: Error): void
 }

@@ -41,3 +41,17 @@ export class TxRefInTransaction extends Error {
     this.name = "TxRefInTransaction"
   }
 }
+
+/** A wait for a change was under `Effect.timeout`, or in a race with something else than the store. Nothing was written. */
+export class WaitInRace extends Error {
+  readonly _tag = "WaitInRace"
+  constructor(label: string | undefined) {
+    super(
+      `${nameOf(label)} waits for a change (take, Tx.retry or Tx.check) under Effect.timeout or in a race. ` +
+        "A transaction waits only as a whole, so this could hang. Nothing was written. " +
+        'To limit the wait, use the option `timeout`: Tx.transactWith(queue.take, { timeout: "1 second" }). ' +
+        "For an alternative use Tx.orElse, or put the race around the whole transaction."
+    )
+    this.name = "WaitInRace"
+  }
+}

@@ -8,7 +8,17 @@ import { sharedByCopies } from "../backend/copies.ts"
 import type { SharedKind } from "./defects.ts"
 import type { AnyFiber } from "./fibers.ts"
 import { Marks, type Sample } from "./Marks.ts"
-import { firstFrameOf, lastFrameOf, sampleFirstFrames, sampleLastFrames, sampleStarts, startOf } from "./samples.ts"
+import {
+  firstFrameOf,
+  firstObserverOf,
+  lastFrameOf,
+  type RaceKind,
+  sampleFirstFrames,
+  sampleLastFrames,
+  sampleObservers,
+  sampleStarts,
+  startOf
+} from "./samples.ts"
 
 const marksOf = <Kind extends string>(name: string, sampler: () => ReadonlyArray<Sample<Kind>>, missed: string) =>
   sharedByCopies(
@@ -22,6 +32,11 @@ const sharedWork =
 const firstFrames = marksOf("firstFrames", sampleFirstFrames, sharedWork)
 const lastFrames = marksOf("lastFrames", sampleLastFrames, sharedWork)
 const starts = marksOf("fiberStarts", sampleStarts, sharedWork)
+const observers = marksOf(
+  "fiberObservers",
+  sampleObservers,
+  "a transaction that waits for ever under Effect.timeout or in a race. Use the option `timeout` of Tx.transactWith there"
+)
 
 /** Returns which shared work a running fiber was started for, if any. */
 export const sharedKindOf = (fiber: AnyFiber): SharedKind | undefined => firstFrames.kindOf(firstFrameOf(fiber), fiber)
@@ -32,3 +47,6 @@ export const waitsForRequest = (fiber: AnyFiber): boolean => lastFrames.kindOf(l
 /** Whether a new root fiber is the lookup of an `RcMap`. */
 export const isLookupOfRcMap = (fiber: AnyFiber, starter: AnyFiber): boolean =>
   starts.kindOf(startOf(fiber, starter), fiber) !== undefined
+
+/** Returns the kind of race of which a fiber is a side, if any. */
+export const raceKindOf = (fiber: AnyFiber): RaceKind | undefined => observers.kindOf(firstObserverOf(fiber), fiber)

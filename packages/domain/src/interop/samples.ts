@@ -43,6 +43,10 @@ const requestTo = (batch: Effect.Effect<void>) => {
   return Effect.request(Request.of<AnyRequest>()(), resolver as RequestResolver<AnyRequest>)
 }
 
+/** The first observer of a side of a race is the function that decides the race. */
+export const firstObserverOf = (fiber: AnyFiber): string | undefined =>
+  (fiber as FiberInternals)._observers?.[0]?.toString()
+
 const newScope = "a new scope"
 
 /** An `RcMap` has no frame of its own. It starts a root fiber in an uninterruptible region, and gives it a new scope. */
@@ -132,6 +136,19 @@ export const sampleLastFrames = (): ReadonlyArray<Sample<"request">> => {
     { kind: "ordinary", mark: markOf(Deferred.await(Deferred.makeUnsafe())) },
     { kind: "ordinary", mark: markOf(Fiber.join(Effect.runFork(Effect.never))) }
   ]
+}
+
+/** A `race` ends with its first success. A `raceFirst` ends with its first side, as `Effect.timeout` does. */
+export type RaceKind = "race" | "raceFirst"
+
+export const sampleObservers = (): ReadonlyArray<Sample<RaceKind>> => {
+  const races = [
+    sampleOf<RaceKind>("race", firstObserverOf, race),
+    sampleOf<RaceKind>("raceFirst", firstObserverOf, raceFirst)
+  ]
+  // With one mark for both, `Effect.race(a.take, b.take)` would be refused.
+  if (races[0]!.mark === races[1]!.mark) return [{ kind: "race", mark: undefined }]
+  return [...races, ...forks.map((start) => sampleOf<RaceKind>("ordinary", firstObserverOf, start))]
 }
 
 /** Samples only ordinary fibers, because each process would otherwise load `RcMap`. */

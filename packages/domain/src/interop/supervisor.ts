@@ -6,6 +6,7 @@ import * as Supervisor from "effect/Supervisor"
 import { sharedByCopies } from "../backend/copies.ts"
 import type { AnyFiber, FiberInternals } from "./fibers.ts"
 import { attemptAround } from "./GuardedAttempt.ts"
+import { followRaces, racesOf } from "./races.ts"
 import { inheritWork, noteBlocked, noteResumed, refusingTxRefs } from "./sharedWork.ts"
 
 const supervisor = sharedByCopies("supervisor", (): Supervisor.Supervisor => ({
@@ -16,18 +17,25 @@ const supervisor = sharedByCopies("supervisor", (): Supervisor.Supervisor => ({
     const isRoot = parent === undefined
     if (isRoot && attemptAround(starter)?.transaction !== attempt.transaction) return
     inheritWork(fiber, starter, attempt, isRoot)
+    if (isRoot) followRaces(attempt)
+    racesOf(attempt)?.onStart(fiber, starter, isRoot)
   },
   onBlock(fiber) {
     const attempt = attemptAround(fiber)
     if (attempt === undefined) return
     noteBlocked()
+    racesOf(attempt)?.onBlock(fiber)
   },
   onUnblock(fiber) {
     const attempt = attemptAround(fiber)
     if (attempt === undefined) return
     noteResumed(fiber, attempt)
+    racesOf(attempt)?.onUnblock(fiber)
   },
-  onEnd() {}
+  onEnd(fiber, exit) {
+    const attempt = attemptAround(fiber)
+    if (attempt !== undefined) racesOf(attempt)?.onEnd(fiber, exit, attempt)
+  }
 }))
 
 const beside = (other: Supervisor.Supervisor | undefined): Supervisor.Supervisor =>

@@ -20,7 +20,6 @@ import type { Key } from "../core/keys/Key.ts"
 import type { Version } from "../core/commits/Version.ts"
 import type { Attempt } from "./run/Attempt.ts"
 import { deepFreeze } from "../core/values/Sharing.ts"
-import { withLifetime } from "./run/lifetime.ts"
 import { isCurrent, type QueryResult, runQuery, untilOutdated } from "./run/liveQuery.ts"
 import { attemptOf, inAttempt } from "./run/currentAttempt.ts"
 import { transact } from "./run/runTransaction.ts"
@@ -121,7 +120,7 @@ export const make = <A, R, Id = Store>(
       return Effect.tap(isCurrent(asked), (isSame) => (isSame || asked !== computed ? Effect.void : missed.open))
     })
     const age = new CopyAge(confirm, maxAgeMillis, yield* Clock.Clock, yield* Effect.scope)
-    const compute = age.whileReading(Effect.map(runQuery(withLifetime(read), store, { label: "View" }), computedOf))
+    const compute = age.whileReading(Effect.map(runQuery(read, store, { label: "View" }), computedOf))
     let computed: ComputedView<A> = yield* despiteOutages(store, compute)
     let failure: StoreError | undefined
     const ref = yield* SubscriptionRef.make<Viewed<A>>({ value: computed.value, version: computed.version })

@@ -47,6 +47,7 @@ import type { Shared } from "./RunState.ts"
 import { runStep } from "./steps.ts"
 import { Recognizer } from "../interop/compensations.ts"
 import { isOutage } from "../backend/errors.ts"
+import { asOwnSide } from "../interop/ownRaces.ts"
 
 export { Transact, type Transactor } from "./steps.ts"
 
@@ -125,7 +126,7 @@ const awaitResult = Effect.fnUntraced(function* ({ executions }: Shared, workflo
 const forCallers = (shared: Shared, closed: Effect.Effect<never>): Omit<WorkflowEngine.Encoded, ForRuns> => {
   const { executions, store } = shared
   const wait = <A, E>(self: Effect.Effect<A, E, Store>) =>
-    guarded(shared, Effect.raceFirst(closed, store.engine.outages.retry(self, isOutage)))
+    guarded(shared, Effect.raceFirst(closed, asOwnSide(store.engine.outages.retry(self, isOutage))))
   const resume = (interrupt?: "safe" | "unsafe") => (workflow: Workflow.Any, id: string) =>
     Effect.asVoid(guarded(shared, Tx.transact(executions.resume([workflow._tag, id], interrupt))))
   const execute = Effect.fnUntraced(function* (workflow: Workflow.Any, id: string, given: object, discard: boolean) {

@@ -13,6 +13,7 @@ import * as Lock from "../LockTree.ts"
 import type { Restore } from "./heldLocks.ts"
 import { lost, notHeld } from "./lockErrors.ts"
 import { withoutPromise } from "../../transaction/run/promises.ts"
+import { asOwnSide } from "../../interop/ownRaces.ts"
 
 /** `R` is what the release needs. */
 export abstract class Guard<R> {
@@ -101,7 +102,7 @@ export abstract class Guard<R> {
       })
       // `raceAllFirst` with a single effect only serves to run the work in a child fiber. Interrupting this fiber then
       // interrupts the child, and waits for it.
-      return Effect.matchCauseEffect(Effect.raceAllFirst([inside]), {
+      return Effect.matchCauseEffect(Effect.raceAllFirst([asOwnSide(inside)]), {
         onSuccess: (value): Effect.Effect<A, E | Lock.LockError> =>
           isInterrupted ? this.failAsLost() : Effect.succeed(value),
         // A transaction of the work may find that the lock is gone before `whenLost` is called. It then ends with an

@@ -82,6 +82,8 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
   private waitingFibers: Array<Fiber.Fiber<unknown, unknown>> | undefined = undefined
   /** If this attempt waits for a change, the wait ends at this time of the store at the latest (`wakeAt`). */
   wakeMillis = Number.POSITIVE_INFINITY
+  /** Only in the root: the number of operations that wait for data from the store. */
+  suspendedOperations = 0
   /** The lowest append index that `nextIndex` has not returned yet. */
   private nextFreeIndex = 0
   /** What `nowMillis` returns, or -1 before its first call. */
@@ -189,6 +191,12 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     return this.waitingFibers !== undefined && !this.waitingFibers.every(hasEndedBySignal)
   }
 
+  /** Whether a fiber that ends with `exit` has asked to wait for a change, or passes on that another one has. */
+  hasAskedToWait(fiber: Fiber.Fiber<unknown, unknown>, exit: Exit.Exit<unknown, unknown>): boolean {
+    if (Exit.isFailure(exit) && hasSignal(exit.cause, this.root.retrySignal)) return true
+    return this.waitingFibers?.includes(fiber) === true
+  }
+
   onCommit(hook: CommitHook): void {
     if (this.hooks === undefined) this.hooks = [hook]
     else this.hooks.push(hook)
@@ -219,13 +227,18 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
       if (thrown === restart) return restartExit
       this.rollback(thrown === suspend)
       if (thrown === suspend)
-        return Effect.flatMap(this.root.suspension!, () => this.perform(operation, fiber, opening))
+        return Effect.flatMap(this.root.awaitSuspension(), () => this.perform(operation, fiber, opening))
       if (thrown === retry) {
         this.addWaitingFiber(fiber)
         return this.retryExit
       }
       return StoreError.is(thrown) ? Exit.fail(thrown) : Exit.die(thrown)
     }
+  }
+
+  private awaitSuspension(): Effect.Effect<unknown, StoreError> {
+    this.suspendedOperations++
+    return Effect.onExitPrimitive(this.suspension!, () => void this.suspendedOperations--)
   }
 
   /** Runs the only operation of a transaction, once its first reads are in memory. */

@@ -16,6 +16,7 @@ import { monotonicMillis } from "../../backend/StoreClock.ts"
 import type { Conflict, Policy } from "../RetryPolicy.ts"
 import { type RetriesExhausted, TransactionTimeout } from "../TxError.ts"
 import { inMillis } from "./durations.ts"
+import { asOwnSide } from "../../interop/ownRaces.ts"
 
 type AnyEffect = Effect.Effect<any, any, any>
 
@@ -72,7 +73,7 @@ export class NestedLimits {
       if (call.failure !== undefined) return Effect.fail(call.failure)
       call.attempts++
       if (millis === Infinity) return Effect.succeed(body)
-      return Effect.succeed(Effect.raceFirst(body, Effect.flip(this.expiryOf(call))))
+      return Effect.succeed(Effect.raceFirst(asOwnSide(body), Effect.flip(this.expiryOf(call))))
     })
   }
 

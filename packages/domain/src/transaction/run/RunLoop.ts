@@ -8,7 +8,7 @@ import * as Exit from "effect/Exit"
 import { itemsTakenBy } from "../../core/commits/TakenItems.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { Attempt } from "./Attempt.ts"
-import { ForeignSignal, NothingToWaitFor } from "./defects.ts"
+import { ForeignSignal } from "./defects.ts"
 import { afterConflict } from "./afterConflict.ts"
 import { checkReads, canCheckByRead, awaitDependencies, submit } from "./commitAsync.ts"
 import { commitSync } from "../engine/commitSync.ts"
@@ -21,7 +21,7 @@ import { afterLockCheck } from "./afterLockCheck.ts"
 import { type Fence, fencesOf } from "./LockFences.ts"
 import { doubtSnapshot } from "./renewals.ts"
 import { OnWait } from "./OnWait.ts"
-import { waitForChange, waitsForNothing } from "./waitForChange.ts"
+import { refusalOfWait, waitForChange } from "./waitForChange.ts"
 import { isPromise, returnedPromise } from "./promises.ts"
 import { isTransient } from "../../backend/errors.ts"
 
@@ -193,7 +193,8 @@ export class RunLoop<A, E, R> {
    */
   private retryAfterChange(attempt: Attempt): Rest<A, R> {
     const { transaction } = this
-    if (waitsForNothing(attempt)) return Exit.die(new NothingToWaitFor(attempt.label))
+    const refusal = refusalOfWait(attempt)
+    if (refusal !== undefined) return Exit.die(refusal)
     transaction.engine.stats.waits++
     transaction.releaseAll()
     transaction.forgetLosses()

@@ -30,6 +30,7 @@ import { IsPatient } from "../../backend/Outages.ts"
 import { asRange } from "../../core/keyNames.ts"
 import { isSystemKey } from "../../core/SystemKeys.ts"
 import type { InterruptedCommit } from "./eventually.ts"
+import { unobservedClock } from "../../backend/hostClock.ts"
 
 /** Options of `transactWith` and `Tx.fn`. */
 export interface TransactOptions {
@@ -227,7 +228,7 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
   }
 
   clock(): Clock.Clock {
-    return this.fiber.getRef(Clock.Clock)
+    return unobservedClock(this.fiber.getRef(Clock.Clock))
   }
 
   /** Runs the effects given to `onCommit` once, uninterruptibly. */

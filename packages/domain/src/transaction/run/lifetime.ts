@@ -1,17 +1,18 @@
 /**
  * No commit outdates a result that depends on the time. So such a result has a lifetime, and ends as if an entry that it
- * has read had expired.
+ * has read had expired. The same holds for the decision of a body to wait, as in a `Tx.check` on the clock.
  */
 import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import { sharedByCopies } from "../../backend/copies.ts"
-import { observedClock } from "../../backend/hostClock.ts"
+import { observedClock, unobservedClock } from "../../backend/hostClock.ts"
 import { storeMillis } from "../../backend/storeTime.ts"
 import { attemptOf } from "./currentAttempt.ts"
 import { millisOption } from "./durations.ts"
 
-/** How long a result lasts that has read the clock, in milliseconds. */
+/** How long a result or a wait lasts that has read the clock, in milliseconds. */
 export const defaultLifetimeMillis = 10_000
 
 /** With a shorter lifetime, a query would do nothing but run. */
@@ -38,8 +39,14 @@ const observed = (clock: Clock.Clock): Clock.Clock => {
   return made
 }
 
+/** Gives a body the default lifetime if it reads Effect's clock. */
+export const withObservedClock = (context: Context.Context<never>): Context.Context<never> =>
+  Context.add(context, Clock.Clock, observed(Context.get(context, Clock.Clock)))
+
 /** Gives the body of a query a lifetime. Without `millis`, it gets the default one if it reads Effect's clock. */
 export const withLifetime = <A, E, R>(body: Effect.Effect<A, E, R>, millis?: number): Effect.Effect<A, E, R> =>
   millis === undefined
     ? Clock.clockWith((clock) => Effect.provideService(body, Clock.Clock, observed(clock)))
-    : Effect.andThen(endAfter(millis), body)
+    : Clock.clockWith((clock) =>
+        Effect.andThen(endAfter(millis), Effect.provideService(body, Clock.Clock, unobservedClock(clock)))
+      )

@@ -10,14 +10,20 @@ import type { Engine } from "../engine/Engine.ts"
 import type { AttemptWaiter, ChangeFeed } from "../engine/ChangeFeed.ts"
 import { SyncReader } from "../engine/SyncReader.ts"
 import { sleepUntil } from "../engine/timers.ts"
+import { racesOf } from "../../interop/races.ts"
+import { NothingToWaitFor } from "./defects.ts"
 
 /**
  * Whether nothing can ever end a wait of this attempt, because it has read nothing and has set no time to wake
  * (`TxView.wakeAt`).
  */
-export const waitsForNothing = ({ journal, version, wakeMillis }: Attempt): boolean =>
+const waitsForNothing = ({ journal, version, wakeMillis }: Attempt): boolean =>
   wakeMillis === Number.POSITIVE_INFINITY &&
   (version < 0 || (journal.ranges === undefined && !journal.entries.some((entry) => entry.read)))
+
+/** Returns the defect of an attempt that has asked to wait, if that wait could hang. */
+export const refusalOfWait = (attempt: Attempt): Error | undefined =>
+  waitsForNothing(attempt) ? new NothingToWaitFor(attempt.label) : racesOf(attempt)?.refusalOfWait
 
 /** Waits until something read has changed. All commits that the attempt has read from must have an outcome. */
 export const waitForChange = (engine: Engine, attempt: Attempt): Effect.Effect<void, StoreError> => {

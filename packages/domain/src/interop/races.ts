@@ -1,0 +1,98 @@
+/**
+ * Refuses a wait for a change (`Tx.retry`, a `take`) that races with something else than the store.
+ *
+ * Such a wait does not block its fiber. It ends the fiber with a signal, and the transaction waits after its whole body
+ * has ended. That suits `Effect.race(a.take, b.take)`, but two other programs would hang:
+ * - In `Effect.timeout` and `Effect.raceFirst`, the signal decides the race. So the timer is gone when the wait begins.
+ * - In `Effect.race`, the body goes on with the other sides. If they wait for a timer or a `Deferred`, no commit wakes it.
+ *
+ * Keeping the attempt open instead would hold its snapshot and its SQL transaction, and each conflict would restart the
+ * timer. The option `timeout` has neither fault, so the refusal names it.
+ */
+import type * as Exit from "effect/Exit"
+import { sharedByCopies } from "../backend/copies.ts"
+import { WaitInRace } from "./defects.ts"
+import { raceKindOf, waitsForRequest } from "./fiberFrames.ts"
+import { type AnyFiber, type FiberInternals, isInterrupted } from "./fibers.ts"
+import type { GuardedAttempt } from "./GuardedAttempt.ts"
+import { isOwnSide } from "./ownRaces.ts"
+
+/** A race is known by the frame that it has put on the stack of its caller. */
+type Race = object | undefined
+
+/** The races of one attempt. It is made at the first one, so other bodies pay nothing. */
+class Races {
+  refusalOfWait: Error | undefined = undefined
+  private readonly attempt: GuardedAttempt
+  private readonly running = new Set<AnyFiber>()
+  private readonly blocked = new Set<AnyFiber>()
+  /** The sides that have not ended. */
+  private readonly sides = new Map<AnyFiber, Race>()
+  private readonly racesWithWait = new Set<Race>()
+  private isCheckScheduled = false
+
+  constructor(attempt: GuardedAttempt) {
+    this.attempt = attempt
+  }
+
+  onStart(fiber: AnyFiber, starter: AnyFiber, isRoot: boolean): void {
+    this.running.add(fiber)
+    if (!isRoot) return
+    this.running.add(starter)
+    this.sides.set(fiber, (starter as FiberInternals)._stack?.at(-1))
+  }
+
+  onBlock(fiber: AnyFiber): void {
+    this.running.delete(fiber)
+    this.blocked.add(fiber)
+    this.checkSoon(fiber)
+  }
+
+  onUnblock(fiber: AnyFiber): void {
+    this.blocked.delete(fiber)
+    this.running.add(fiber)
+  }
+
+  onEnd(fiber: AnyFiber, exit: Exit.Exit<unknown, unknown>, branch: GuardedAttempt): void {
+    const race = this.sides.get(fiber)
+    this.running.delete(fiber)
+    if (this.sides.delete(fiber) && branch.hasAskedToWait(fiber, exit) && !isOwnSide(fiber)) {
+      const kind = raceKindOf(fiber)
+      if (kind === "race") this.racesWithWait.add(race)
+      // `Tx.orElse` may still find another way, so only the wait itself is refused.
+      else if (kind === "raceFirst") this.refusalOfWait ??= new WaitInRace(this.attempt.label)
+    }
+    this.checkSoon(fiber)
+  }
+
+  /** Effect resumes the fibers that wait for this one only after it has told the supervisor. So the check comes later. */
+  private checkSoon(fiber: AnyFiber): void {
+    if (this.racesWithWait.size === 0 || this.running.size > 0 || this.isCheckScheduled) return
+    this.isCheckScheduled = true
+    fiber.currentDispatcher.scheduleTask(() => {
+      this.isCheckScheduled = false
+      if (this.isIdle()) this.refuseOpenRaces()
+    }, 0)
+  }
+
+  /** Whether the whole body is blocked, and not by the store. A request may be one to `Tx.resolver`. */
+  private isIdle(): boolean {
+    return this.running.size === 0 && this.attempt.suspendedOperations === 0 && ![...this.blocked].some(waitsForRequest)
+  }
+
+  private refuseOpenRaces(): void {
+    // A side that is interrupted has lost, and only runs its finalizers.
+    const rivals = [...this.sides].filter(([side, race]) => this.racesWithWait.has(race) && !isInterrupted(side))
+    if (rivals.length > 0) this.attempt.refuse(new WaitInRace(this.attempt.label))
+    for (const [side] of rivals) side.interruptUnsafe()
+  }
+}
+
+const byAttempt = sharedByCopies("races", () => new WeakMap<GuardedAttempt, Races>())
+
+/** Called when a body starts a root fiber, as each race does. */
+export const followRaces = ({ root }: GuardedAttempt): void => {
+  if (!byAttempt.has(root)) byAttempt.set(root, new Races(root))
+}
+
+export const racesOf = ({ root }: GuardedAttempt): Races | undefined => byAttempt.get(root)
