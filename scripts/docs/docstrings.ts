@@ -135,3 +135,19 @@ export const waitingOperations = ({ path, text }: Source): ReadonlyArray<string>
     .flatMap((statement) => declarationsOf(basename(path, ".ts"), statement))
     .flatMap(([name, node]) => (isWaiting(node) && !name.includes("Options.") ? [name] : []))
 }
+
+/** Returns the members of a file's exported interfaces that are operations, as `Interface.member`. */
+export const memberOperations = (
+  { path, text }: Source,
+  isPublic: (name: string) => boolean
+): ReadonlyArray<string> => {
+  const isPublicFile = publicFiles.some((files) => files.test(path))
+  const names = Array.from(text.matchAll(/^export interface (\w+)/gm), ([, name]) => name!)
+  const wanted = names.filter((name) => !name.endsWith("Options") && (isPublicFile || isPublic(name)))
+  if (wanted.length === 0) return []
+  const isOperation = (member: Node) =>
+    resultsOf(member).some(({ end, start }) => /^(Effect|Stream)\./.test(text.slice(start, end)))
+  return parseSync(path, text)
+    .program.body.flatMap((statement) => declarationsOf("", statement))
+    .flatMap(([name, member]) => (wanted.includes(name.split(".")[0]!) && isOperation(member) ? [name] : []))
+}

@@ -40,6 +40,7 @@ export { defaultLifetimeMillis, lifetimeOption, withLifetime } from "./transacti
 export { attemptOf, isInTransaction } from "./transaction/run/runTransaction.ts"
 export { isPauseNear, withoutYield } from "./transaction/run/withoutYield.ts"
 export { isInEffectTx, refusingOnlyWithin, writeInEffectTx } from "./interop/effectTx.ts"
+export { onlyOutside, takeInstead } from "./transaction/run/onlyOutside.ts"
 export { outsideTransactions } from "./transaction/run/outsideTransactions.ts"
 export * as ClientLocks from "./coordination/internal/ClientLocks.ts"
 export * as ClientRequests from "./sessions/ClientRequests.ts"

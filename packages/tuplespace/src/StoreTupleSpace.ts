@@ -31,7 +31,9 @@ import { decodePart } from "@weft/domain/core/keys/KeyDecode"
 import {
   eviction,
   isInTransaction,
+  onlyOutside,
   outsideTransactions,
+  takeInstead,
   patiently,
   recoverAbandoned,
   storeIn
@@ -301,14 +303,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     )
 
   readonly takeLeased = <const P>(template: P): Effect.Effect<Leased<Match<T, P>>, StoreError, Id | Scope.Scope> =>
-    Effect.flatMap(Effect.context<never>(), (context) => {
-      if (isInTransaction(context)) {
-        return Effect.die(
-          new Error(
-            "A leased take can't run inside a transaction, because its steps are separate transactions. Use `take` there: the tuple goes back if the transaction fails"
-          )
-        )
-      }
+    Effect.flatMap(onlyOutside("A leased take", takeInstead), () => {
       const lease = Effect.flatMap(this.prepare(template), ({ compiled, watcher }) =>
         blockingTakes.takeLeased(this.takeContext(compiled, watcher))
       )

@@ -227,7 +227,7 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
    * Emits every new tuple that matches. A listener that falls behind by more than `listenerBuffer` gets `Missed`.
    * `Changes.listen` waits until the stream listens.
    *
-   * - Conflicts: none, it joins no transaction.
+   * - Conflicts: none. It can't run inside a transaction.
    * - Cost: follows the store's change feed, and decodes every new tuple of the space.
    */
   readonly notify: <const P extends Template<T, Ps>>(template: P) => Stream.Stream<Notice<Match<T, P>>, StoreError, R>

@@ -14,6 +14,7 @@ import type { TupleSpace } from "./TupleSpace.ts"
 import type * as Worker from "./Worker.ts"
 import { asPatient, OutageLog, Outages } from "@weft/domain/internal/client"
 import { closedError } from "@weft/domain/internal/errors"
+import { onlyOutside } from "@weft/domain/internal"
 
 export type { Ending, Job } from "./workers/workerJobs.ts"
 
@@ -65,6 +66,7 @@ export const makeIn = <T extends ReadonlyArray<unknown>, R, const W extends Work
   options: Options<NoInfer<T>, W>
 ): Effect.Effect<Workers<W>, never, R | RP | Scope.Scope> =>
   Effect.gen(function* () {
+    yield* onlyOutside("A supervisor of workers")
     const fibers = yield* FiberSet.make<boolean, never>()
     const context = yield* Effect.context<R | RP>()
     const byName = new Map<string, Worker.Any>(options.workers.map((worker) => [worker.name, worker]))
@@ -100,7 +102,7 @@ export const makeIn = <T extends ReadonlyArray<unknown>, R, const W extends Work
       ).pipe(Effect.ensuring(Effect.sync(() => running--)))
 
     const startEncoded = (name: string, input: unknown): Effect.Effect<Started, Worker.WorkerRefused> =>
-      Effect.suspend(() => {
+      Effect.flatMap(onlyOutside("The start of a worker"), () => {
         const worker = byName.get(name)
         if (worker === undefined) {
           const known = [...byName.keys()].join(", ")

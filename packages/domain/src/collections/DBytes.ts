@@ -81,7 +81,7 @@ export interface DBytes<out R = Store> {
   /**
    * Streams every changed block in commit order. The `key` is its offset.
    *
-   * - Conflicts: none, it joins no transaction.
+   * - Conflicts: none. It can't run inside a transaction.
    * - Cost: follows the store's change feed, and decodes each change that it emits.
    */
   readonly changes: (options?: Changes.Options) => Stream.Stream<Changes.Change<number, Uint8Array>, StoreError, R>

@@ -138,7 +138,7 @@ export interface DCounter<out R = Store> {
   /**
    * Streams every change in commit order.
    *
-   * - Conflicts: none, it joins no transaction.
+   * - Conflicts: none. It can't run inside a transaction.
    * - Cost: follows the store's change feed, and decodes each change that it emits.
    */
   readonly changes: (options?: Changes.Options) => Stream.Stream<Changes.Change<void, number>, StoreError, R>

@@ -188,7 +188,7 @@ export interface DList<in out A, out R = Store> {
    * Streams every change in commit order. The `key` is the position of an item: it stays the same while items are added
    * and removed at the ends, and the first item ever appended has 0.
    *
-   * - Conflicts: none, it joins no transaction.
+   * - Conflicts: none. It can't run inside a transaction.
    * - Cost: follows the store's change feed, and decodes each change that it emits.
    */
   readonly changes: (options?: Changes.Options) => Stream.Stream<Changes.Change<number, A>, StoreError, R>

@@ -123,7 +123,7 @@ export interface DRef<in out A, out R = Store> {
   /**
    * Streams every change in commit order. `Deleted` means a reset.
    *
-   * - Conflicts: none, it joins no transaction.
+   * - Conflicts: none. It can't run inside a transaction.
    * - Cost: follows the store's change feed, and decodes each change that it emits.
    */
   readonly changes: (options?: Changes.Options) => Stream.Stream<Changes.Change<void, A>, StoreError, R>

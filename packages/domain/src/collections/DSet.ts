@@ -142,14 +142,14 @@ export interface DSet<in out A, out R = Store> {
   /**
    * Streams every change in commit order. The element is the `key`, and there is no value.
    *
-   * - Conflicts: none, it joins no transaction.
+   * - Conflicts: none. It can't run inside a transaction.
    * - Cost: follows the store's change feed, and decodes each change that it emits.
    */
   readonly changes: (options?: Changes.Options) => Stream.Stream<Changes.Change<A, void>, StoreError, R>
   /**
    * Streams a `Snapshot` of the elements in a range, then every change after it, as `DMap.follow` does.
    *
-   * - Conflicts: none, it joins no transaction.
+   * - Conflicts: none. It can't run inside a transaction.
    * - Cost: reads the range for each snapshot, and follows the store's change feed.
    */
   readonly follow: (range?: Bounds<A>) => Stream.Stream<Changes.Followed<A, void>, StoreError, R>

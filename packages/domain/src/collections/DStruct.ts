@@ -88,7 +88,7 @@ export interface DStruct<in out A extends object, out R = Store> {
   /**
    * Streams every change of a field in commit order. The `key` is the field's name. `Deleted` means a reset.
    *
-   * - Conflicts: none, it joins no transaction.
+   * - Conflicts: none. It can't run inside a transaction.
    * - Cost: follows the store's change feed, and decodes each change that it emits.
    */
   readonly changes: (

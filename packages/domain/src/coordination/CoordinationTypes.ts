@@ -225,7 +225,7 @@ export interface Election<out R = never> {
   /**
    * Emits the current term and each later one, `None` while there is no leader. A slow reader skips to the newest.
    *
-   * - Conflicts: none, it joins no transaction.
+   * - Conflicts: none. It can't run inside a transaction.
    * - Cost: 2 reads at each change of the leader, and no polling.
    */
   readonly terms: Stream.Stream<Option.Option<Term>, StoreError, R>

@@ -9,8 +9,8 @@ export interface GuardedAttempt {
   readonly label: string | undefined
   readonly transaction: { readonly fiber: AnyFiber }
   readonly root: GuardedAttempt
-  /** Only in the root: the number of operations that wait for data from the store. */
-  readonly suspendedOperations: number
+  /** Whether the attempt, or one around it, can't commit any more. */
+  readonly isAbandoned: boolean
   /** Whether a fiber that ends with `exit` has asked to wait for a change, or passes on that another one has. */
   hasAskedToWait(fiber: AnyFiber, exit: Exit.Exit<unknown, unknown>): boolean
   /** Ends the whole transaction with a defect, even if its body handles the failure. */

@@ -24,6 +24,7 @@ type Race = object | undefined
 class Races {
   refusalOfWait: Error | undefined = undefined
   private readonly attempt: GuardedAttempt
+  /** A fiber that waits for the store has left the attempt for that time, and so counts as running. */
   private readonly running = new Set<AnyFiber>()
   private readonly blocked = new Set<AnyFiber>()
   /** The sides that have not ended. */
@@ -54,15 +55,24 @@ class Races {
   }
 
   onEnd(fiber: AnyFiber, exit: Exit.Exit<unknown, unknown>, branch: GuardedAttempt): void {
-    const race = this.sides.get(fiber)
+    if (this.sides.has(fiber)) this.endSide(fiber, exit, branch)
     this.running.delete(fiber)
-    if (this.sides.delete(fiber) && branch.hasAskedToWait(fiber, exit) && !isOwnSide(fiber)) {
-      const kind = raceKindOf(fiber)
+    this.checkSoon(fiber)
+  }
+
+  private endSide(side: AnyFiber, exit: Exit.Exit<unknown, unknown>, branch: GuardedAttempt): void {
+    const race = this.sides.get(side)
+    this.sides.delete(side)
+    if (branch.isAbandoned) {
+      // After a conflict or a refusal, the other sides would only delay the end of the body, perhaps for ever.
+      if (!isInterrupted(side) && raceKindOf(side) === "race")
+        side.currentDispatcher.scheduleTask(() => interruptAll(this.openSidesOf(new Set([race]))), 0)
+    } else if (branch.hasAskedToWait(side, exit) && !isOwnSide(side)) {
+      const kind = raceKindOf(side)
       if (kind === "race") this.racesWithWait.add(race)
       // `Tx.orElse` may still find another way, so only the wait itself is refused.
       else if (kind === "raceFirst") this.refusalOfWait ??= new WaitInRace(this.attempt.label)
     }
-    this.checkSoon(fiber)
   }
 
   /** Effect resumes the fibers that wait for this one only after it has told the supervisor. So the check comes later. */
@@ -77,16 +87,22 @@ class Races {
 
   /** Whether the whole body is blocked, and not by the store. A request may be one to `Tx.resolver`. */
   private isIdle(): boolean {
-    return this.running.size === 0 && this.attempt.suspendedOperations === 0 && ![...this.blocked].some(waitsForRequest)
+    return this.running.size === 0 && ![...this.blocked].some(waitsForRequest)
   }
 
   private refuseOpenRaces(): void {
-    // A side that is interrupted has lost, and only runs its finalizers.
-    const rivals = [...this.sides].filter(([side, race]) => this.racesWithWait.has(race) && !isInterrupted(side))
+    const rivals = this.openSidesOf(this.racesWithWait)
     if (rivals.length > 0) this.attempt.refuse(new WaitInRace(this.attempt.label))
-    for (const [side] of rivals) side.interruptUnsafe()
+    interruptAll(rivals)
+  }
+
+  /** A side that is interrupted has lost, and only runs its finalizers. */
+  private openSidesOf(races: ReadonlySet<Race>): ReadonlyArray<AnyFiber> {
+    return [...this.sides].flatMap(([side, race]) => (races.has(race) && !isInterrupted(side) ? [side] : []))
   }
 }
+
+const interruptAll = (fibers: ReadonlyArray<AnyFiber>): void => fibers.forEach((fiber) => fiber.interruptUnsafe())
 
 const byAttempt = sharedByCopies("races", () => new WeakMap<GuardedAttempt, Races>())
 

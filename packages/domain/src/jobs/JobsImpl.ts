@@ -9,7 +9,6 @@ import type { RequestId } from "../sessions/ClientRequests.ts"
 import * as Sessions from "../sessions/Sessions.ts"
 import { outsideLocks } from "../transaction/run/eventually.ts"
 import { wholeNumber } from "../transaction/run/numbers.ts"
-import { isInTransaction } from "../transaction/run/runTransaction.ts"
 import type { TxView } from "../transaction/run/TxView.ts"
 import type * as Changes from "../collections/base/Changes.ts"
 import type { Collection } from "../collections/base/Collection.ts"
@@ -72,6 +71,7 @@ import { withoutPromise } from "../transaction/run/promises.ts"
 import { isStoreFailure } from "../backend/errors.ts"
 import { storeIn } from "../transaction/engine/StoreKey.ts"
 import { unlessUndefined } from "../backend/selections.ts"
+import { onlyOutside } from "../transaction/run/onlyOutside.ts"
 
 export interface Settings<A, B> extends TakeSettings {
   readonly backoffs: Backoffs<A>
@@ -251,10 +251,9 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
 
   readonly declareSchedules: JobTypes.DJobs<A, B, any>["declareSchedules"] = (given, options) => {
     const schedules = Array.from(given)
-    const declared = Effect.withFiber(({ context }) =>
-      isInTransaction(context)
-        ? Effect.fail(invalidJobInput("`declareSchedules` goes on in the background, so it can't join a transaction"))
-        : keepDeclared(this.name, (last) => this.forClients.declare(options.name, schedules, last), outsideLocks)
+    const declared = Effect.flatMap(
+      onlyOutside(`${this.name}.declareSchedules`, "Use `repeat` there, or call it outside."),
+      () => keepDeclared(this.name, (last) => this.forClients.declare(options.name, schedules, last), outsideLocks)
     )
     return unlessUndefined("declareSchedules", { name: options?.name }, ["name"], declared)
   }
@@ -386,7 +385,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
         this.#endRun,
         ({ refusal }) => refusal
       )
-    return this.#maintenance.during(run)
+    return Effect.andThen(this.#onlyOutside, this.#maintenance.during(run))
   }
 
   #handle<C, E, R2>(job: ActiveJob<A>, handler: (value: A, run: JobTypes.Run<B, any, any>) => Effect.Effect<C, E, R2>) {
@@ -403,11 +402,12 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
   ) => {
     const slots = options?.slots
     const run = (job: ActiveJob<A>) => this.#cancels.run(job, () => this.#handle(job, handler))
-    return this.#work(slots === undefined ? run : (job) => slots.run(Effect.suspend(() => run(job))), options)
+    const work = this.#work(slots === undefined ? run : (job) => slots.run(Effect.suspend(() => run(job))), options)
+    return Effect.andThen(this.#onlyOutside, work)
   }
 
   readonly batchWorker: JobTypes.DJobs<A, B, any, any, any>["batchWorker"] = (handler, options) =>
-    Effect.flatMap(Batches.make(this.#observer, handler, options), (batches) => {
+    Effect.flatMap(Effect.andThen(this.#onlyOutside, Batches.make(this.#observer, handler, options)), (batches) => {
       const inBatch = (job: ActiveJob<A>) => () =>
         batches.run(
           job.value,
@@ -422,6 +422,8 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       const work = this.#work(run, { ...options, slots, concurrency: limits.size * Math.ceil(limits.calls / 2) })
       return limits.calls === 1 ? work : Effect.raceFirst(work, work)
     })
+
+  readonly #onlyOutside = onlyOutside("A worker of jobs", "Start it outside, and begin the transaction in its handler.")
 
   #review(job: ActiveJob<A>, waitedMillis: number) {
     return this.#base.operation("review", (tx) => review(tx, this.#cells, this.#limits, job, waitedMillis))

@@ -42,6 +42,7 @@ import { patiently } from "../transaction/run/patiently.ts"
 import { decode } from "../core/keys/KeyDecode.ts"
 import { lockName } from "../core/reports/Stats.ts"
 import { countedLock } from "./internal/countedLock.ts"
+import { onlyOutside } from "../transaction/run/onlyOutside.ts"
 
 export interface Options<P, Id = Store> {
   /** Store of the tree. Use the store of the data that the locks protect. Default: `Store`. */
@@ -166,7 +167,7 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
           turn.withPermit(
             withNodes(
               () => this.nodesOf(claims),
-              (nodes) => held[how](nodes)
+              (nodes) => Effect.flatMap(onlyOutside(`The ${how} of a lock`), () => held[how](nodes))
             )
           )
         return {

@@ -29,6 +29,7 @@ import { Store, type StoreOptions } from "../transaction/Store.ts"
 import * as PartitionStores from "./PartitionStores.ts"
 import { outboxOf, Relay } from "./Relay.ts"
 import type { NoPromise } from "../transaction/run/promises.ts"
+import { onlyOutside } from "../transaction/run/onlyOutside.ts"
 
 /** What chooses a partition, such as the id of a customer. A number counts as its decimal digits. */
 export type PartitionKey = string | number | bigint
@@ -152,6 +153,7 @@ const runWorkers = Effect.fnUntraced(function* <A, B, E>(
   handler: (value: A, run: Run<B, any, any>) => Effect.Effect<B, unknown, any>,
   given: WorkerOptions | undefined
 ) {
+  yield* onlyOutside("A worker of partitions")
   const outbox = yield* outboxOf(jobs)
   const concurrency = yield* checked(() => wholeNumber("The concurrency of a worker", given?.concurrency ?? 1, 1))
   const options: SharingOptions = { ...given, slots: new SharedSlots(concurrency) }

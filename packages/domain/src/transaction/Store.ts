@@ -109,7 +109,7 @@ export interface StoreStatics<Id> {
    * Streams commits in order. If the store has forgotten some of them, the stream says so with a gap. Ends only by
    * failure or interruption.
    *
-   * - Conflicts: none, it joins no transaction.
+   * - Conflicts: none. It can't run inside a transaction.
    * - Cost: follows the store's change feed.
    */
   readonly changes: (options?: ChangesOptions) => Stream.Stream<Change, StoreError, Id>

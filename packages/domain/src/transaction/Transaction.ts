@@ -4,6 +4,7 @@
  * with `TransactionEnded`.
  */
 import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
 import { transactionKey } from "../backend/transactionKey.ts"
 
 /** Marks the body of a running transaction. */
@@ -14,3 +15,13 @@ export interface TransactionHandle {
 
 /** The running transaction. */
 export class Transaction extends Context.Service<Transaction, TransactionHandle>()(transactionKey) {}
+
+/** To replace the service is cheaper than to omit it, which copies the context. */
+const NoTransaction = Context.Service<never, undefined>(transactionKey)
+
+/**
+ * Runs a call to the store in a fiber of the body, but not as a part of the body. The store may read the clock, or wait
+ * for a timer. That must not count as if the body had done it.
+ */
+export const asStoreWork = <A, E>(call: Effect.Effect<A, E>): Effect.Effect<A, E> =>
+  Effect.provideService(call, NoTransaction, undefined)

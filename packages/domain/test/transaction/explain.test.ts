@@ -176,7 +176,10 @@ it.effect("refuses what would commit on its own", () =>
     yield* fill
     const bodies = [Backup.restore(backup, { replace: true }), DMap.dropUnusedIndexes(accounts)]
     for (const body of bodies)
-      assert.match(String(yield* Effect.exit(Tx.explain<unknown, unknown, Store>(body))), /commits on its own/)
+      assert.match(
+        String(yield* Effect.exit(Tx.explain<unknown, unknown, Store>(body))),
+        /commits on its own|can't run inside a transaction/
+      )
     assert.strictEqual(yield* visits.get, 1)
   }).pipe(Effect.provide(inMemory))
 )

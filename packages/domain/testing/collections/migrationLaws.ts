@@ -284,7 +284,6 @@ const migrateLaws: ReadonlyArray<Law> = [
       yield* gives(third.values(), [...numbered(39).map(([, { price }]) => cents(price)), { price: 1 }])
       yield* gives(third.size, 40)
       yield* gives(rewritten(third), 0)
-      yield* fails(Tx.transact(Migrations.migrate(second)), "InvalidInput")
     })
   },
   {

@@ -27,6 +27,7 @@ import { Importer, type ImportError, type ImportOptions, type Progress } from ".
 import { endLine, firstLine, type PreparedCollection, prepareCollections } from "./exportFormat.ts"
 import type { ServicesOf } from "../../collections/base/Description.ts"
 import { scan } from "../../transaction/scan.ts"
+import { onlyOutside } from "../../transaction/run/onlyOutside.ts"
 
 export { ImportError, type ImportOptions, type Progress } from "./Importer.ts"
 
@@ -40,7 +41,7 @@ type Collections = ReadonlyArray<{ readonly name: string }>
  * store forgets the version of the export or is being restored. Then the last line, `{"end":true}`, is missing, and an
  * import fails.
  *
- * - Conflicts: none, it joins no transaction.
+ * - Conflicts: none. It can't run inside a transaction.
  * - Cost: reads each cell of the collections once, and the changes that commit meanwhile.
  */
 const exportLines = <const C extends Collections>(
@@ -48,7 +49,8 @@ const exportLines = <const C extends Collections>(
 ): Stream.Stream<string, StoreError, ServicesOf<C[number]>> =>
   Stream.suspend(() => contentOf(prepareCollections(collections))).pipe(
     Stream.concat(Stream.succeed(endLine)),
-    Stream.map((line) => `${line}\n`)
+    Stream.map((line) => `${line}\n`),
+    Stream.onStart(onlyOutside("Archive.export"))
   )
 
 /** All lines but the last one. */
@@ -101,7 +103,8 @@ const importLines = <const C extends Collections, E, R>(
       Stream.splitLines,
       Stream.grouped(Importer.stepLines),
       Stream.mapEffect((lines) => importer.store(lines)),
-      Stream.concat(Stream.unwrap(Effect.as(Effect.andThen(importer.end, relayed), Stream.empty)))
+      Stream.concat(Stream.unwrap(Effect.as(Effect.andThen(importer.end, relayed), Stream.empty))),
+      Stream.onStart(onlyOutside("Archive.import"))
     )
   })
 

@@ -18,12 +18,13 @@ import { StoreError } from "../../backend/StoreError.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { type StoreKey, storeIn } from "../../transaction/engine/StoreKey.ts"
 import { Fences } from "../../transaction/run/LockFences.ts"
-import { withOwnCommits } from "../../transaction/run/ownCommits.ts"
+import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
 import { Store } from "../../transaction/Store.ts"
 import { type CheckedFrame, decode, encode, type Frame } from "./backupFormat.ts"
 import { copyStore, fellBehind } from "./copyStore.ts"
 import { checkLimits, isBackedUp, Restorer, withoutEpochs } from "./Restorer.ts"
 import { writeAtomically } from "./writeAtomically.ts"
+import { onlyOutside } from "../../transaction/run/onlyOutside.ts"
 
 /** Describes a complete backup. */
 export interface Summary {
@@ -76,7 +77,7 @@ const withoutTransient = (frame: Frame): Frame =>
  */
 export const stream = <Id = Store>(options: Options<Id> = {}): Stream.Stream<Uint8Array, StoreError, Id> =>
   Stream.unwrap(
-    Effect.map(storeIn(storeOf(options)), ({ engine }) => {
+    Effect.map(Effect.andThen(onlyOutside("A backup"), storeIn(storeOf(options))), ({ engine }) => {
       let bytes = 0
       return Stream.tap(encode(Stream.map(copyStore(engine.backend), withoutTransient)), ({ length }) => {
         bytes += length
@@ -99,7 +100,10 @@ export const toFile = <Id = Store>(
   options: Options<Id> = {}
 ): Effect.Effect<Summary, StoreError | PlatformError, Id | FileSystem.FileSystem> =>
   Effect.retry(
-    writeAtomically(path, stream(options), (written) => verify(fromFile(written), options)),
+    Effect.andThen(
+      onlyOutside("A backup"),
+      writeAtomically(path, stream(options), (written) => verify(fromFile(written), options))
+    ),
     // A burst of writes may have passed.
     { while: (error) => error === fellBehind, times: 2 }
   )
@@ -189,7 +193,10 @@ export const restore = <E, R, Id = Store>(
     })
     yield* Effect.mapError(replaceCells, (error) => (StoreError.is(error) ? unfinished(error) : error))
     return summary
-  }).pipe((self) => withOwnCommits("A restore", self), Effect.provideService(Fences, []))
+  }).pipe(
+    (self) => Effect.andThen(onlyOutside("A restore"), outsideTransactions(self)),
+    Effect.provideService(Fences, [])
+  )
 
 /**
  * Tells all processes that the store may have lost commits, by beginning a new epoch. Call it after you have put back an
@@ -203,6 +210,7 @@ export const restore = <E, R, Id = Store>(
  */
 export const raiseEpoch = <Id = Store>(options: Pick<Options<Id>, "store"> = {}): Effect.Effect<void, StoreError, Id> =>
   Effect.gen(function* () {
+    yield* onlyOutside("Backup.raiseEpoch")
     const { backend } = (yield* storeIn(storeOf(options))).engine
     const { version } = yield* backend.read({ keys: [], ranges: [] })
     yield* backend.raiseEpoch?.(version) ?? withoutEpochs()

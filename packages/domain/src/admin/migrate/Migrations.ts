@@ -20,7 +20,6 @@ import * as Layer from "effect/Layer"
 import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
-import { attemptOf } from "../../transaction/run/runTransaction.ts"
 import { Store } from "../../transaction/Store.ts"
 import { Collection } from "../../collections/base/Collection.ts"
 import * as Description from "../../collections/base/Description.ts"
@@ -33,6 +32,7 @@ import { replaceIfEmpty } from "./replaceIfEmpty.ts"
 import { type MigrateProgress, Rewriter, thenPause } from "./rewrite.ts"
 import { mismatchOf } from "../../schema/Comparison.ts"
 import { despiteOutages, patiently } from "../../transaction/run/patiently.ts"
+import { onlyOutside } from "../../transaction/run/onlyOutside.ts"
 
 export type { DropProgress } from "./drop.ts"
 export type { IndexProgress } from "../../collections/map/indexVerification.ts"
@@ -53,13 +53,6 @@ const baseOf = (collection: Named): Effect.Effect<Collection<any>, StoreError> =
     ? Effect.succeed(base)
     : invalid(`${JSON.stringify(collection.name)} is no collection in a store. Nothing was done`)
 }
-
-const outsideTransactions = (what: string): Effect.Effect<void, StoreError> =>
-  Effect.withFiber((fiber) =>
-    attemptOf(fiber) === undefined
-      ? Effect.void
-      : invalid(`Migrations.${what} runs transactions of its own. Nothing was done. Call it outside a transaction`)
-  )
 
 export interface MigrateOptions<E, R> extends VerificationOptions<E, R> {
   /** Runs after each step, so up to hundreds of times in a second. */
@@ -99,7 +92,6 @@ export interface MigrateOptions<E, R> extends VerificationOptions<E, R> {
  *   keys each time.
  * - `Undecodable`: some values can't be converted. The error names them. It tries the others, up to 100 failures.
  * - `Unavailable`: old values keep appearing. An outage is no error: it waits for the store.
- * - `InvalidInput`: it was called inside a transaction.
  *
  * - Conflicts: writers of the values of a step. The step gives way to them.
  * - Cost: reads the collection twice, and once more for each index. Writes each old value once.
@@ -130,7 +122,7 @@ export const migrate = <C extends Named, E = never, R = never>(
 ): Effect.Effect<MigrateProgress, StoreError | E, Description.ServicesOf<C> | R> =>
   Effect.gen(function* () {
     const { onProgress = () => Effect.void, valuesPerStep = 256 } = options ?? {}
-    yield* outsideTransactions("migrate")
+    yield* onlyOutside("Migrations.migrate")
     if (!Number.isInteger(valuesPerStep) || valuesPerStep < 1) {
       return yield* invalid(`valuesPerStep must be a whole number from 1 on, not ${valuesPerStep}. Nothing was done`)
     }
@@ -162,7 +154,7 @@ export const migrate = <C extends Named, E = never, R = never>(
  * Other kinds remove a value without reading it: by `reset`, by `set` of a whole document, by `trim` of a topic, and by
  * `remove` of a job.
  *
- * - Errors: `InvalidInput` inside a transaction, for another kind, and if a list would move more than 10,000 items.
+ * - Errors: `InvalidInput` for another kind, and if a list would move more than 10,000 items.
  * - Conflicts: writers of the 256 items of a step.
  * - Cost: reads the whole collection. A step that removes tuples also reads the indexes of their space.
  */
@@ -170,7 +162,7 @@ export const removeUnreadable = <C extends Named>(
   collection: C
 ): Effect.Effect<number, StoreError, Description.ServicesOf<C>> =>
   Effect.gen(function* () {
-    yield* outsideTransactions("removeUnreadable")
+    yield* onlyOutside("Migrations.removeUnreadable")
     const base = yield* baseOf(collection)
     if (base.removal !== undefined) return yield* removeUnreadableInSteps(base, base.removal())
     const label = `${JSON.stringify(base.name)} is a ${base.registration.description.kind}`
@@ -198,7 +190,7 @@ export interface DropOptions<E, R, Id> {
  * `SchemaMismatch` until they are started again. So they can't change a new collection with that name. The process that
  * calls `drop` can go on using its handles.
  *
- * Fails with `InvalidInput` inside a transaction.
+ * Can't run inside a transaction.
  *
  * - Conflicts: writers of the cells that a step removes.
  * - Cost: reads and deletes every cell of the collection.
@@ -212,7 +204,7 @@ export const drop = <C extends Named | string, E = never, R = never, Id = Store>
   (C extends string ? Id : Description.ServicesOf<C>) | R
 > =>
   Effect.gen(function* () {
-    yield* outsideTransactions("drop")
+    yield* onlyOutside("Migrations.drop")
     const { name, store } =
       typeof collection === "string" ? { name: collection, store: options?.store ?? Store } : yield* baseOf(collection)
     if (options?.store !== undefined && options.store.key !== store.key)
@@ -236,14 +228,14 @@ export const drop = <C extends Named | string, E = never, R = never, Id = Store>
  * of more than 500 cells fails with `Unavailable` while it is being removed, and its workers wait. If it fails or is
  * interrupted, a part of the store is gone. Call it again, which removes the rest.
  *
- * - Errors: `InvalidInput` inside a transaction.
+ * - Errors: those of `drop`.
  * - Conflicts: writers of the cells that a step removes.
  * - Cost: reads and deletes every cell. The commits for small collections share a batch.
  */
 export const reset = <Id = Store>(
   options?: Pick<DropOptions<never, never, Id>, "store">
 ): Effect.Effect<ReadonlyArray<string>, StoreError, Id> =>
-  Effect.andThen(outsideTransactions("reset"), resetInSteps(options?.store ?? Store))
+  Effect.andThen(onlyOutside("Migrations.reset"), resetInSteps(options?.store ?? Store))
 
 /** A difference between an application and a store. */
 export interface Mismatch {
@@ -335,7 +327,7 @@ export const check = <const C extends ReadonlyArray<Named>, E = never, R = never
 ): Effect.Effect<ReadonlyArray<Mismatch>, StoreError | E, Description.ServicesOf<C[number]> | R> =>
   Effect.gen(function* () {
     const { maxIndexEntries: maxEntries = Infinity } = options ?? {}
-    yield* outsideTransactions("check")
+    yield* onlyOutside("Migrations.check")
     if (!(maxEntries >= 0))
       return yield* invalid(`maxIndexEntries must be 0 or more, not ${maxEntries}. Nothing was done`)
     const verification: Verification<E, R> = { ...options, maxEntries, pace: thenYield }

@@ -17,6 +17,7 @@ import { copy, Mirror, type OnCells } from "./Mirror.ts"
 import { awaitRollCall, refuseIfObjected, refuseUnfit, sizeCheck } from "./refusals.ts"
 import { Source } from "./Source.ts"
 import { raiseEpoch, Target } from "./Target.ts"
+import { onlyOutside } from "../../transaction/run/onlyOutside.ts"
 
 export { Places } from "../../transaction/moves/Places.ts"
 
@@ -106,6 +107,7 @@ interface Mover {
  */
 export const run = <E, R>(options: Options<E, R>): Effect.Effect<Summary, StoreError | E, R> =>
   Effect.gen(function* () {
+    yield* onlyOutside("Move.run")
     const { force = false, name, onProgress = () => Effect.void } = options
     const source = new Source(...(yield* open(options.from)))
     const target = new Target(...(yield* open(options.to)))
@@ -236,6 +238,7 @@ export const cancel = <E, R>(options: {
   readonly name?: string | undefined
 }): Effect.Effect<boolean, StoreError | E, R> =>
   Effect.gen(function* () {
+    yield* onlyOutside("Move.cancel")
     const source = new Source(...(yield* open(options.from)))
     const fence = yield* source.refresh
     if (fence === undefined) return false

@@ -23,6 +23,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
 import { despiteOutages } from "../../transaction/run/patiently.ts"
+import { onlyOutside } from "../../transaction/run/onlyOutside.ts"
 
 /** A position in a change stream, from which it can resume. Every change has one. */
 export interface Position {
@@ -328,6 +329,7 @@ export const pages = <K, V>(
   )
   return Stream.unwrap(
     Effect.gen(function* () {
+      yield* onlyOutside(`${base.name}.stream`, "Use `entries` or `page` there, or run the stream outside.")
       const { engine } = yield* storeIn(base.store)
       const { end, start } = yield* within
       return Stream.mapEffect(scan(engine.patient, [{ start, end }]), decoded)

@@ -34,6 +34,7 @@ import type { Followed } from "./Changes.ts"
 import type { Collection } from "./Collection.ts"
 import { FollowedCopy, type Row, type RowChange } from "./FollowedCopy.ts"
 import { despiteOutages } from "../../transaction/run/patiently.ts"
+import { onlyOutside, waitInstead } from "../../transaction/run/onlyOutside.ts"
 
 /** The most entries or changes that one operation decodes. Between two such operations, new changes can arrive. */
 const decodedAtOnce = 1024
@@ -233,6 +234,7 @@ export const follow = <K, V>(
 ): Stream.Stream<Followed<K, V>, StoreError, any> =>
   Stream.unwrap(
     Effect.gen(function* () {
+      yield* onlyOutside(`${base.name}.follow`, waitInstead)
       const { engine } = yield* storeIn(base.store)
       // An invalid bound throws a `StoreError`. Inside an operation, that becomes a typed failure of the stream.
       const { end, start } = yield* despiteOutages(

@@ -87,7 +87,7 @@ export interface DDoc<in out A, out R = Store> {
    * Streams every change of a leaf in this part, in commit order. The `key` is the path of the leaf. An optional
    * object without content is a leaf too.
    *
-   * - Conflicts: none, it joins no transaction.
+   * - Conflicts: none. It can't run inside a transaction.
    * - Cost: follows the store's change feed, and decodes each change that it emits.
    */
   readonly changes: (

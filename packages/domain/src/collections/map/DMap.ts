@@ -233,7 +233,7 @@ export const storedIndexes = <K, V, R>(map: DMap<K, V, R>): Effect.Effect<Readon
  * Removes the stored indexes and totals that `map` does not use, or only the one with this `id`, and returns them. Until then, each
  * of them keeps its cells and costs every write one more cell.
  *
- * It removes 1,024 cells per transaction, and joins none. If it is interrupted, call it again. A process that still
+ * It removes 1,024 cells per transaction, and can't run inside one. If it is interrupted, call it again. A process that still
  * declares such an index builds it again, so you lose only time. Fails with `InvalidInput` for a map that you use over RPC.
  *
  * - Conflicts: a step that changes the list of indexes makes running writes of the map run again.

@@ -476,7 +476,7 @@ export interface DMap<in out K, in out V, out R = Store> {
   readonly evictExpired: (limit?: number) => Effect.Effect<number, StoreError, R>
   /**
    * Streams the entries in key order, all of one version, whatever others write meanwhile. For maps that are too large
-   * for `entries`. It joins no transaction. Needs memory for about 1,000 entries.
+   * for `entries`. It can't run inside a transaction. Needs memory for about 1,000 entries.
    *
    * - Conflicts: none.
    * - Cost: 1 range per page. It also reads the changes that commit meanwhile.
@@ -485,7 +485,7 @@ export interface DMap<in out K, in out V, out R = Store> {
   /**
    * Streams every change in commit order, from now on or after a version.
    *
-   * - Conflicts: none, it joins no transaction.
+   * - Conflicts: none. It can't run inside a transaction.
    * - Cost: follows the store's change feed, and decodes each change that it emits.
    */
   readonly changes: (options?: Changes.Options) => Stream.Stream<Changes.Change<K, V>, StoreError, R>
@@ -495,7 +495,7 @@ export interface DMap<in out K, in out V, out R = Store> {
    * An entry is `Evicted` at its expiry time, also if no process removes it. An entry that becomes readable is `Added`.
    * While the store is being restored, the stream waits.
    *
-   * - Conflicts: none, it joins no transaction.
+   * - Conflicts: none. It can't run inside a transaction.
    * - Cost: reads the range for each snapshot, and follows the store's change feed.
    *
    * @example
@@ -661,7 +661,7 @@ export interface MapIndex<in out I, in out K, in out V, out R = Store> {
    * enters the range is `Added`. One that leaves it or expires is `Deleted`. A slow consumer gets one difference for
    * several commits.
    *
-   * - Conflicts: none, it joins no transaction.
+   * - Conflicts: none. It can't run inside a transaction.
    * - Cost: it is a live query, so each change within the range costs a read of the whole range.
    */
   readonly follow: (range?: Range<I>) => Stream.Stream<Changes.Snapshot<K, V> | Changes.Difference<K, V>, StoreError, R>

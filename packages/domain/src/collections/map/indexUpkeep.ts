@@ -7,7 +7,7 @@ import type { TxView } from "../../transaction/run/TxView.ts"
 import type { IndexCells } from "./IndexCells.ts"
 import { checkFlaws, flawsOfChanged, maxBuildItems } from "./indexEntries.ts"
 import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
-import { withOwnCommits } from "../../transaction/run/ownCommits.ts"
+import { onlyOutside } from "../../transaction/run/onlyOutside.ts"
 import { findMissing, markVerified, type Verification, replace } from "./indexVerification.ts"
 import type { Declared } from "./IndexRecords.ts"
 import type { MapIndexes } from "./MapIndexes.ts"
@@ -94,7 +94,7 @@ export class IndexUpkeep {
         while (!(yield* step)) yield* Effect.yieldNow
       }
       return unused
-    }).pipe((self) => withOwnCommits("Dropping an index", self))
+    }).pipe((self) => Effect.andThen(onlyOutside("Dropping an index"), outsideTransactions(self)))
   }
 
   /**

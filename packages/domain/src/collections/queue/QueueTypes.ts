@@ -345,7 +345,7 @@ export interface DQueue<in out A, out R = Store> {
    * Streams items that become available (`Added`) and that are taken (`Deleted`), in commit order. The key is the
    * stamp. An item with a delay, or after a failed delivery, does not come back into this stream.
    *
-   * - Conflicts: none, it joins no transaction.
+   * - Conflicts: none. It can't run inside a transaction.
    * - Cost: follows the store's change feed, and decodes each change that it emits.
    */
   readonly changes: (options?: Changes.Options) => Stream.Stream<Changes.Change<Stamp, A>, StoreError, R>

@@ -40,6 +40,7 @@ import { undefinedSelection } from "../../backend/selections.ts"
 import { checkFeatures } from "../base/features.ts"
 import { eviction } from "../../due/reminders.ts"
 import { countedHandler, reporterOf } from "../../transaction/reports/counted.ts"
+import { onlyOutside } from "../../transaction/run/onlyOutside.ts"
 
 export { migration, type Migration } from "../../schema/SchemaRegistry.ts"
 
@@ -451,7 +452,11 @@ class Impl<A> implements DTopic<A, any> {
   }
 
   readonly messages = ({ from }: { readonly from?: From | undefined } = {}) =>
-    Stream.unwrap(Effect.flatMap(this.messagesFrom(from), ({ messages }) => Effect.as(reportListening, messages)))
+    onlyOutside(`${this.name}.messages`, "Use `take` of a subscription there, or run the stream outside.").pipe(
+      Effect.andThen(this.messagesFrom(from)),
+      Effect.flatMap(({ messages }) => Effect.as(reportListening, messages)),
+      Stream.unwrap
+    )
 
   /** Moves the start of a reader back before the messages that this process has published during the search for it. */
   #beforeOwnMessages(search: Effect.Effect<{ cursor: Cursor; epoch: number }, StoreError, any>) {

@@ -30,6 +30,7 @@ import { retry, type TxView } from "../../transaction/run/TxView.ts"
 import { patiently } from "../../transaction/run/patiently.ts"
 import { OfClient } from "../../sessions/sessionContext.ts"
 import { remind } from "../../due/reminders.ts"
+import { onlyOutside, waitInstead } from "../../transaction/run/onlyOutside.ts"
 
 type Failure = Lock.LockError | StoreError
 
@@ -115,7 +116,7 @@ export class StoreBarrier<Id> implements Barrier<Id> {
           else modeOps.release(tx, records + stamp)
         }
       )
-    this.await = Effect.uninterruptibleMask(arrive)
+    this.await = Effect.andThen(onlyOutside(`${label}.await`), Effect.uninterruptibleMask(arrive))
   }
 
   /** Arrives. The last party releases the others in the same commit, so none is left behind. */
@@ -198,7 +199,7 @@ export class StoreElection<Id> implements Election<Id> {
         ),
         (term) => [Option.fromUndefinedOr(term), term?.number ?? 0] as const
       )
-    )
+    ).pipe(Stream.onStart(onlyOutside(`election.${name}.terms`, waitInstead)))
   }
 
   readonly lead = <A, E, R>(

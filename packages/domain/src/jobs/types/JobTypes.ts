@@ -373,7 +373,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * then waits until no process has declared the present set for five minutes.
    * So an old process that restarts during a deploy changes nothing, and a rollback works.
    *
-   * - Errors: those of `repeat`. `InvalidInput` inside a transaction, and without a `name`.
+   * - Errors: those of `repeat`. `InvalidInput` without a `name`. It can't run inside a transaction.
    * - Conflicts: other processes that declare this set, and changes of its schedules.
    * - Cost: one commit with all schedules. Then 1 read every 15 seconds, and 1 write while the processes disagree.
    */
@@ -533,7 +533,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * `Gap` if the store has forgotten some commits. Events follow from the store's changes, so nobody writes them. They tell
    * the outcome of each transaction, not its steps.
    *
-   * - Conflicts: none, it joins no transaction.
+   * - Conflicts: none. It can't run inside a transaction.
    * - Cost: follows the store's change feed.
    */
   readonly events: (options?: Changes.Options) => Stream.Stream<JobEvent | Changes.Gap, StoreError, R>

@@ -14,6 +14,7 @@ import type { Restore } from "./heldLocks.ts"
 import { lost, notHeld } from "./lockErrors.ts"
 import { withoutPromise } from "../../transaction/run/promises.ts"
 import { asOwnSide } from "../../interop/ownRaces.ts"
+import { lockOutside, refuseInTransaction } from "../../transaction/run/onlyOutside.ts"
 
 /** `R` is what the release needs. */
 export abstract class Guard<R> {
@@ -85,7 +86,11 @@ export abstract class Guard<R> {
 
   /** Runs the work under the lock, in a fiber of its own that is interrupted if the lock is lost. */
   guard<A, E, R2>(self: Effect.Effect<A, E, R2>): Effect.Effect<A, E | Lock.LockError, R2> {
-    return Effect.suspend((): Effect.Effect<A, E | Lock.LockError, R2> => {
+    return Effect.withFiber((fiber): Effect.Effect<A, E | Lock.LockError, R2> => {
+      // A commit checks only the locks under which its transaction has begun.
+      const isFenced = fiber.getRef(Lock.Holding).includes(this)
+      const refused = isFenced ? undefined : refuseInTransaction(fiber, "The guard of a lock", lockOutside)
+      if (refused !== undefined) return refused
       if (this.released) return Effect.fail(notHeld(this.label))
       let isInterrupted = false
       const inside = Effect.withFiber((child) => {

@@ -25,6 +25,7 @@ import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { despiteOutages } from "../../transaction/run/patiently.ts"
 import { asPatient } from "../../backend/Outages.ts"
+import { lockOutside, refuseInTransaction } from "../../transaction/run/onlyOutside.ts"
 
 /** The process that makes a request. */
 export interface Requester {
@@ -165,6 +166,8 @@ export const requestUnderSession = <A, E, Id>(
     })
   }
   const request = Effect.withFiber((fiber) => {
+    const refused = refuseInTransaction(fiber, `The request for ${label}`, lockOutside)
+    if (refused !== undefined) return refused
     const current = Sessions.currentIn(fiber.context, store)
     const opened: typeof current = Exit.isExit(current) ? current : restore(current)
     return Effect.flatMapEager(opened, (session) => requestUnder(session, fiber))

@@ -26,7 +26,7 @@ import { fromCounter, toCounter, type Value } from "../../core/values/Value.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { StoreError } from "../../backend/StoreError.ts"
 import { askForTime, followedClock, storeMillis } from "../../backend/storeTime.ts"
-import type { TransactionHandle } from "../Transaction.ts"
+import { asStoreWork, type TransactionHandle } from "../Transaction.ts"
 import { AttemptState, type CommitHook } from "../engine/AttemptState.ts"
 import type { Engine } from "../engine/Engine.ts"
 import { writesData } from "../external/strayWrites.ts"
@@ -82,8 +82,6 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
   private waitingFibers: Array<Fiber.Fiber<unknown, unknown>> | undefined = undefined
   /** If this attempt waits for a change, the wait ends at this time of the store at the latest (`wakeAt`). */
   wakeMillis = Number.POSITIVE_INFINITY
-  /** Only in the root: the number of operations that wait for data from the store. */
-  suspendedOperations = 0
   /** The lowest append index that `nextIndex` has not returned yet. */
   private nextFreeIndex = 0
   /** What `nowMillis` returns, or -1 before its first call. */
@@ -151,6 +149,11 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     if (!this.active) throw new TransactionEnded(this.label)
     if (this.stale !== undefined) throw restart
     if (this.parent !== undefined) this.parent.check()
+  }
+
+  /** Whether the attempt, or one around it, can't commit any more. */
+  get isAbandoned(): boolean {
+    return this.stale !== undefined || this.parent?.isAbandoned === true
   }
 
   /** Ends the whole transaction with a defect, even if its body handles the failure. */
@@ -227,18 +230,13 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
       if (thrown === restart) return restartExit
       this.rollback(thrown === suspend)
       if (thrown === suspend)
-        return Effect.flatMap(this.root.awaitSuspension(), () => this.perform(operation, fiber, opening))
+        return Effect.flatMap(asStoreWork(this.root.suspension!), () => this.perform(operation, fiber, opening))
       if (thrown === retry) {
         this.addWaitingFiber(fiber)
         return this.retryExit
       }
       return StoreError.is(thrown) ? Exit.fail(thrown) : Exit.die(thrown)
     }
-  }
-
-  private awaitSuspension(): Effect.Effect<unknown, StoreError> {
-    this.suspendedOperations++
-    return Effect.onExitPrimitive(this.suspension!, () => void this.suspendedOperations--)
   }
 
   /** Runs the only operation of a transaction, once its first reads are in memory. */

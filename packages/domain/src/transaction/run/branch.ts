@@ -15,6 +15,7 @@ import { NestedLimits } from "./NestedLimits.ts"
 import type { TransactOptions } from "./RunningTransaction.ts"
 import { isPauseNear } from "./withoutYield.ts"
 import { isPromise, returnedPromise } from "./promises.ts"
+import { onlyOutside } from "./onlyOutside.ts"
 
 type AnyEffect = Effect.Effect<any, any, any>
 
@@ -27,11 +28,7 @@ export const nestedTransaction = (
 ): AnyEffect => {
   const { transaction } = parent
   if (options.locked === true && transaction.options.locked !== true)
-    return Exit.die(
-      new Error(
-        "Store.runLocked can't stop other writers inside a transaction that has begun. Put it around the outermost transaction."
-      )
-    )
+    return onlyOutside("Store.runLocked", "Put it outside, around the outermost transaction.")
   if (options.escalate !== undefined && transaction.nestedEscalate !== false)
     transaction.nestedEscalate = options.escalate
   if (options.retry === undefined && options.timeout === undefined) return branch(self, parent, fiber)

@@ -14,6 +14,7 @@ import { explanationOf, type Trace } from "../Explanation.ts"
 import { branch } from "./branch.ts"
 import { withoutCommit } from "./ownCommits.ts"
 import { attemptOf } from "./runTransaction.ts"
+import { onlyOutside } from "./onlyOutside.ts"
 
 type AnyEffect = Effect.Effect<any, any, any>
 
@@ -51,8 +52,7 @@ const trace = (self: AnyEffect, fetches: Fetches): Effect.Effect<Trace<any>, any
   })
 
 export const explain = Effect.fnUntraced(function* (self: AnyEffect, store: StoreKey<any>) {
-  if (yield* Effect.withFiber((fiber) => Effect.succeed(attemptOf(fiber) !== undefined)))
-    return yield* Effect.die(new Error("Tx.explain can't run inside a transaction. Call it outside."))
+  yield* onlyOutside("Tx.explain")
   const { capabilities, engine: own } = yield* storeIn(store)
   const fetches: Fetches = new WeakMap()
   const engine = yield* Engine.make(withoutCache(own.backend, fetches), own.options)

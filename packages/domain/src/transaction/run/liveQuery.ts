@@ -20,6 +20,7 @@ import { attemptOf, transact } from "./runTransaction.ts"
 import type { TransactOptions } from "./RunningTransaction.ts"
 import { waitForChange } from "./waitForChange.ts"
 import { despiteOutages } from "./patiently.ts"
+import { refuseInTransaction } from "./onlyOutside.ts"
 
 /** A result of a query. */
 export interface QueryResult<A> {
@@ -66,8 +67,8 @@ export const runQuery = <A, E, R>(
     Effect.withFiber((fiber) => Effect.succeed({ value, attempt: attemptOf(fiber)! }))
   )
   return Effect.withFiber((fiber) => {
-    if (attemptOf(fiber) !== undefined)
-      return Effect.die(new Error(`${nameOf(options.label)} can't run inside a transaction. Call it outside.`))
+    const refused = refuseInTransaction(fiber, nameOf(options.label))
+    if (refused !== undefined) return refused
     // `transact` has no types, because operations of all stores run through it.
     const ended = transact(body, store, options) as typeof body
     // If the query has read unacknowledged writes, a commit without writes has checked its reads. The result then has

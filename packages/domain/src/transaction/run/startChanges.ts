@@ -5,9 +5,13 @@ import type { Version } from "../../core/commits/Version.ts"
 import { startOf } from "../engine/ChangeFeed.ts"
 import type { Engine } from "../engine/Engine.ts"
 import { reportListening } from "../listen.ts"
+import { onlyOutside, waitInstead } from "./onlyOutside.ts"
 
 /** Returns the version after which the stream begins: the one given, or the present one. The stream listens from then on. */
 export const startChanges = (engine: Engine, from: Version | undefined): Effect.Effect<Version, StoreError> => {
   const start = startOf(engine.patient, from)
-  return Effect.tap(from === undefined ? engine.streamStarts.version(start) : start, reportListening)
+  return onlyOutside("A stream of changes", waitInstead).pipe(
+    Effect.andThen(from === undefined ? engine.streamStarts.version(start) : start),
+    Effect.tap(reportListening)
+  )
 }

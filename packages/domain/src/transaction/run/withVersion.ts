@@ -11,6 +11,7 @@ import { attemptOf, isTraced, transact } from "./runTransaction.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import type { RunningTransaction, TransactOptions } from "./RunningTransaction.ts"
 import type { TxView } from "./TxView.ts"
+import { refuseInTransaction } from "./onlyOutside.ts"
 
 /** The result of a transaction, with its versions. */
 export interface Versioned<A> {
@@ -71,7 +72,8 @@ export const withVersion = <Id, A, B, E, R>(
   }
   const operation = Operation.make(store, label, body, opening)
   return Effect.withFiber((fiber) => {
-    if (attemptOf(fiber) !== undefined) return insideTransaction(label)
+    const refused = refuseInTransaction(fiber, label)
+    if (refused !== undefined) return refused
     // An operation by itself is cheaper than a transaction around it, but has no span.
     const ended: typeof operation = isTraced(fiber)
       ? transact(operation, store, { label: labelOf({ label, opening }), isOwn: true })
@@ -88,7 +90,8 @@ export const versionedOf = <Id, A, E, R>(
   options: TransactOptions = {}
 ): Effect.Effect<Versioned<A>, E | StoreError, R | Id> =>
   Effect.withFiber((fiber): Effect.Effect<Versioned<A>, E | StoreError, any> => {
-    if (attemptOf(fiber) !== undefined) return insideTransaction(label)
+    const refused = refuseInTransaction(fiber, label)
+    if (refused !== undefined) return refused
     const body = Effect.flatMap(self, (value) =>
       Effect.withFiber((inner) => {
         const { transaction, version } = attemptOf(inner)!
@@ -99,9 +102,6 @@ export const versionedOf = <Id, A, E, R>(
     const ended = transact(body, store, { label, isOwn: options.label === undefined, ...options }) as typeof body
     return Effect.flatMap(ended, (result) => addVersion(result, Effect.succeed))
   })
-
-const insideTransaction = (label: string): Effect.Effect<never> =>
-  Effect.die(new Error(`${label} can't run inside a transaction. Call it outside.`))
 
 const addVersion = <A, B, E, R>(
   { snapshot, transaction, value }: BodyResult<A>,

@@ -18,11 +18,11 @@ import type { StoreShape } from "../../../transaction/engine/StoreKey.ts"
 import { GroupTakes, type Source } from "../../../transaction/run/GroupTake.ts"
 import type { Item, TxView } from "../../../transaction/run/TxView.ts"
 import { withoutYield } from "../../../transaction/run/withoutYield.ts"
-import { isInTransaction } from "../../../transaction/run/runTransaction.ts"
 import type { Collection } from "../../base/Collection.ts"
 import type { QueueClaims } from "../QueueClaims.ts"
 import { failIfInterruptedByItself, runWhileLeased } from "./leasedRuns.ts"
 import { despiteOutages, patiently } from "../../../transaction/run/patiently.ts"
+import { refuseInTransaction, takeInstead } from "../../../transaction/run/onlyOutside.ts"
 
 /** An item that was taken and must be acknowledged. */
 export interface LeasedItem {
@@ -135,16 +135,6 @@ const sourceOf = <H extends LeasedItem>({
   }
 }
 
-/**
- * A leased take must commit before its handler runs. Inside another transaction it could not, and would be undone if
- * that transaction fails. So it dies there with a clear message.
- */
-const dieInsideTransaction = Effect.die(
-  new Error(
-    "`process`, `worker` and `takeLeased` can't run inside a transaction, because they are transactions of their own. Use `take` of a queue there. If the transaction fails, the item stays in the queue"
-  )
-)
-
 /** Least time between two warnings about items that this process cannot read, in milliseconds. */
 const unreadableIntervalMillis = 10_000
 
@@ -162,8 +152,9 @@ export class LeasedHandlers<H extends LeasedItem> {
   }
 
   /** Takes one item under the session of this process. Waits for one. */
-  readonly take: Effect.Effect<H, StoreError, any> = Effect.withFiber(({ context }) => {
-    if (isInTransaction(context)) return dieInsideTransaction
+  readonly take: Effect.Effect<H, StoreError, any> = Effect.withFiber((fiber) => {
+    const refused = refuseInTransaction(fiber, "`process` or `takeLeased`", takeInstead)
+    if (refused !== undefined) return refused
     return Effect.flatMap(patiently(this.#provider.base.store, this.#groupTakes.takeOne), (taken) => {
       if (!isHeld(taken)) return Effect.andThen(this.handleMissing(taken), this.take)
       // The outcome of the take may have come after the lease. The end of the session then requeues the item.

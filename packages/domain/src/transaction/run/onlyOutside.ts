@@ -1,0 +1,43 @@
+/** Refuses an operation that can't join the transaction of its caller. Clients load this, so it imports no engine. */
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
+import { attemptOf } from "./currentAttempt.ts"
+
+/** An operation that can't join a transaction was called inside one. That transaction wrote nothing. */
+class CannotJoinTransaction extends Error {
+  readonly _tag = "CannotJoinTransaction"
+  constructor(what: string, cure: string) {
+    super(`${what} can't run inside a transaction. Nothing was written. ${cure}`)
+    this.name = "CannotJoinTransaction"
+  }
+}
+
+/**
+ * Returns a defect if a fiber is inside a transaction. A race or a fork could hide that defect, so it also ends the whole
+ * transaction.
+ */
+export const refuseInTransaction = (
+  fiber: Fiber.Fiber<unknown, unknown>,
+  what: string,
+  cure = "Call it outside: before the transaction, or in Tx.onCommit."
+): Exit.Exit<never> | undefined => {
+  const attempt = attemptOf(fiber)
+  if (attempt === undefined) return undefined
+  const defect = new CannotJoinTransaction(what, cure)
+  attempt.refuse(defect)
+  return Exit.die(defect)
+}
+
+/** `refuseInTransaction` as the first step of an operation. */
+export const onlyOutside = (what: string, cure?: string): Effect.Effect<void> =>
+  Effect.withFiber((fiber) => refuseInTransaction(fiber, what, cure) ?? Effect.void)
+
+/** The cure for a stream of what others commit. */
+export const waitInstead = "Run the stream outside, or read the data and wait with Tx.check."
+
+/** The cure for a lock. */
+export const lockOutside = "Take the lock outside, around the transaction. Then the commit checks it."
+
+/** The cure for a leased take, which must commit before its handler runs. */
+export const takeInstead = "Call it outside, or use `take` there: if the transaction fails, nothing is taken."
