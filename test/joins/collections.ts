@@ -235,12 +235,12 @@ export const collectionRows: ReadonlyArray<Row> = [
     waits: {
       take: (h) => h.take,
       takeN: (h) => h.takeN(2),
-      takeBetween: (h) => h.takeBetween(1, 2),
-      stream: (h) => h.stream
+      takeBetween: (h) => h.takeBetween(1, 2)
     },
     isRefused: {
       changes: (h) => h.changes(),
       process: (h) => h.process(Effect.succeed),
+      stream: (h) => h.stream,
       takeLeased: (h) => h.takeLeased
     }
   }),

@@ -3,6 +3,7 @@ import { expect, it } from "@effect/vitest"
 import { Effect, Layer, Schema, Stream } from "effect"
 import { SocketServer } from "effect/socket"
 import { Coordination, DJobs, DQueue, DTopic, Store, Tx } from "@weft/domain"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { Collections } from "@weft/server"
 import * as Client from "@weft/server/Client"
 import * as ServerQuery from "@weft/server/ServerQuery"
@@ -38,12 +39,18 @@ const connected = Layer.unwrap(
   Effect.map(SocketServer.SocketServer, ({ address }) =>
     Client.layer(offered, `weft://127.0.0.1:${(address as { port: number }).port}`)
   )
-).pipe(Layer.provide(StoreServer.layerWith(offered, { port: 0 })), Layer.provideMerge(Store.layerMemory))
+).pipe(
+  Layer.provide(StoreServer.layerWith(offered, { port: 0 })),
+  Layer.provide(MemoryBackend.layer()),
+  Layer.merge(Store.layerMemory)
+)
 
 for (const [name, call] of Object.entries(calls))
   it.live(`a remote ${name} is refused inside a transaction`, () =>
     Effect.gen(function* () {
-      const end = yield* Effect.exit(Tx.transact(Effect.timeout(call, "3 seconds")))
+      // The types refuse such a call, unless it has its services already.
+      const provided = Effect.provideContext(call, yield* Effect.context<Collections.Remote>())
+      const end = yield* Effect.exit(Tx.transact(Effect.timeout(provided, "30 seconds")))
       expect(String(end)).toMatch(/Move the operation out of it|can't run inside a transaction/)
     }).pipe(Effect.provide(connected))
   )

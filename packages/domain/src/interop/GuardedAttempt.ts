@@ -11,6 +11,8 @@ export interface GuardedAttempt {
   readonly root: GuardedAttempt
   /** Whether the attempt, or one around it, can't commit any more. */
   readonly isAbandoned: boolean
+  /** Records that a fiber asks to wait for a change. */
+  addWaitingFiber(fiber: AnyFiber): void
   /** Whether a fiber that ends with `exit` has asked to wait for a change, or passes on that another one has. */
   hasAskedToWait(fiber: AnyFiber, exit: Exit.Exit<unknown, unknown>): boolean
   /** Ends the whole transaction with a defect, even if its body handles the failure. */

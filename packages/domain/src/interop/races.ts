@@ -28,7 +28,7 @@ class Races {
   private readonly running = new Set<AnyFiber>()
   private readonly blocked = new Set<AnyFiber>()
   /** The sides that have not ended. */
-  private readonly sides = new Map<AnyFiber, Race>()
+  private readonly sides = new Map<AnyFiber, { readonly race: Race; readonly caller: AnyFiber }>()
   private readonly racesWithWait = new Set<Race>()
   private isCheckScheduled = false
 
@@ -40,7 +40,7 @@ class Races {
     this.running.add(fiber)
     if (!isRoot) return
     this.running.add(starter)
-    this.sides.set(fiber, (starter as FiberInternals)._stack?.at(-1))
+    this.sides.set(fiber, { race: (starter as FiberInternals)._stack?.at(-1), caller: starter })
   }
 
   onBlock(fiber: AnyFiber): void {
@@ -61,17 +61,21 @@ class Races {
   }
 
   private endSide(side: AnyFiber, exit: Exit.Exit<unknown, unknown>, branch: GuardedAttempt): void {
-    const race = this.sides.get(side)
+    const { caller, race } = this.sides.get(side)!
     this.sides.delete(side)
+    if (isInterrupted(side)) return
     if (branch.isAbandoned) {
       // After a conflict or a refusal, the other sides would only delay the end of the body, perhaps for ever.
-      if (!isInterrupted(side) && raceKindOf(side) === "race")
+      if (raceKindOf(side) === "race")
         side.currentDispatcher.scheduleTask(() => interruptAll(this.openSidesOf(new Set([race]))), 0)
     } else if (branch.hasAskedToWait(side, exit) && !isOwnSide(side)) {
       const kind = raceKindOf(side)
       if (kind === "race") this.racesWithWait.add(race)
+      if (kind !== "raceFirst") return
+      // The caller gets the signal, and could catch it and go on as if the time were over.
+      branch.addWaitingFiber(caller)
       // `Tx.orElse` may still find another way, so only the wait itself is refused.
-      else if (kind === "raceFirst") this.refusalOfWait ??= new WaitInRace(this.attempt.label)
+      this.refusalOfWait ??= new WaitInRace(this.attempt.label)
     }
   }
 
@@ -98,7 +102,7 @@ class Races {
 
   /** A side that is interrupted has lost, and only runs its finalizers. */
   private openSidesOf(races: ReadonlySet<Race>): ReadonlyArray<AnyFiber> {
-    return [...this.sides].flatMap(([side, race]) => (races.has(race) && !isInterrupted(side) ? [side] : []))
+    return [...this.sides].flatMap(([side, { race }]) => (races.has(race) && !isInterrupted(side) ? [side] : []))
   }
 }
 

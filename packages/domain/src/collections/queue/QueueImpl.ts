@@ -34,6 +34,7 @@ import { inSmallSteps } from "../../transaction/StepLimit.ts"
 import { patiently } from "../../transaction/run/patiently.ts"
 import { withOptionalSelection } from "../../backend/selections.ts"
 import { countedHandler, countExit, countLease, reporterOf } from "../../transaction/reports/counted.ts"
+import { onlyOutside, takeInstead } from "../../transaction/run/onlyOutside.ts"
 
 /** Most items that one take, poll or change of dead letters moves. It must fit into one request. */
 const maxBulkItems = 10_000
@@ -347,7 +348,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   }
 
   get stream() {
-    return Stream.fromEffectRepeat(this.take)
+    return Stream.onStart(Stream.fromEffectRepeat(this.take), onlyOutside(`${this.name}.stream`, takeInstead))
   }
 
   readonly changes = (options?: Changes.Options) =>

@@ -261,7 +261,7 @@ export interface DQueue<in out A, out R = Store> {
    */
   readonly clear: Effect.Effect<void, StoreError, R>
   /**
-   * Takes items as a stream, each in its own transaction.
+   * Takes items as a stream, each in its own transaction. Can't run inside another one.
    *
    * - Conflicts: as `take`.
    * - Cost: as `take`, for each item.

@@ -39,5 +39,5 @@ export const waitInstead = "Run the stream outside, or read the data and wait wi
 /** The cure for a lock. */
 export const lockOutside = "Take the lock outside, around the transaction. Then the commit checks it."
 
-/** The cure for a leased take, which must commit before its handler runs. */
+/** The cure for a take that must commit before its item is used. */
 export const takeInstead = "Call it outside, or use `take` there: if the transaction fails, nothing is taken."

@@ -1,5 +1,5 @@
 /** A transaction that waits beside a timer, in a race, or for a time. It ends or is refused, and never hangs. */
-import { Clock, DateTime, Deferred, Effect, Fiber, Option, Schema, Stream } from "effect"
+import { Clock, DateTime, Deferred, Effect, Fiber, Option, Schema } from "effect"
 import { describe, expect, it } from "vitest"
 import { DQueue, DRef, type Store, Tx } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
@@ -25,7 +25,6 @@ const refused: Record<string, Body> = {
   ),
   "a time limit on concurrent takes": Effect.timeout(Effect.all([orders.take, returns.take], { concurrency: 2 }), 100),
   "a time limit on a race of takes": Effect.timeout(Effect.race(orders.take, returns.take), 100),
-  "a time limit on a stream": Stream.runCollect(Stream.timeout(orders.stream, 100)),
   "raceFirst of two takes": Effect.raceFirst(orders.take, returns.take),
   "a race with a timer": Effect.race(orders.take, Effect.sleep("1 minute")),
   "a race that begins with the timer": Effect.race(Effect.sleep("1 minute"), orders.take),
