@@ -2,6 +2,7 @@
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import type { Fiber } from "effect/Fiber"
 import { sharedByCopies } from "./copies.ts"
 
 /** Effect's own clock. Other clocks, for example those of tests, have timers of their own and are used as they are. */
@@ -32,15 +33,20 @@ export const hasHostTimers = (clock: Clock.Clock): boolean =>
   isHostClock(clock) || isHostClock(Object.getPrototypeOf(unobservedClock(clock)))
 
 /**
- * Returns the same clock, but runs `onRead` when an effect reads the time. Logs, spans and the engine use the unsafe
+ * Returns the same clock, but calls `onRead` when an effect reads the time. Logs, spans and the engine use the unsafe
  * methods, so these don't count.
  */
-export const observedClock = (clock: Clock.Clock, onRead: Effect.Effect<void>): Clock.Clock => {
+export const observedClock = (clock: Clock.Clock, onRead: (fiber: Fiber<unknown, unknown>) => void): Clock.Clock => {
+  const observe = <A>(read: Effect.Effect<A>) =>
+    Effect.withFiber((fiber) => {
+      onRead(fiber)
+      return read
+    })
   // The methods may use private fields, so they are called on the original.
   const members: Clock.Clock = {
-    currentTimeMillis: Effect.andThen(onRead, clock.currentTimeMillis),
-    currentTimeNanos: Effect.andThen(onRead, clock.currentTimeNanos),
-    monotonicTimeNanos: Effect.andThen(onRead, clock.monotonicTimeNanos),
+    currentTimeMillis: observe(clock.currentTimeMillis),
+    currentTimeNanos: observe(clock.currentTimeNanos),
+    monotonicTimeNanos: observe(clock.monotonicTimeNanos),
     currentTimeMillisUnsafe: () => clock.currentTimeMillisUnsafe(),
     currentTimeNanosUnsafe: () => clock.currentTimeNanosUnsafe(),
     monotonicTimeNanosUnsafe: () => clock.monotonicTimeNanosUnsafe(),

@@ -6,6 +6,7 @@ import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
+import type { Fiber } from "effect/Fiber"
 import { sharedByCopies } from "../../backend/copies.ts"
 import { observedClock, unobservedClock } from "../../backend/hostClock.ts"
 import { storeMillis } from "../../backend/storeTime.ts"
@@ -22,19 +23,17 @@ const minLifetimeMillis = 100
 export const lifetimeOption = (lifetime: Duration.Input | undefined): number | undefined =>
   lifetime === undefined ? undefined : Math.max(minLifetimeMillis, millisOption("The lifetime of a query", lifetime))
 
-const endAfter = (millis: number): Effect.Effect<void> =>
-  Effect.withFiber((fiber) => {
-    const attempt = attemptOf(fiber)
-    attempt?.wakeAt(storeMillis(attempt.engine.backend.capabilities, fiber.getRef(Clock.Clock)) + millis)
-    return Effect.void
-  })
+const endAfter = (millis: number, fiber: Fiber<unknown, unknown>, clock: Clock.Clock): void => {
+  const attempt = attemptOf(fiber)
+  attempt?.wakeAt(storeMillis(attempt.engine.backend.capabilities, clock) + millis)
+}
 
 const observedClocks = sharedByCopies("observedClocks", () => new WeakMap<Clock.Clock, Clock.Clock>())
 
 const observed = (clock: Clock.Clock): Clock.Clock => {
   const known = observedClocks.get(clock)
   if (known !== undefined) return known
-  const made = observedClock(clock, endAfter(defaultLifetimeMillis))
+  const made = observedClock(clock, (fiber) => endAfter(defaultLifetimeMillis, fiber, clock))
   observedClocks.set(clock, made).set(made, made)
   return made
 }
@@ -45,8 +44,8 @@ export const withObservedClock = (context: Context.Context<never>): Context.Cont
 
 /** Gives the body of a query a lifetime. Without `millis`, it gets the default one if it reads Effect's clock. */
 export const withLifetime = <A, E, R>(body: Effect.Effect<A, E, R>, millis?: number): Effect.Effect<A, E, R> =>
-  millis === undefined
-    ? Clock.clockWith((clock) => Effect.provideService(body, Clock.Clock, observed(clock)))
-    : Clock.clockWith((clock) =>
-        Effect.andThen(endAfter(millis), Effect.provideService(body, Clock.Clock, unobservedClock(clock)))
-      )
+  Effect.withFiber((fiber) => {
+    const clock = unobservedClock(fiber.getRef(Clock.Clock))
+    if (millis !== undefined) endAfter(millis, fiber, clock)
+    return Effect.provideService(body, Clock.Clock, millis === undefined ? observed(clock) : clock)
+  })
