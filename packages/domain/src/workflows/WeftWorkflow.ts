@@ -45,8 +45,9 @@ import { decodeExit, defects, encodeExit, forever, jsonCodec, stalls } from "./o
 import { CurrentRun, type WorkflowRun } from "./WorkflowRun.ts"
 import type { Shared } from "./RunState.ts"
 import { runStep } from "./steps.ts"
-import { makeRecognizer } from "./effectInternals.ts"
+import { Recognizer } from "../interop/compensations.ts"
 import { isOutage } from "../backend/errors.ts"
+import { asOwnSide } from "../interop/ownRaces.ts"
 
 export { Transact, type Transactor } from "./steps.ts"
 
@@ -125,7 +126,7 @@ const awaitResult = Effect.fnUntraced(function* ({ executions }: Shared, workflo
 const forCallers = (shared: Shared, closed: Effect.Effect<never>): Omit<WorkflowEngine.Encoded, ForRuns> => {
   const { executions, store } = shared
   const wait = <A, E>(self: Effect.Effect<A, E, Store>) =>
-    guarded(shared, Effect.raceFirst(closed, store.engine.outages.retry(self, isOutage)))
+    guarded(shared, Effect.raceFirst(closed, asOwnSide(store.engine.outages.retry(self, isOutage))))
   const resume = (interrupt?: "safe" | "unsafe") => (workflow: Workflow.Any, id: string) =>
     Effect.asVoid(guarded(shared, Tx.transact(executions.resume([workflow._tag, id], interrupt))))
   const execute = Effect.fnUntraced(function* (workflow: Workflow.Any, id: string, given: object, discard: boolean) {
@@ -181,11 +182,13 @@ const makeShared = Effect.fnUntraced(function* (options: Options) {
   wholeOption("maxJournalEntries of WeftWorkflow", maxJournalEntries, 1)
   wholeOption("maxJournalBytes of WeftWorkflow", maxJournalBytes, 1)
   const executions = new Executions(options.name ?? "workflow", { maxActive, rateLimit })
+  const recognizer = new Recognizer()
+  yield* recognizer.learnCopyOf(Workflow.make("check", { payload: {}, idempotencyKey: () => "" }))
   return {
     store: yield* Store,
     executions,
     dataWaits: new DataWaits(executions),
-    recognizer: yield* makeRecognizer,
+    recognizer,
     maxJournalEntries,
     maxJournalBytes,
     settleMillis: Math.min(millisOption("settleTime of WeftWorkflow", settleTime), Number.MAX_SAFE_INTEGER),
@@ -212,6 +215,7 @@ const make = Effect.fnUntraced(function* (options: Options) {
   )
   const register = Effect.fnUntraced(
     function* (workflow: Workflow.Any, body: Parameters<WorkflowEngine.Encoded["register"]>[1]) {
+      yield* shared.recognizer.learnCopyOf(workflow)
       yield* startChores
       const registered = { shared, engine, workflow, body, watch: yield* dataWaits.watcher(concurrency) }
       const queue = executions.queue(workflow._tag)

@@ -18,7 +18,7 @@ import { StoreError } from "../../backend/StoreError.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { type StoreKey, storeIn } from "../../transaction/engine/StoreKey.ts"
 import { Fences } from "../../transaction/run/LockFences.ts"
-import { withOwnCommits } from "../../transaction/run/ownCommits.ts"
+import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
 import { Store } from "../../transaction/Store.ts"
 import { refuseIfMoved } from "../move/refuseIfMoved.ts"
 import { type CheckedFrame, decode, encode, type Frame } from "./backupFormat.ts"
@@ -26,6 +26,7 @@ import { copyFirstPlace } from "./copyFirstPlace.ts"
 import { copyStore, fellBehind } from "./copyStore.ts"
 import { checkLimits, isBackedUp, Restorer, withoutEpochs } from "./Restorer.ts"
 import { writeAtomically } from "./writeAtomically.ts"
+import { onlyOutside } from "../../transaction/run/onlyOutside.ts"
 
 /** Describes a complete backup. */
 export interface Summary {
@@ -86,7 +87,7 @@ const withoutTransient = (frame: Frame): Frame =>
  */
 export const stream = <Id = Store>(options: BackupOptions<Id> = {}): Stream.Stream<Uint8Array, StoreError, Id> =>
   Stream.unwrap(
-    Effect.map(storeIn(storeOf(options)), ({ engine }) => {
+    Effect.map(Effect.andThen(onlyOutside("A backup"), storeIn(storeOf(options))), ({ engine }) => {
       const frames = options.force === true ? copyFirstPlace(engine.backend) : copyStore(engine.backend)
       let bytes = 0
       return Stream.tap(encode(Stream.map(frames, withoutTransient)), ({ length }) => {
@@ -110,7 +111,10 @@ export const toFile = <Id = Store>(
   options: BackupOptions<Id> = {}
 ): Effect.Effect<Summary, StoreError | PlatformError, Id | FileSystem.FileSystem> =>
   Effect.retry(
-    writeAtomically(path, stream(options), (written) => verify(fromFile(written), options)),
+    Effect.andThen(
+      onlyOutside("A backup"),
+      writeAtomically(path, stream(options), (written) => verify(fromFile(written), options))
+    ),
     // A burst of writes may have passed.
     { while: (error) => error === fellBehind, times: 2 }
   )
@@ -201,7 +205,10 @@ export const restore = <E, R, Id = Store>(
     })
     yield* Effect.mapError(replaceCells, (error) => (StoreError.is(error) ? unfinished(error) : error))
     return summary
-  }).pipe((self) => withOwnCommits("A restore", self), Effect.provideService(Fences, []))
+  }).pipe(
+    (self) => Effect.andThen(onlyOutside("A restore"), outsideTransactions(self)),
+    Effect.provideService(Fences, [])
+  )
 
 /**
  * Tells all processes that the store may have lost commits, by beginning a new epoch. Call it after you have put back an
@@ -215,6 +222,7 @@ export const restore = <E, R, Id = Store>(
  */
 export const raiseEpoch = <Id = Store>(options: Pick<Options<Id>, "store"> = {}): Effect.Effect<void, StoreError, Id> =>
   Effect.gen(function* () {
+    yield* onlyOutside("Backup.raiseEpoch")
     const { backend } = (yield* storeIn(storeOf(options))).engine
     const { version } = yield* backend.read({ keys: [], ranges: [] })
     yield* backend.raiseEpoch?.(version) ?? withoutEpochs()

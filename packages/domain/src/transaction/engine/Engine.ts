@@ -16,14 +16,13 @@ import type { Loss } from "../kernel/Ending.ts"
 import type { Committer, EngineParts } from "../kernel/EngineParts.ts"
 import type { Attempt } from "../run/Attempt.ts"
 import { AsyncCommitter, type InterruptedCommit } from "../run/commitAsync.ts"
-import { NothingToWaitFor } from "../run/defects.ts"
 import { OnWait } from "../run/OnWait.ts"
 import type { RunningTransaction } from "../run/RunningTransaction.ts"
 import type { TxView } from "../run/TxView.ts"
-import { waitForChange, waitsForNothing } from "../run/waitForChange.ts"
+import { refusalOfWait, waitForChange } from "../run/waitForChange.ts"
 import type { PendingCommit } from "./PendingCommit.ts"
 import { SessionNames } from "./SessionNames.ts"
-import { unavailable, unknownEffect } from "../../backend/errors.ts"
+import { unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
 import { AsyncReader } from "./AsyncReader.ts"
@@ -42,6 +41,7 @@ import { QueuedWait, WaitQueues } from "./WaitQueues.ts"
 import type { Reporter } from "../reports/Reporter.ts"
 import { backendVersions } from "../../backend/copies.ts"
 import { StreamStarts } from "./StreamStarts.ts"
+import { checkInterruptions } from "../../interop/fibers.ts"
 
 export class Engine extends StoreClient implements EngineParts {
   /** Number of transactions so far. */
@@ -67,7 +67,7 @@ export class Engine extends StoreClient implements EngineParts {
   /** Only there, too: the program's own engine, and the store that takes its place in the body. */
   standsIn: { readonly own: Engine; readonly store: object } | undefined = undefined
   private isWatching = false
-  /** The contexts of the latest attempt (`enterAttempt`). */
+  /** The contexts of the latest attempt (`guard.ts`). */
   lastContexts: { readonly ofCaller: Context.Context<never>; readonly ofBody: Context.Context<never> } | undefined =
     undefined
 
@@ -98,7 +98,8 @@ export class Engine extends StoreClient implements EngineParts {
   }
 
   waitForChange(attempt: Attempt): Effect.Effect<void, StoreError> {
-    if (waitsForNothing(attempt)) return Effect.die(new NothingToWaitFor(attempt.label))
+    const refusal = refusalOfWait(attempt)
+    if (refusal !== undefined) return Effect.die(refusal)
     const { fiber } = attempt.transaction
     fiber.getRef(OnWait)?.()
     return waitForChange(this, attempt)
@@ -225,10 +226,8 @@ export const make = (backend: Backend["Service"], options: EngineOptions): Effec
     const context = yield* Effect.context<never>()
     const clientId = yield* yield* SessionNames
     const engine = new Engine(backend, options, scope, context, clientId)
+    yield* checkInterruptions()
     // This finalizer is registered first, so it runs after all others.
-    // `sessions/Turns.ts` reads this field, and would otherwise hold interrupted handlers back.
-    if (!("_interruptedCause" in (yield* Effect.fiber)))
-      return yield* Effect.die(unknownEffect("tell whether a fiber is interrupted"))
     yield* Effect.addFinalizer(() => engine.close)
     const { sync } = backend
     if (sync !== undefined) engine.noticeEpoch(sync.version)

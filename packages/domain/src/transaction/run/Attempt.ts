@@ -29,7 +29,7 @@ import { askForTime, followedClock, storeMillis } from "../../backend/storeTime.
 import type { Snapshot } from "../engine/reads/Snapshot.ts"
 import { type Abort, conflictOn, newEpoch } from "../kernel/Ending.ts"
 import type { EngineParts, ReadSource } from "../kernel/EngineParts.ts"
-import type { TransactionHandle } from "../Transaction.ts"
+import { asStoreWork, type TransactionHandle } from "../Transaction.ts"
 import { TransactionEnded } from "./defects.ts"
 import { maxAppendIndex } from "../../core/commits/Limits.ts"
 import { itemsOf, noItems, readMerged } from "./readMerged.ts"
@@ -149,6 +149,16 @@ export class Attempt implements TxView, TransactionHandle {
     return this.root.abandon({ _tag: "Restart", reason, first })
   }
 
+  /** Ends the whole transaction with a defect, even if its body handles the failure. */
+  refuse(defect: Error): void {
+    if (this.root.active) this.root.abort({ _tag: "Refused", defect })
+  }
+
+  /** Whether the attempt, or one around it, can't commit any more. */
+  get isAborted(): boolean {
+    return this.ending !== undefined || this.parent?.isAborted === true
+  }
+
   /** Aborts the attempt if the store has begun a new epoch since the attempt began. */
   checkEpoch(): void {
     if (this.opened !== this.engine.opened) this.abort(newEpoch)
@@ -184,6 +194,12 @@ export class Attempt implements TxView, TransactionHandle {
     return this.waitingFibers !== undefined && !this.waitingFibers.every(hasEndedBySignal)
   }
 
+  /** Whether a fiber that ends with `exit` has asked to wait for a change, or passes on that another one has. */
+  hasAskedToWait(fiber: Fiber.Fiber<unknown, unknown>, exit: Exit.Exit<unknown, unknown>): boolean {
+    if (Exit.isFailure(exit) && hasSignal(exit.cause, this.root.retrySignal)) return true
+    return this.waitingFibers?.includes(fiber) === true
+  }
+
   onCommit(hook: CommitHook): void {
     if (this.hooks === undefined) this.hooks = [hook]
     else this.hooks.push(hook)
@@ -213,8 +229,12 @@ export class Attempt implements TxView, TransactionHandle {
     } catch (thrown) {
       if (thrown === restart) return restartExit
       this.rollback(thrown === suspend)
-      if (thrown === suspend)
-        return Effect.flatMap(this.root.suspension!, () => this.perform(operation, fiber, opening))
+      if (thrown === suspend) {
+        const suspension = this.root.suspension!
+        // Without a body, the fiber is in no attempt anyway.
+        const wait = this.transaction.directOperation === undefined ? asStoreWork(suspension) : suspension
+        return Effect.flatMap(wait, () => this.perform(operation, fiber, opening))
+      }
       if (thrown === retry) {
         this.addWaitingFiber(fiber)
         return this.retryExit

@@ -19,6 +19,7 @@ import type { Conflict, Policy } from "../kernel/TransactOptions.ts"
 import { type RetriesExhausted, TransactionTimeout } from "../TxError.ts"
 import { inMillis } from "./durations.ts"
 import type { RunningTransaction } from "./RunningTransaction.ts"
+import { asOwnSide } from "../../interop/ownRaces.ts"
 
 type AnyEffect = Effect.Effect<any, any, any>
 
@@ -78,7 +79,7 @@ export class NestedLimits implements Participant {
       if (call.failure !== undefined) return Effect.fail(call.failure)
       call.attempts++
       if (millis === Infinity) return Effect.succeed(body)
-      return Effect.succeed(Effect.raceFirst(body, Effect.flip(this.expiryOf(call))))
+      return Effect.succeed(Effect.raceFirst(asOwnSide(body), Effect.flip(this.expiryOf(call))))
     })
   }
 

@@ -5,6 +5,7 @@ import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
+import { unobservedClock } from "../../backend/hostClock.ts"
 import type { Committed } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { Ending } from "../kernel/Ending.ts"
@@ -83,7 +84,7 @@ export class RunningTransaction {
   }
 
   clock(): Clock.Clock {
-    return this.fiber.getRef(Clock.Clock)
+    return unobservedClock(this.fiber.getRef(Clock.Clock))
   }
 
   join<P extends Participant>(participant: P): P {

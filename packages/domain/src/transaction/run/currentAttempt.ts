@@ -14,7 +14,7 @@ import { otherVersion, weftVersion } from "../../backend/copies.ts"
 type AnyFiber = Fiber.Fiber<unknown, unknown>
 
 const attemptIn = (context: Context.Context<never>): Attempt | undefined => {
-  // The cast is right: only `enterAttempt` and `branch` provide this service, and both provide an `Attempt`.
+  // The cast is right: only the guard and `branch` provide this service, and both provide an `Attempt`.
   const attempt = Context.getOrUndefined(context, Transaction) as Attempt | undefined
   // `sql.afterCommit` runs its effect with the context of its caller, which still has the attempt that has ended. That
   // effect is outside any transaction, so the attempt is ignored.

@@ -6,7 +6,7 @@ import { itemsTakenBy } from "../../core/commits/TakenItems.ts"
 import { StoreError } from "../../backend/StoreError.ts"
 import { mayCommit } from "../kernel/Participant.ts"
 import type { TransactOptions } from "../kernel/TransactOptions.ts"
-import { noteStoreUser } from "../sharing/sharedWork.ts"
+import { noteStoreUser } from "../../interop/sharedWork.ts"
 import type { Engine } from "../engine/Engine.ts"
 import { guard } from "./guard.ts"
 import { fencesOf } from "./LockFences.ts"
@@ -16,7 +16,7 @@ import { restart, suspend } from "../engine/signals.ts"
 import { RunningTransaction } from "./RunningTransaction.ts"
 import { retry } from "./TxView.ts"
 import { isPauseNear } from "./withoutYield.ts"
-import { isInEffectTx } from "../sharing/effectTx.ts"
+import { isInEffectTx } from "../../interop/effectTx.ts"
 
 type AnyFiber = Fiber.Fiber<unknown, unknown>
 
