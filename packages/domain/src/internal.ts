@@ -25,7 +25,7 @@ export { inBackground } from "./transaction/engine/timers.ts"
 export type { ExternalCommit } from "./transaction/external/ExternalCommit.ts"
 export { beginSavepoint, endSavepoint, transactExternally } from "./transaction/external/transactExternally.ts"
 export type { Attempt } from "./transaction/run/Attempt.ts"
-export { NamespaceMismatch } from "./transaction/run/defects.ts"
+export { NamespaceMismatch } from "./transaction/run/NamespaceMismatch.ts"
 export {
   hasExpired,
   holdsAt,

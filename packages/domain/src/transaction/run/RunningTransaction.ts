@@ -95,7 +95,12 @@ export class RunningTransaction {
 
   /** Returns the participant of a class, if one has joined. `is` comes from `core/typeId.ts`. */
   find<P extends Participant>(is: (value: unknown) => value is P): P | undefined {
-    return this.participants.find(is)
+    const { participants } = this
+    for (let i = 0; i < participants.length; i++) {
+      const participant = participants[i]
+      if (is(participant)) return participant
+    }
+    return undefined
   }
 
   beginAttempt(): Attempt {

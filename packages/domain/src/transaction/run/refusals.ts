@@ -38,7 +38,7 @@ export const restrictedTo = (tx: TxView): string | undefined => (tx.store as { r
 
 /**
  * Checks that a value can grow by `bytes` after it was written. Throws `StoreError` (`LimitExceeded`). Collections call
- * this before they write an item that gets metadata later, such as the number of its deliveries.
+ * this before they write an item that gets metadata later.
  */
 export const checkRoomToGrow = (tx: TxView, key: Key, value: Value, bytes: number): void => {
   const max = limitsOf(tx).valueBytes - bytes
