@@ -1,11 +1,23 @@
 /** Whatever waits or streams outlives each passing failure, and never hangs. All rows of the table run side by side. */
-import { Cause, Effect, Exit, type Fiber, Latch, Predicate, Record } from "effect"
+import { Cause, Effect, Exit, Fiber, Latch, Predicate, Record } from "effect"
 import { describe, expect, it } from "vitest"
 import { Catalog, Migrations } from "@weft/domain"
+import type { StoreOptions } from "@weft/domain/Store"
 import { Collections } from "@weft/server"
 import { planOf } from "../../packages/server/src/collections/plan.ts"
 import { waits } from "../../packages/server/src/protocol/Mode.ts"
-import { away, busy, everywhere, type Fault, onStage, type Play, type Stage, unknown } from "./stage.ts"
+import {
+  away,
+  busy,
+  everywhere,
+  type Fault,
+  millisOf,
+  onStage,
+  type Play,
+  silent,
+  type Stage,
+  unknown
+} from "./stage.ts"
 import { numbers, type Row, table } from "./table.ts"
 import { inChunks } from "../../packages/server/src/protocol/readChunks.ts"
 import { isFullScale } from "@weft/domain/testing/scale"
@@ -76,6 +88,26 @@ const setUp = Effect.fnUntraced(function* (stage: Stage, way: Way) {
         forRows(({ produce }, name) => produce && by.fork(produce(handles[name], n))),
         Effect.sleep("2 seconds")
       ]),
+    /** Returns the calls that outlast a limit of 200 ms by more than the grace period. Interrupts the running ones, too. */
+    late: Effect.suspend(() => {
+      const calls = Object.entries(rows).flatMap(([name, { consume, prepare, produce, usesGrace }]) => {
+        const handle = isRemote ? remote[tagOf(name)] : handles[name]
+        const fiber = usesGrace ? undefined : fibers.get(name)
+        return Object.entries({
+          [name]: consume(handle, () => Effect.void),
+          [`${name}: prepare`]: prepare?.(handle),
+          [`${name}: produce`]: produce?.(handle, 3),
+          [`${name}: running`]: fiber && Effect.ensuring(Effect.never, Fiber.interrupt(fiber))
+        })
+      })
+      const timed = Record.map(Record.fromEntries(calls), (call) =>
+        millisOf(Effect.timeout(process.run(call ?? Effect.void), 200))
+      )
+      return Effect.map(
+        Effect.all(timed, { concurrency: "unbounded" }),
+        Record.filter((millis) => millis > 5_500)
+      )
+    }),
     /** Returns what each row has seen and how it has ended, if that differs from `usual`. */
     unlike: (usual: RegExp) =>
       Record.filter(
@@ -112,12 +144,16 @@ const layers = { "WeftWorkflow.layer": "1 waits" }
 
 describe.each(ways)("each wait and stream, %s", (way) => {
   const isRemote = way === "over RPC"
-  const law = (title: string, play: (stage: Stage, rows: Effect.Success<ReturnType<typeof setUp>>) => Play) =>
+  const law = (
+    title: string,
+    play: (stage: Stage, rows: Effect.Success<ReturnType<typeof setUp>>) => Play,
+    options?: StoreOptions
+  ) =>
     it(
       title,
       onStage(function* (stage) {
         yield* play(stage, yield* setUp(stage, way))
-      })
+      }, options)
     )
 
   for (const [name, fault] of way !== "locally" && !isFullScale ? someFaults : Object.entries(faults))
@@ -171,6 +207,26 @@ describe.each(ways)("each wait and stream, %s", (way) => {
         expect(rest).toEqual({})
       }
     )
+
+  for (const [name, fault] of Object.entries<Fault>({
+    silent,
+    away: everywhere(away),
+    "silent after commits": { response: "silence", outcome: "silence" }
+  }))
+    for (const moment of ["first call", "wait", "wake-up", "acknowledgement"])
+      if (isFullScale || way === "locally" || (name === "silent" && moment !== "wait"))
+        law(
+          `keeps a time limit if the store is ${name} at the ${moment}, and so does closing`,
+          function* (stage, { handlers, late, process, produce, start }) {
+            if (moment === "acknowledgement") yield* handlers.close
+            if (moment !== "first call") yield* Effect.all([start(), Effect.sleep(500), produce(1)])
+            const reach = moment === "wake-up" ? produce(2) : handlers.open
+            const [, slow, closeMillis] = yield* stage.outage(fault, Effect.all([reach, late, millisOf(process.close)]))
+            expect(slow).toEqual({})
+            expect(closeMillis).toBeLessThan(5_500)
+          },
+          {}
+        )
 
   law("goes on after a reset, unless what it waits for is gone", function* (_, { other, produce, start, unlike }) {
     yield* Effect.all([start(), calm, produce(1), other.run(Migrations.reset()), calm, produce(2), produce(3)])

@@ -1,9 +1,10 @@
 /** A store whose calls can fail, and a process that uses it directly or through a real server, in simulated time. */
-import { type Context, Deferred, Effect, Exit, Latch, Layer, Logger, Redacted, Scope, Stream } from "effect"
+import { type Context, Deferred, Duration, Effect, Exit, Latch, Layer, Logger, Redacted, Scope, Stream } from "effect"
 import type { Protocol } from "effect/rpc/RpcClient"
 import { Backend, Store, type StoreError } from "@weft/domain"
 import { commitUnknown, overloaded, unavailable } from "@weft/domain/internal/errors"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import type { StoreOptions } from "@weft/domain/Store"
 import * as FarStore from "@weft/domain/testing/FarStore"
 import { Prng } from "@weft/domain/testing/Prng"
 import * as Sim from "@weft/domain/testing/Sim"
@@ -16,8 +17,15 @@ import { layerConnection } from "../../packages/server/test/client/simulation/co
 import { Network } from "../../packages/server/test/client/simulation/Network.ts"
 import { World } from "../../packages/server/test/client/simulation/World.ts"
 
-/** The error of each kind of call. `response`: a commit takes effect, and then fails. */
-export type Fault = Partial<Record<"read" | "commit" | "response" | "outcome" | "changes", StoreError>>
+/**
+ * The error of each kind of call. `response`: a commit takes effect, and then fails. With `silence`, the call goes on when
+ * the outage ends. With a number, it goes on after so many milliseconds.
+ */
+export type Fault = Partial<Record<"read" | "commit" | "response" | "outcome", StoreError | "silence" | number>> & {
+  readonly changes?: StoreError
+}
+
+export const silent: Fault = { read: "silence", commit: "silence", outcome: "silence" }
 
 export const away = unavailable("The store is away.")
 export const busy = overloaded("The store is busy.", { limit: "maxQueueMillis", max: 1 })
@@ -36,9 +44,20 @@ export class Stage {
   /** Waits until a server, too, has noticed the end of an outage. */
   readonly untilHealed = Effect.andThen(this.#healed.await, Effect.sleep(500))
   #broken = Deferred.makeUnsafe<never, StoreError>()
+  readonly #options: StoreOptions
+
+  /** Batches without a response wait for each other. With a short grace, each of them ends in `CommitUnknown`. */
+  constructor(options: StoreOptions = { commitGraceMillis: 300 }) {
+    this.#options = options
+  }
 
   #unless<A>(call: keyof Fault, run: () => Effect.Effect<A, StoreError>): Effect.Effect<A, StoreError> {
-    return Effect.suspend(() => (this.#fault[call] === undefined ? run() : Effect.fail(this.#fault[call])))
+    return Effect.suspend(() => {
+      const fault = this.#fault[call]
+      if (fault === undefined) return run()
+      if (typeof fault === "object") return Effect.fail(fault)
+      return Effect.andThen(fault === "silence" ? this.#healed.await : Effect.sleep(fault), run)
+    })
   }
 
   readonly faulty = Layer.succeed(
@@ -89,8 +108,9 @@ export class Stage {
   /** Opens a process that no fault reaches. */
   readonly healthy = open(Store.layer(Layer.succeed(Backend, FarStore.remote(this.#store))))
 
-  /** Batches without a response wait for each other. With a short grace, each of them ends in `CommitUnknown`. */
-  readonly local = open(Store.layer(this.faulty, { commitGraceMillis: 300 }))
+  get local() {
+    return open(Store.layer(this.faulty, this.#options))
+  }
 
   /** Starts a server on the faulty store for each host, and opens a client. */
   client(record: object, options?: Collections.RemoteOptions, hosts = ["server"]) {
@@ -99,7 +119,7 @@ export class Stage {
 
   /** The same for a process whose store is the server. */
   get onRemoteStore() {
-    return this.#connect({}, Store.layer(RemoteBackend.layer(), { commitGraceMillis: 300 }), ["server"])
+    return this.#connect({}, Store.layer(RemoteBackend.layer(), this.#options), ["server"])
   }
 
   #connect<S, X>(record: object, client: Layer.Layer<S, X, Protocol>, hosts: ReadonlyArray<string>) {
@@ -141,10 +161,14 @@ export const open = Effect.fnUntraced(function* <S, X>(layer: Layer.Layer<S, X>)
   }
 })
 
+/** Returns how long an effect takes, however it ends. */
+export const millisOf = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<number, never, R> =>
+  Effect.map(Effect.timed(Effect.exit(self)), ([duration]) => Duration.toMillis(duration))
+
 export type Play = Generator<Effect.Effect<unknown, unknown, Scope.Scope>, void, any>
 
 /** Makes the body of a test. */
-export const onStage = (play: (stage: Stage) => Play) => (): Promise<void> => {
-  const stage = new Stage()
+export const onStage = (play: (stage: Stage) => Play, options?: StoreOptions) => (): Promise<void> => {
+  const stage = new Stage(options)
   return stage.run(Effect.gen(() => play(stage)))
 }

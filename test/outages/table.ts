@@ -1,6 +1,8 @@
 /**
  * Each public operation that waits or streams, as a row. A healthy process produces the numbers 1, 2 and 3, and the
  * operation under test must see each exactly once. `complete.test.ts` compares the names of the rows with the API.
+ *
+ * The law of time limits also runs `prepare` and `produce` in an outage, so it covers the writes of each kind.
  */
 import { Effect, Layer, Option, Schema, Stream, SubscriptionRef } from "effect"
 import { PersistedQueue } from "effect/persistence"
@@ -49,6 +51,8 @@ interface Subject<H> {
   readonly isLocal?: true
   /** It may fail in an outage until it has begun to wait. */
   readonly mustWaitFirst?: true
+  /** It is a worker whose handler calls the store. After an interruption, that handler first has the worker's `grace`. */
+  readonly usesGrace?: true
 }
 
 export interface Row<H = any> extends Subject<H> {
@@ -234,7 +238,7 @@ export const table: Readonly<Record<string, Row>> = {
     Effect.flatMap(subscription(h), ({ process }) => Effect.forever(process((message) => see(message.value))))
   ),
   "DJobs.worker": row(jobs, (h, see) => h.worker(see)),
-  "DJobs.worker, with calls of its run": row(jobs, (h, see) =>
+  "DJobs.worker, with calls of its run": row({ ...jobs, usesGrace: true }, (h, see) =>
     h.worker((n, run) => Effect.all([see(n), run.progress(n), run.check, run.complete()]))
   ),
   "DJobs.worker, which relays the inbox": row(jobsBySql, (h, see) => h.worker((n) => (n === 0 ? Effect.void : see(n)))),
@@ -316,7 +320,7 @@ export const table: Readonly<Record<string, Row>> = {
   "WeftPersistedQueue.layerStore": row(persisted, (h, see) =>
     Effect.flatMap(h, (made) => Effect.forever(made.take(see)))
   ),
-  "WeftWorkflow.layer": row(workflow, (h, see) =>
+  "WeftWorkflow.layer": row({ ...workflow, usesGrace: true }, (h, see) =>
     Layer.launch(
       Layer.provide(
         h.toLayer(({ n }) => see(n)),

@@ -2,14 +2,9 @@
 export { mapClaims } from "./locks/internal/claims.ts"
 export { Guard } from "./locks/internal/Guard.ts"
 export { heldLocksOf, holdInScope, type Restore } from "./locks/internal/heldLocks.ts"
+export { type RequestDeadline, withDeadline } from "./locks/internal/RequestDeadline.ts"
 // With a namespace, esbuild would keep the messages of all errors.
-export {
-  alwaysFailing,
-  countOption,
-  invalidModeRequest,
-  lost as lockLost,
-  timedOut as lockTimedOut
-} from "./locks/internal/lockErrors.ts"
+export { alwaysFailing, countOption, invalidModeRequest, lost as lockLost } from "./locks/internal/lockErrors.ts"
 export {
   type CoordinationDescription,
   lockDescriptionOf,
@@ -18,7 +13,8 @@ export {
 } from "./locks/internal/LockDescription.ts"
 export { Lease, Owner, ownerOf, SessionEnd, SessionLost } from "./sessions/SessionEnd.ts"
 export { Renewals } from "./sessions/Renewals.ts"
-export { HolderSessions, unlessCutOff, untilCutOff } from "./transaction/run/cutOff.ts"
+export { defaultGraceMillis, Grace } from "./transaction/run/Grace.ts"
+export { HolderSessions, untilCutOff } from "./transaction/run/cutOff.ts"
 export { inMillis } from "./transaction/run/durations.ts"
 export * as JobSchemas from "./jobs/types/JobSchemas.ts"
 export { BulkAction, bulkActions, BulkStep, Criteria, type Search, searchOf } from "./jobs/operations/bulkSteps.ts"

@@ -14,6 +14,7 @@
  */
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
+import { identity } from "effect/Function"
 import type * as Schema from "effect/Schema"
 import type { DJobs, JobLost, Run } from "@weft/domain/DJobs"
 import { checkFeatures, ClientSessions, Description, millisOption } from "@weft/domain/internal"
@@ -25,6 +26,7 @@ import * as Tx from "@weft/domain/Tx"
 import { visibleCaller } from "./auth/visibleCaller.ts"
 import { completeRun, type JobLease, jobLost, type LocalJobs } from "./collections/jobs.ts"
 import type { Options, ServerFunction } from "./collections/serverFunction.ts"
+import { bodyLimit } from "./serve/limits/bodyLimit.ts"
 import { sessionId } from "./serve/locks/sessionHandlers.ts"
 import { hasNoSession } from "./protocol/sessionHeaders.ts"
 
@@ -46,7 +48,8 @@ type BoundErrors<Retry, Timeout> =
  *
  * - Errors: a call fails with the declared `error`, or with `StoreError` as a transaction does. `Denied` without the
  *   right. If `run` has a defect, or its result does not fit `success`, the client's call dies with `ServerDefect`.
- *   `RetriesExhausted` with `retry`, and `TransactionTimeout` with `timeout`. Nothing was written then.
+ *   `RetriesExhausted` with `retry`, and `TransactionTimeout` with `timeout`. Without that, `LimitExceeded` if one run
+ *   of the body takes 20 seconds (`maxBodyMillis`). Nothing was written then.
  * - Conflicts: writers of what `run` reads. Then it runs again on the server.
  * - Cost: 1 round trip for a client, and the transaction on the server.
  */
@@ -73,7 +76,10 @@ export const make = <
   }: Options<F, S, ES, R, Id, BoundErrors<Retry, Timeout>> & {
     /** What to do after a conflict, as for `Tx.transactWith`. Adds the error `RetriesExhausted`. */
     readonly retry?: (Retry & Policy) | undefined
-    /** Time limit for all attempts and waits on the server. Adds the error `TransactionTimeout`. */
+    /**
+     * Time limit for all attempts and waits on the server. Adds the error `TransactionTimeout`. Without it, each run of the
+     * body may take 20 seconds, and waits for data have no limit.
+     */
     readonly timeout?: (Timeout & Duration.Input) | undefined
     /** How long the server remembers the `idempotencyKey` of a call, and its outcome. Default: a day. */
     readonly rememberKeysFor?: Duration.Input | undefined
@@ -88,11 +94,9 @@ export const make = <
     ...(retry !== undefined && { retry }),
     ...(timeout !== undefined && { timeout: millisOption(`The timeout of function ${JSON.stringify(name)}`, timeout) })
   }
+  const limited = timeout === undefined ? bodyLimit(name, store) : identity
   const call = (input: Schema.Struct.Type<F>): Effect.Effect<S["Type"], any, any> =>
-    Tx.transactWith(
-      Effect.suspend(() => run(input)),
-      options
-    )
+    Tx.transactWith(limited(Effect.suspend(() => run(input))), options)
   return Object.assign(call, { "~serverFunction": { name, store, payload, success, error, keyMillis } })
 }
 

@@ -39,6 +39,8 @@ type State = "calm" | "suspect" | "failing" | "down" | "partial"
 export class OutageLog {
   label: string
   probe: Options["probe"]
+  /** Whether the last probe has failed or is late, and the store has not answered since. */
+  isDown = false
   readonly #fork: Options["fork"]
   #state: State = "calm"
   #hasFailedInRound = false
@@ -91,6 +93,7 @@ export class OutageLog {
           Effect.match(this.probe, { onSuccess: () => undefined, onFailure: (failure) => failure }),
           this.#noteLateProbe()
         )
+        this.isDown = false
         if (isOutage(error)) yield* this.#moveTo("down")
         else if (!this.#hasFailedInRound) return yield* this.#moveTo("calm")
         else if (++this.#answered === steadyRounds) yield* this.#moveTo("partial")
@@ -117,6 +120,7 @@ export class OutageLog {
       case "calm":
         return last === "suspect" ? Effect.void : Effect.logInfo(recovery)
       case "down":
+        this.isDown = true
         this.#answered = 0
         return last === "suspect" || last === "partial" ? this.#warning() : Effect.void
       case "partial":

@@ -181,7 +181,7 @@ const take = (
             const backoff = found.attempts < maxAttempts ? yield* retryDelay(found.attempts) : undefined
             yield* Deferred.fail(ended, new Failed(Cause.squash(exit.cause), backoff))
           }
-          yield* Fiber.await(running)
+          yield* store.engine.grace.wait(Fiber.await(running), Effect.void)
         })
       )
       return found

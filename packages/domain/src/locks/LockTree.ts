@@ -108,7 +108,10 @@ export interface Claims<out P = Path> {
 }
 
 export interface RequestOptions {
-  /** How long to wait once the request is queued. Without it, the request waits until the lock is free. */
+  /**
+   * How long to wait, from the call on. Without it, the request waits until the lock is free. A store that does not answer
+   * adds up to `commitGraceMillis`.
+   */
   readonly timeout?: Duration.Input | undefined
   /** Name to show in `status` and in errors. Default: the fiber's number. */
   readonly owner?: string | undefined

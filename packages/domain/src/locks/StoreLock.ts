@@ -25,7 +25,7 @@ import { mapClaims } from "./internal/claims.ts"
 import { heldIfGranted } from "./internal/HeldRecord.ts"
 import { withLockDescription } from "./internal/LockDescription.ts"
 import { ownerOf } from "../sessions/SessionEnd.ts"
-import { enqueue, type Requester, requestUnderSession, waitingOf } from "./internal/requestUnderSession.ts"
+import { type Asking, enqueue, type Requester, requestUnderSession, waitingOf } from "./internal/requestUnderSession.ts"
 import { outsideLocks } from "../transaction/run/eventually.ts"
 import { wholeOption } from "../transaction/run/numbers.ts"
 import { type Caller, heldLocksOf, holdInScope, type Restore } from "./internal/heldLocks.ts"
@@ -42,6 +42,7 @@ import { patiently } from "../transaction/run/patiently.ts"
 import { decode } from "../core/keys/KeyDecode.ts"
 import { lockName } from "../core/reports/Stats.ts"
 import { countedLock } from "./internal/countedLock.ts"
+import { withDeadline } from "./internal/RequestDeadline.ts"
 
 export interface Options<P, Id = Store> {
   /** Store of the tree. Use the store of the data that the locks protect. Default: `Store`. */
@@ -91,10 +92,7 @@ export const names = <Id = Store>(options: { readonly store?: StoreKey<Id> | und
     Operation.make(options.store ?? (Store as StoreKey<any>), "lock.names", (tx) => lockOps.names(tx))
   ) as Effect.Effect<ReadonlyArray<string>, StoreError.StoreError, Id>
 
-interface LockRequest extends Lock.RequestOptions {
-  readonly restore: Restore
-  readonly ifFree?: true
-}
+type LockRequest = Asking & Pick<Lock.RequestOptions, "owner">
 
 type Failure = Lock.LockError | StoreError.StoreError
 
@@ -139,9 +137,15 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
     const wanted = () => (known ??= this.nodesOf(claims))
     const { owner, timeout } = options
     const take = (restore: Restore) =>
-      withNodes(wanted, (nodes, fiber) => this.acquire(nodes, { owner, timeout, restore }, fiber))
+      withNodes(wanted, (nodes, fiber) =>
+        withDeadline(this.label, timeout, (deadline) => this.acquire(nodes, { owner, deadline, restore }, fiber))
+      )
     const takeIfFree = (restore: Restore) =>
-      withNodes(wanted, (nodes) => this.acquireIfFree(nodes, { owner, timeout, restore, ifFree: true }))
+      withNodes(wanted, (nodes) =>
+        withDeadline(this.label, timeout, (deadline) =>
+          this.acquireIfFree(nodes, { owner, deadline, restore, ifFree: true })
+        )
+      )
     let name: string | undefined
     const nameOf = () => (name ??= Array.isArray(known) ? lockName(this.name, decode(known.at(-1).node)) : undefined)
     const { withLock, withLockIfFree } = countedLock(this.store, nameOf, {
@@ -241,13 +245,8 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
             return Effect.succeed(held)
           }
           const deadlockCheck = waiting.holding.length === 0 ? Effect.void : held.failOnDeadlock()
-          return Effect.as(
-            Effect.andThen(
-              deadlockCheck,
-              lockErrors.withTimeout(patiently(store, held.awaitGrant(this.maxWaiters)), this.label, options.timeout)
-            ),
-            held
-          )
+          const granted = patiently(store, held.awaitGrant(this.maxWaiters))
+          return Effect.as(Effect.andThen(deadlockCheck, options.deadline?.limitWait(granted) ?? granted), held)
         }
       )
     })

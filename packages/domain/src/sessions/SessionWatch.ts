@@ -239,8 +239,11 @@ class SessionWatch {
   /** Costs nothing if the rounds have run, and have seen no suspect. */
   #atClose(): Effect.Effect<void, unknown, any> {
     return Effect.gen({ self: this }, function* () {
-      const look = this.#last ?? (yield* Effect.timeout(this.#look(), closeMillis))
-      const search = this.#hasSearched ? Effect.void : Effect.timeout(this.#searchLeftovers(look), closeMillis)
+      const { grace } = this.#engine
+      const briefly = <A, E>(step: Effect.Effect<A, E, any>) => grace.waitUnlessDown(Effect.timeout(step, closeMillis))
+      const look = this.#last ?? (yield* briefly(this.#look()))
+      if (look === undefined || grace.isOver) return
+      const search = this.#hasSearched ? Effect.void : briefly(this.#searchLeftovers(look))
       const longestMillis = Math.max(0, ...look.suspects.slice(0, maxSuspects).map(watchMillisAtClose))
       const watch = Effect.timeout(this.#watchAll(look.suspects, watchMillisAtClose), longestMillis + closeMillis)
       yield* Effect.all([Effect.ignore(search), Effect.ignore(watch)], { concurrency: 2 })

@@ -32,6 +32,7 @@ import { encodePart } from "../core/keys/KeyCodec.ts"
 import { tokenAt, type TokenOrigin } from "../core/locks/TokenRules.ts"
 import * as Cells from "../core/sessions/SessionCells.ts"
 import type { Engine } from "../transaction/engine/Engine.ts"
+import { HolderSessions } from "../transaction/run/cutOff.ts"
 import { Fences } from "../transaction/run/LockFences.ts"
 import * as Operation from "../transaction/run/Operation.ts"
 import type { StoreKey, StoreShape } from "../transaction/engine/StoreKey.ts"
@@ -160,8 +161,10 @@ const openSession = <Id>(
     const session = new OpenSession(id, leaseMillis, engine, origin, renewals, existsCell)
     // Closing waits only so long for the store. If the session stays behind, another process removes it after its
     // lease.
-    const patienceMillis = Math.min(leaseMillis, engine.options.commitGraceMillis)
-    yield* Effect.addFinalizer(() => Effect.ignore(Effect.timeoutOption(close(store, session), patienceMillis)))
+    yield* Effect.addFinalizer(() => {
+      const closing = Effect.ignore(Effect.timeoutOption(close(store, session), leaseMillis))
+      return engine.grace.waitUnlessDown(closing)
+    })
     yield* Effect.forkScoped(inBackground(sendHeartbeats(store, engine, session)))
     yield* watchOf(engine, store).during(id, leaseMillis)
     yield* Effect.forkScoped(inBackground(closeInNewEpoch(store, engine, session)))
@@ -285,6 +288,7 @@ const openShared = <Id>(
   ).pipe(
     // The first caller may hold locks. The session outlives them, so its heartbeats must not check these locks.
     Effect.provideService(Fences, []),
+    Effect.provideService(HolderSessions, []),
     Effect.provideService(IsPatient, false),
     // A session that may have been opened holds nothing, and expires. The caller's own work has not begun.
     Effect.mapError((cause) =>

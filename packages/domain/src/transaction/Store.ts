@@ -11,6 +11,7 @@ import * as Stream from "effect/Stream"
 import { Backend } from "../backend/Backend.ts"
 import type { Change, CommitId, Outcome, Range } from "../core/commits/Commit.ts"
 import type { Version } from "../core/commits/Version.ts"
+import { finishRequeues } from "./run/eventually.ts"
 import { startChanges } from "./run/startChanges.ts"
 import * as Engine from "./engine/Engine.ts"
 import { forwarding } from "./moves/Forwarding.ts"
@@ -297,6 +298,7 @@ const makeShape = (options: EngineOptions) =>
     const engine = yield* Engine.make(backend, options)
     yield* Effect.addFinalizer(() => engine.dueWork.close)
     yield* startReports(engine)
+    yield* Effect.addFinalizer(() => finishRequeues(engine))
     const shape: StoreShape = {
       get capabilities() {
         return backend.capabilities

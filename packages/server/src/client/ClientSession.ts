@@ -12,7 +12,7 @@ import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Schedule from "effect/Schedule"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
-import { inMillis, Lease, Renewals, SessionEnd, SessionLost, unlessCutOff } from "@weft/domain/internal/client"
+import { type Grace, inMillis, Lease, Renewals, SessionEnd, SessionLost } from "@weft/domain/internal/client"
 import { closed, unavailable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { hasNoSession, type SessionName, sessionsTag } from "../protocol/sessionHeaders.ts"
@@ -25,9 +25,6 @@ export const UnderSession = Context.Reference<ClientSession | undefined>("@weft/
   defaultValue: () => undefined
 })
 
-/** How long a caller waits for a release that is not answered, in milliseconds. It then goes on in the background. */
-const graceMillis = 5_000
-
 const defaultStore = "@weft/Store/default"
 
 /** What sessions need of their connection. */
@@ -35,6 +32,7 @@ export interface Connection {
   /** Sends a call that no limit holds back. `collections/locks/sessionTable.ts` has the calls of sessions. */
   readonly call: (tag: string, payload: object) => Effect.Effect<any, StoreError>
   readonly retry: Schedule.Schedule<unknown>
+  readonly grace: Grace
   readonly clock: Clock.Clock
   readonly randomName: () => string
   /** Runs an effect until the connection closes, without the locks and the transaction of the caller. */
@@ -99,13 +97,19 @@ export class ClientSession extends SessionEnd {
     isHarmless: (error: unknown) => boolean = () => false
   ): Fiber.Fiber<A, E | SessionLost | StoreError> {
     const schedule = Schedule.upTo(this.connection.retry, { duration: this.leaseMillis })
+    const noted = Effect.tap(self, () => Effect.sync(() => this.connection.grace.noteResponse()))
     return this.connection.fork(
-      Effect.tapError(this.run(Effect.retry(self, { schedule, while: isRetryable })), (error) =>
+      Effect.tapError(this.run(Effect.retry(noted, { schedule, while: isRetryable })), (error) =>
         Effect.sync(() => {
           if (!(SessionLost.is(error) || isHarmless(error))) this.end(`a release failed: ${String(error)}`)
         })
       )
     )
+  }
+
+  /** Waits for what `settle` has started, but not for long. So a program can end while its server does not answer. */
+  withinGrace(settled: Fiber.Fiber<unknown, unknown>): Effect.Effect<void> {
+    return Effect.asVoid(this.connection.grace.waitUnlessDown(Fiber.await(settled)))
   }
 
   /** Opens the session, renews it until it ends, and closes it when the work under it has ended. */
@@ -126,7 +130,7 @@ export class ClientSession extends SessionEnd {
 
   /** If no server answers, the session expires like that of a dead client. */
   readonly close: Effect.Effect<void> = Effect.suspend(() =>
-    this.isOpen ? Effect.ignore(Effect.timeoutOption(this.#call("close", {}), graceMillis)) : Effect.void
+    this.isOpen ? Effect.ignore(this.connection.grace.waitUnlessDown(this.#call("close", {}))) : Effect.void
   )
 
   #call(operation: "open" | "renew" | "close", payload: object): Effect.Effect<any, StoreError> {
@@ -166,6 +170,7 @@ export class ClientSession extends SessionEnd {
 
   #confirm(): void {
     this.isOpen = true
+    this.connection.grace.noteResponse()
     Deferred.doneUnsafe(this.#opened, Effect.void)
   }
 
@@ -195,15 +200,11 @@ export class ClientSession extends SessionEnd {
   }
 }
 
-/** Waits for what `settle` has started, but not for long. So a program can end while its server does not answer. */
-export const withinGrace = (fiber: Fiber.Fiber<unknown, unknown>): Effect.Effect<void> =>
-  unlessCutOff(Effect.asVoid(Effect.timeoutOption(Fiber.await(fiber), graceMillis)), Effect.void)
-
 /**
  * Returns the function that gives a connection's session in a store. It begins to open one if there is none. The
  * sessions close with the scope.
  */
-export const makeSessions = Effect.fnUntraced(function* (options: Pick<Connection, "call" | "retry">) {
+export const makeSessions = Effect.fnUntraced(function* (options: Pick<Connection, "call" | "grace" | "retry">) {
   const context = yield* Effect.context()
   const connection: Connection = {
     ...options,

@@ -18,7 +18,7 @@ import * as RpcClient from "effect/rpc/RpcClient"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { wholeOption } from "@weft/domain/extension"
 import { isInEffectTx, isInTransaction, NamespaceMismatch, writeInEffectTx } from "@weft/domain/internal"
-import { HolderSessions, IsPatient, Outages, unlessCutOff, untilCutOff } from "@weft/domain/internal/client"
+import { HolderSessions, IsPatient, Outages, untilCutOff } from "@weft/domain/internal/client"
 import {
   closedError,
   commitUnknown,
@@ -59,8 +59,7 @@ export interface RemoteOptions {
   /**
    * How long a call is retried before it fails: a write that was sent with `CommitUnknown`, any other call with
    * `Unavailable`. Default: 15 times `failoverMillis`, so 30 seconds. At most half an hour, because servers keep results
-   * for an hour. An interrupted write that was sent waits this long for its result. An interrupted take waits until the server has
-   * requeued what it took. Both stop waiting if the caller loses its lock or lease. A mutation has no time limit.
+   * for an hour. An interrupted call waits at most 5 seconds for its result or its requeue. A mutation has no time limit.
    */
   readonly timeout?: Duration.Input | undefined
   /**
@@ -125,11 +124,15 @@ export const make = (
     const live = new LiveQueries(client, yield* Servers, (yield* RpcClient.Protocol).supportsAck, maxPending)
     yield* Effect.addFinalizer(() => Effect.sync(() => live.close()))
     const open = new Open("maxCalls", wholeOption("maxCalls", options.maxCalls ?? defaultMaxCalls), "client")
-    const { connection, hasSession, session } = yield* makeSessions({ call: client.ask, retry: client.retry })
+    const { connection, hasSession, session } = yield* makeSessions({
+      call: client.ask,
+      grace: client.grace,
+      retry: client.retry
+    })
     let isClosing = false
     const outages = new Outages({ log: client.log, isClosed: () => isClosing, closedError })
     const write = writer(client, connection, yield* datedCalls, live, routes, outages)
-    yield* Effect.addFinalizer(() => Effect.sync(() => (isClosing = true)))
+    yield* Effect.addFinalizer(() => Effect.map(client.grace.close, () => (isClosing = true)))
 
     const call: RemoteShape["call"] = (tag, given) => {
       // `ask` refuses a call without a route.
@@ -203,9 +206,15 @@ const cutOffOf = (fiber: Fiber.Fiber<unknown, unknown>): Effect.Effect<void> | u
 }
 
 /** Returns the functions that undo a take whose result has not reached its caller. */
-const undoing = ({ ask, retry, timeoutMillis }: Client, connection: Connection, ids: CallIds, outages: Outages) => {
+const undoing = (
+  { ask, grace, retry, timeoutMillis }: Client,
+  connection: Connection,
+  ids: CallIds,
+  outages: Outages
+) => {
   const askRequeue = (tag: string, id: CallId, unknown?: (loss: string) => StoreError) =>
     ask(`${tag.slice(0, tag.lastIndexOf("."))}.requeue`, id, { unknown })
+  const inBackground = <A, E>(requeue: Effect.Effect<A, E>) => grace.addRequeue(connection.fork(requeue))
   const mayBeForgotten = (sinceMillis: number) =>
     connection.clock.currentTimeMillisUnsafe() - sinceMillis > deduplicationMillis
 
@@ -222,21 +231,26 @@ const undoing = ({ ask, retry, timeoutMillis }: Client, connection: Connection, 
   const requeue = (tag: string, id: CallId, sinceMillis: number, lost: (loss: string) => StoreError) => {
     const warn = (why: string) =>
       Effect.logWarning(
-        `The result of ${tag} did not reach its caller, and its requeue is not confirmed: ${why}. If the call has taken something, that is lost. For items that must not get lost, use process`
+        `The result of ${tag} did not reach its caller, and its requeue is not confirmed: ${why}. If the call has taken something, that may be lost. For items that must not get lost, use process`
       )
     const asked = askRequeue(tag, id, lost)
+    const untilBack = Effect.timeoutOption(outages.retry(asked, isOutage), deduplicationMillis)
     const schedule = Schedule.upTo(retry, { duration: timeoutMillis() })
     const requeued = Effect.retry(asked, { schedule, while: isOutage }).pipe(
       Effect.onError((cause) => warn(Cause.hasFails(cause) ? whyUnanswered(cause) : "the client was closed")),
+      Effect.tapError((error) => (error.isOutage ? Effect.sync(() => inBackground(untilBack)) : Effect.void)),
       Effect.mapError((error) => (isStoreFailure(error) ? lost(error.reason.message) : error)),
       Effect.andThen(() => {
+        grace.noteResponse()
         ids.release(id)
         return mayBeForgotten(sinceMillis) ? warn("the servers may have forgotten the call") : Effect.void
       })
     )
-    // If the caller is cut off, this goes on without it.
     return Effect.suspend(() =>
-      unlessCutOff(Fiber.join(connection.fork(requeued)), Effect.fail(lost("the caller's session has ended")))
+      grace.wait(
+        Fiber.join(inBackground(requeued)),
+        Effect.failSync(() => lost("its requeue goes on in the background"))
+      )
     )
   }
 
@@ -252,7 +266,8 @@ const writer = (
   routes: ReadonlyMap<string, Route>,
   outages: Outages
 ) => {
-  const { ask } = client
+  const { ask, grace } = client
+  const noteIfSuccess = (exit: Exit.Exit<unknown, unknown>) => Exit.isSuccess(exit) && grace.noteResponse()
   const newSeries = () => {
     const ids = new CallIds(connection.randomName)
     return { ids, ...undoing(client, connection, ids, outages) }
@@ -277,7 +292,8 @@ const writer = (
         ? unreadableResult(tag, loss)
         : unknownOutcome(tag, id, loss)
     }
-    const finishes = mode === "write" ? () => wasSent : undefined
+    const finish = (outcome: Effect.Effect<Exit.Exit<unknown, unknown>>) =>
+      wasSent ? grace.wait(Effect.map(outcome, noteIfSuccess), Effect.void) : Effect.void
     const dated = date(id, isMutation)
     const send = (own: Headers = {}, onMutation?: (sent: SentMutation) => void) => {
       const onSend = ({ headers }: Sent) => {
@@ -291,7 +307,7 @@ const writer = (
           isMutation,
           unknown: lost,
           onSend,
-          wasSent: finishes,
+          afterInterrupt: mode === "write" ? finish : undefined,
           cutOff: cutOffOf(fiber)
         })
       )
@@ -303,6 +319,7 @@ const writer = (
     const known =
       mode === "take" ? Effect.catchIf(sent, isUnanswered, (error) => undoUnknown(tag, id, sinceMillis, error)) : sent
     const asked = Effect.onExitPrimitive(known, (exit) => {
+      noteIfSuccess(exit)
       const isUndelivered =
         Exit.hasInterrupts(exit) ||
         misunderstanding !== undefined ||

@@ -7,7 +7,7 @@ import * as SchemaIssue from "effect/SchemaIssue"
 import * as Stream from "effect/Stream"
 import type * as Rpc from "effect/rpc/Rpc"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
-import { OutageLog } from "@weft/domain/internal/client"
+import { defaultGraceMillis, Grace, OutageLog } from "@weft/domain/internal/client"
 import { invalidInput, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { liveTag } from "../protocol/liveFrames.ts"
@@ -40,7 +40,7 @@ export type Client = Effect.Success<ReturnType<typeof make>>
 /** A call takes at least so many bytes of the send window, because its response needs room, too. */
 const minCallBytes = 1024
 
-interface How extends Pick<Call, "cutOff" | "dated" | "headers" | "isMutation" | "unknown" | "wasSent"> {
+interface How extends Pick<Call, "cutOff" | "dated" | "headers" | "isMutation" | "unknown" | "afterInterrupt"> {
   /** What the call takes of the send window at least. */
   readonly minBytes?: number | undefined
   /** Called when a copy leaves the client. */
@@ -125,12 +125,12 @@ export const make = Effect.fnUntraced(function* (
     const route = routes.get(tag)
     if (route === undefined) return Effect.fail(notInLayer(tag))
     const { isUpkeep, member, mode, store } = route
-    const { cutOff, dated, headers, isMutation, unknown, wasSent } = how
+    const { cutOff, dated, headers, isMutation, unknown, afterInterrupt } = how
     const bytes = isUpkeep ? 0 : Math.max(how.minBytes ?? minCallBytes, payloadBytes(payload, Number.POSITIVE_INFINITY))
     const pipeline = isMutation ? store : writes(mode) && !waits(mode) && !isUpkeep ? member : undefined
     const explain = (defect: unknown) => errorOf(tag, payload, defect)
     return connection.ask(
-      { tag, bytes, pipeline, explain, onRefusal, cutOff, dated, headers, isMutation, unknown, wasSent },
+      { tag, bytes, pipeline, explain, onRefusal, cutOff, dated, headers, isMutation, unknown, afterInterrupt },
       (sent) => {
         how.onSend?.(sent)
         return sendCopy(send, tag, payload, sent)
@@ -154,12 +154,13 @@ export const make = Effect.fnUntraced(function* (
       return Effect.fail(unavailable("The client has no connection"))
     return identityTag === undefined ? Effect.void : ask(identityTag, {})
   })
-  const { fork, logs, retry, timeoutMillis } = connection
+  const { clock, fork, logs, retry, timeoutMillis } = connection
   const log = new OutageLog({ label: "the server", probe, fork })
   logs.add(log)
+  const grace = new Grace({ graceMillis: defaultGraceMillis, clock, log })
   yield* signatures.watch(connection, { ask, fork })
 
-  return { ask, listen, fork, log, retry, signatures, timeoutMillis }
+  return { ask, listen, fork, grace, log, retry, signatures, timeoutMillis }
 })
 
 const present = (payload: unknown): unknown => (typeof payload === "function" ? payload() : payload)

@@ -67,8 +67,10 @@ export interface Call extends Retry.Retried {
   readonly pipeline?: string | undefined
   /** A shorter time limit than that of the connection, in milliseconds. */
   readonly maxMillis?: number | undefined
-  /** Once this returns `true`, an interrupted caller waits for the outcome. Before that, the call is never sent. */
-  readonly wasSent?: (() => boolean) | undefined
+  /** For a write. If its caller is interrupted, the call goes on while this runs. It may wait for `outcome`. */
+  readonly afterInterrupt?:
+    | ((outcome: Effect.Effect<Exit.Exit<unknown, unknown>>) => Effect.Effect<unknown>)
+    | undefined
 }
 
 /** The options of `RpcClient` for one copy of a call. */
@@ -277,7 +279,7 @@ const asking = (opened: Opened) => {
 
   return <A, E>(call: Call, send: Send<Effect.Effect<A, E>>): Effect.Effect<A, StoreError> =>
     Effect.uninterruptibleMask((restore) => {
-      const { isMutation, wasSent } = call
+      const { afterInterrupt, isMutation } = call
       // The requests of HTTP, which has no acknowledgements, arrive in any order. Mutations may do that.
       const queued = sendQueue.add(
         call.bytes,
@@ -286,16 +288,16 @@ const asking = (opened: Opened) => {
       )
       const removed = (asked: Effect.Effect<A, StoreError>) =>
         Effect.onExitPrimitive(asked, (exit) => void sendQueue.remove(queued, outcomeOf(exit)))
-      if (call.cutOff !== undefined || call.maxMillis !== undefined || !sendQueue.mayStart(queued)) {
-        const asked = retried(call, send, queued)
-        if (wasSent === undefined) return removed(restore(asked))
+      const run = (asked: Effect.Effect<A, StoreError>) => {
+        if (afterInterrupt === undefined) return removed(restore(asked))
         return Effect.flatMap(Effect.forkDetach(removed(asked), { startImmediately: true }), (fiber) =>
-          Effect.onInterrupt(restore(Fiber.join(fiber)), () => {
-            if (!wasSent()) fiber.interruptUnsafe()
-            return Fiber.await(fiber)
-          })
+          Effect.onInterrupt(restore(Fiber.join(fiber)), () =>
+            Effect.andThen(afterInterrupt(Fiber.await(fiber)), Fiber.interrupt(fiber))
+          )
         )
       }
+      if (call.cutOff !== undefined || call.maxMillis !== undefined || !sendQueue.mayStart(queued))
+        return run(retried(call, send, queued))
       // Most calls are answered, and need no timer of their own (`callTimeouts.ts`).
       const sentMillis = steadyMillis(clock)
       const asked = Effect.catchCause(withoutYields(start(call, queued, send)), (cause) =>
@@ -303,7 +305,7 @@ const asking = (opened: Opened) => {
           ? Effect.failCause(withoutDefect(call, cause))
           : retried(call, send, queued, cause, steadyMillis(clock) - sentMillis)
       )
-      return removed(wasSent === undefined ? restore(asked) : asked)
+      return run(asked)
     })
 }
 

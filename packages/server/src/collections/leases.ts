@@ -25,7 +25,7 @@ import {
 } from "@weft/domain/internal/client"
 import { StoreError } from "@weft/domain/StoreError"
 import { hasCode, isStoreFailure } from "@weft/domain/internal/errors"
-import { type ClientSession, withinGrace } from "../client/ClientSession.ts"
+import type { ClientSession } from "../client/ClientSession.ts"
 import { Remote, currentRemote } from "../client/Remote.ts"
 import { RequestId } from "./locks/fields.ts"
 import type { CallId } from "../protocol/callId.ts"
@@ -186,7 +186,7 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
             Effect.tap(provided(sent), () => Effect.sync(() => session.requests.release(id))),
             (error) => hasCode(error, "Dropped") || (how._tag === "Cancelled" && holdsNothing(error, refusal))
           )
-          return Effect.map(withinGrace(settled), () => {
+          return Effect.map(session.withinGrace(settled), () => {
             const exit = settled.pollUnsafe()
             return exit === undefined || (Exit.isSuccess(exit) && exit.value)
           })

@@ -7,6 +7,7 @@ import * as Schema from "effect/Schema"
 import { SocketServer } from "effect/socket/SocketServer"
 import { expect, it } from "vitest"
 import { DJobs } from "@weft/domain"
+import { Grace, OutageLog } from "@weft/domain/internal/client"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { Sim } from "@weft/domain/testing/Sim"
 import * as Client from "../../src/Client.ts"
@@ -39,7 +40,9 @@ it("a client keeps its session while each call takes most of a lease, and loses 
   const answer = (tag: string) => (tag.endsWith("open") ? { version: 1, leaseMillis: 10_000 } : "open")
   const call = (tag: string) => Effect.delay(Effect.succeed(answer(tag)), callMillis)
   return Effect.gen(function* () {
-    const session = yield* (yield* makeSessions({ call, retry: Schedule.spaced(100) })).session()
+    const log = new OutageLog({ label: "the server", probe: Effect.void, fork: Effect.runFork })
+    const grace = new Grace({ graceMillis: 5_000, clock: yield* Effect.clockWith(Effect.succeed), log })
+    const session = yield* (yield* makeSessions({ call, grace, retry: Schedule.spaced(100) })).session()
     yield* session.run(Effect.sleep("2 minutes"))
     callMillis = 60_000
     const since = sim.elapsedMillis

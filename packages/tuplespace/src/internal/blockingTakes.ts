@@ -16,7 +16,15 @@ import {
   versionedOf,
   type TxView
 } from "@weft/domain/extension"
-import { isInTransaction, patiently, wasCommitted, withoutYield, countLease } from "@weft/domain/internal"
+import {
+  isInTransaction,
+  patiently,
+  requeueInBackground,
+  takeDetached,
+  wasCommitted,
+  withoutYield,
+  countLease
+} from "@weft/domain/internal"
 import type { Restore } from "@weft/domain/internal/client"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { encodePart, stampBytes } from "@weft/domain/core/keys/KeyCodec"
@@ -48,23 +56,27 @@ type StoreEffect<A> = Effect.Effect<A, Failure, any>
 
 /** [9, 10, 14] Removes and returns the oldest match. Waits in the queue if there is none. */
 export const take = <T extends ReadonlyArray<unknown>>(context: TakeContext<T>): StoreEffect<{ readonly tuple: T }> =>
-  Effect.uninterruptibleMask((restore) =>
-    Effect.flatMap(takeInGroup(context, restore), (found): StoreEffect<{ readonly tuple: T }> => {
-      if (found !== undefined) return keepOrRequeue(context.cells, found, restore)
-      return Effect.flatMap(waitForDelivery(context, restore), (cleanupKey) => {
-        const receive = undoneIfUnknown(context.cells)("receive", (tx) => {
-          const received = context.cells.receivedTuple(tx, cleanupKey)
-          const isThere = typeof received === "object"
-          context.cells.settle(tx, cleanupKey, isThere ? "received" : "cancelled")
-          return isThere ? [received] : []
-        })
-        return Effect.flatMap(orRequeue(context.cells, cleanupKey, receive), ([received]) =>
-          // The session ended after the hand-over, so the tuple went back. Or the space was removed. Take again.
-          received === undefined ? restore(take(context)) : keepOrRequeue(context.cells, received, restore)
-        )
+  Effect.uninterruptibleMask((restore) => keepOrRequeue(context.cells, takeOrWait(context, restore), restore))
+
+const takeOrWait = <T extends ReadonlyArray<unknown>>(
+  context: TakeContext<T>,
+  restore: Restore
+): StoreEffect<Taken<T>> =>
+  Effect.flatMap(takeInGroup(context, restore), (found) => {
+    if (found !== undefined) return Effect.succeed(found)
+    return Effect.flatMap(waitForDelivery(context, restore), (cleanupKey) => {
+      const receive = undoneIfUnknown(context.cells)("receive", (tx) => {
+        const received = context.cells.receivedTuple(tx, cleanupKey)
+        const isThere = typeof received === "object"
+        context.cells.settle(tx, cleanupKey, isThere ? "received" : "cancelled")
+        return isThere ? [received] : []
       })
+      return Effect.flatMap(orRequeue(context.cells, cleanupKey, receive), ([received]) =>
+        // The session ended after the hand-over, so the tuple went back. Or the space was removed. Take again.
+        received === undefined ? takeOrWait(context, restore) : Effect.succeed(received)
+      )
     })
-  )
+  })
 
 /** Takes a match if there is one. All takes with an equal template in this process share one transaction. */
 const takeInGroup = <T extends ReadonlyArray<unknown>>(
@@ -136,7 +148,7 @@ const undoneIfUnknown =
       return Effect.tapError(taking, ({ reason }) => {
         if (reason._tag !== "CommitUnknown" || taken === undefined) return Effect.void
         const undo = Effect.when(requeueAll(cells, taken), wasCommitted(engine, reason))
-        return releaseInBackground(cells.base.store, undo)
+        return requeueInBackground(cells.base.store, undo)
       })
     })
 
@@ -147,22 +159,22 @@ export const takeFound = <T extends ReadonlyArray<unknown>>(
 ): StoreEffect<ReadonlyArray<Taken<T>>> =>
   Effect.withFiber(({ context }) => {
     if (isInTransaction(context)) return taken
-    return Effect.uninterruptibleMask((restore) =>
-      Effect.flatMap(taken, (found) => keepOrRequeue(cells, found, restore))
-    )
+    return Effect.uninterruptibleMask((restore) => keepOrRequeue(cells, taken, restore))
   })
 
-/** If the caller was interrupted, it will never see the tuples. Requeue them. */
+/** Runs a take. If the caller is interrupted, it will never see the tuples, so this requeues them. */
 const keepOrRequeue = <T extends ReadonlyArray<unknown>, A extends Taken<T> | ReadonlyArray<Taken<T>>>(
   cells: SpaceCells<T>,
-  taken: A,
+  taking: StoreEffect<A>,
   restore: Restore
-): StoreEffect<A> =>
-  Effect.flatMap(withoutYield(Effect.exit(restore(Effect.void))), (exit) =>
-    Exit.isSuccess(exit)
-      ? Effect.succeed(taken)
-      : Effect.andThen(requeueAll(cells, [taken].flat() as ReadonlyArray<Taken<T>>), Effect.failCause(exit.cause))
+): StoreEffect<A> => {
+  const requeue = (taken: A) => requeueAll(cells, [taken].flat() as ReadonlyArray<Taken<T>>)
+  return Effect.flatMap(takeDetached(cells.base.store, restore, taking, requeue), (taken) =>
+    Effect.flatMap(withoutYield(Effect.exit(restore(Effect.void))), (exit) =>
+      Exit.isSuccess(exit) ? Effect.succeed(taken) : Effect.andThen(requeue(taken), Effect.failCause(exit.cause))
+    )
   )
+}
 
 /** Requeues tuples at their old positions. Takes several commits if they are too large for one. */
 const requeueAll = <T extends ReadonlyArray<unknown>>(
@@ -178,7 +190,7 @@ const requeueAll = <T extends ReadonlyArray<unknown>>(
       ? Effect.andThen(requeueAll(cells, taken.slice(0, half)), requeueAll(cells, taken.slice(half)))
       : Effect.fail(error)
   )
-  return releaseInBackground(cells.base.store, orInParts)
+  return requeueInBackground(cells.base.store, orInParts)
 }
 
 /** Runs a step of a take. If it fails, the tuple that is set aside for this take goes back to its old position. */
@@ -267,10 +279,13 @@ export const takeLeased = <T extends ReadonlyArray<unknown>>(
   Effect.uninterruptibleMask((restore) =>
     Effect.gen(function* () {
       const { cells } = context
-      const cleanupKey = yield* takeUnderLease(context, restore)
+      const cleanupKey = yield* takeDetached(cells.base.store, restore, takeUnderLease(context, restore), (key) =>
+        requeueLater(cells, (tx) => void cells.settle(tx, key, "cancelled"))
+      )
+      const readTuple = cells.base.operation("lease", (tx) => cells.receivedTuple(tx, cleanupKey))
+      const receivedTuple = yield* orRequeue(cells, cleanupKey, restore(readTuple))
       // An interruption that was noticed too late closes the scope.
       yield* Effect.addFinalizer(() => requeueLater(cells, (tx) => void cells.settle(tx, cleanupKey, "released")))
-      const receivedTuple = yield* cells.base.operation("lease", (tx) => cells.receivedTuple(tx, cleanupKey))
       if (receivedTuple === undefined || receivedTuple === "gone") return yield* restore(takeLeased(context))
       const shape = yield* cells.base.store
       const countDone = yield* countLease(cells.base)

@@ -19,7 +19,13 @@ import type * as Lock from "../../locks/LockTree.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { withinQuota } from "../../locks/internal/WaiterQuota.ts"
 import { ownerOf } from "../../sessions/SessionEnd.ts"
-import { enqueue, type Requester, requestUnderSession, waitingOf } from "../../locks/internal/requestUnderSession.ts"
+import {
+  type Asking,
+  enqueue,
+  type Requester,
+  requestUnderSession,
+  waitingOf
+} from "../../locks/internal/requestUnderSession.ts"
 import { type HeldRecordOptions, heldIfGranted, HeldRecord } from "../../locks/internal/HeldRecord.ts"
 import { outsideLocks } from "../../transaction/run/eventually.ts"
 import { heldLocksOf, holdInScope, type Restore } from "../../locks/internal/heldLocks.ts"
@@ -33,11 +39,9 @@ import { typeId } from "../../core/typeId.ts"
 import { patiently } from "../../transaction/run/patiently.ts"
 import { lockName } from "../../core/reports/Stats.ts"
 import { countedLock } from "../../locks/internal/countedLock.ts"
+import { withDeadline } from "../../locks/internal/RequestDeadline.ts"
 
-interface LockRequest extends ModeOptions {
-  readonly restore: Restore
-  readonly ifFree?: true
-}
+type LockRequest = Asking & ModeOptions
 
 type Failure = Lock.LockError | StoreError
 
@@ -168,8 +172,14 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
   }
 
   readonly lock = (mode: M, options: ModeOptions = {}): Lock.AnyLock<Id> => {
-    const take = (restore: Restore) => this.acquire(mode, { ...options, restore })
-    const ifFree = (restore: Restore) => this.acquireIfFree(mode, { ...options, restore, ifFree: true })
+    const take = (restore: Restore) =>
+      withDeadline(this.queue.label, options.timeout, (deadline) =>
+        this.acquire(mode, { ...options, deadline, restore })
+      )
+    const ifFree = (restore: Restore) =>
+      withDeadline(this.queue.label, options.timeout, (deadline) =>
+        this.acquireIfFree(mode, { ...options, deadline, restore, ifFree: true })
+      )
     return {
       ...countedLock(this.store, this.nameInReports, {
         withLock: (self) =>
@@ -201,13 +211,8 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
           held.recordGrant(queued.version)
           if (queued.isGranted) return Effect.succeed(held)
           const deadlockCheck = wanted.holding.length === 0 ? Effect.void : held.failIfNeverGranted()
-          return Effect.as(
-            Effect.andThen(
-              deadlockCheck,
-              lockErrors.withTimeout(patiently(store, held.awaitGrant(maxWaiters)), queue.label, options.timeout)
-            ),
-            held
-          )
+          const granted = patiently(store, held.awaitGrant(maxWaiters))
+          return Effect.as(Effect.andThen(deadlockCheck, options.deadline?.limitWait(granted) ?? granted), held)
         }
       )
     )

@@ -107,7 +107,8 @@ export abstract class HeldRecord<Id> extends Guard<Id> implements Fence {
       const deletion = this.deletion as OperationEffect<void>
       const release = Effect.withFiber((fiber) => runAlone(deletion, engine, fiber, { onQueued }))
       const storeOnly = () => Context.make(store, Context.getUnsafe(context, store))
-      const wait = beginEventually(engine, withoutFences(release, context), storeOnly, context, queued)
+      const work = { transaction: withoutFences(release, context), ofRetries: storeOnly, duty: "release" } as const
+      const wait = beginEventually(engine, work, context, queued)
       return Effect.flatMapEager(wait, () => untilSent(engine))
     })
   }

@@ -2,31 +2,32 @@
  * A request that does not wait may find its lock taken by a dead process. If all processes are short, as those of a cron
  * job are, each would skip its work. So the request waits if a holder is suspect, and then tries once more.
  */
-import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { OfClient } from "../../sessions/sessionContext.ts"
 import { watchOf } from "../../sessions/SessionWatch.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
-import { inMillis } from "../../transaction/run/durations.ts"
 import { outsideLocks } from "../../transaction/run/eventually.ts"
-import type { Restore } from "./heldLocks.ts"
+import type { LockError } from "../LockTree.ts"
+import type { Asking } from "./requestUnderSession.ts"
 
 /** `holders` returns the sessions that were in the way of `request`. Call this in an uninterruptible region. */
 export const despiteDeadHolders = <A, E, Id>(
   store: StoreKey<Id>,
-  { restore, timeout }: { readonly restore: Restore; readonly timeout?: Duration.Input | undefined },
+  { deadline, restore }: Asking,
   request: Effect.Effect<{ readonly held: A | undefined }, E, Id>,
   holders: () => ReadonlyArray<string>
-): Effect.Effect<A | undefined, E | StoreError, Id> =>
+): Effect.Effect<A | undefined, E | LockError | StoreError, Id> =>
   Effect.flatMap(request, ({ held }) => {
     if (held !== undefined) return Effect.succeed(held)
     return Effect.gen(function* () {
       // The server of a client lasts, so its rounds end the dead sessions.
       if ((yield* OfClient) !== undefined) return undefined
       const { engine } = yield* store
-      const maxMillis = yield* inMillis("The timeout of a lock", timeout ?? Number.POSITIVE_INFINITY)
+      const maxMillis = deadline?.leftMillis ?? Number.POSITIVE_INFINITY
       const wait: Effect.Effect<boolean, StoreError, Id> = watchOf(engine, store).outwait(holders(), maxMillis)
-      return (yield* restore(outsideLocks(wait))) ? (yield* request).held : undefined
+      return (yield* restore(outsideLocks(deadline?.limitCalls(wait, engine.grace) ?? wait)))
+        ? (yield* request).held
+        : undefined
     })
   })

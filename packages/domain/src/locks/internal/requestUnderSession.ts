@@ -25,6 +25,7 @@ import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { despiteOutages } from "../../transaction/run/patiently.ts"
 import { asPatient } from "../../backend/Outages.ts"
+import type { RequestDeadline } from "./RequestDeadline.ts"
 
 /** The process that makes a request. */
 export interface Requester {
@@ -92,20 +93,21 @@ export interface Waiting {
    * - `always`: it then queues again, under a new session.
    */
   readonly patience: "bounded" | "session" | "always"
+  readonly deadline?: RequestDeadline | undefined
+}
+
+/** How the caller asks for a lock. */
+export interface Asking {
+  readonly restore: Restore
+  readonly deadline: RequestDeadline | undefined
+  readonly ifFree?: true
 }
 
 /** Returns how a request for a lock waits. */
-export const waitingOf = ({
-  ifFree,
+export const waitingOf = ({ deadline, ifFree, restore }: Asking): Waiting => ({
   restore,
-  timeout
-}: {
-  readonly restore: Restore
-  readonly ifFree?: true
-  readonly timeout?: unknown
-}): Waiting => ({
-  restore,
-  patience: ifFree === true || timeout !== undefined ? "bounded" : "always"
+  deadline,
+  patience: ifFree === true || deadline !== undefined ? "bounded" : "always"
 })
 
 /**
@@ -119,8 +121,8 @@ export const requestUnderSession = <A, E, Id>(
   waiting: Waiting,
   makeRequest: (requester: Requester, fiber: Fiber.Fiber<unknown, unknown>) => Effect.Effect<A | undefined, E, Id>,
   cancelRequest: (tx: TxView, requester: Requester) => void
-): Effect.Effect<A, E | StoreError, Id> => {
-  const { patience, restore } = waiting
+): Effect.Effect<A, E | LockError | StoreError, Id> => {
+  const { deadline, patience, restore } = waiting
   const isPatient = patience !== "bounded"
   const requestUnder = (session: Sessions.Session, fiber: Fiber.Fiber<unknown, unknown>) => {
     const { context } = fiber
@@ -129,16 +131,18 @@ export const requestUnderSession = <A, E, Id>(
     // Several servers make requests under a client's session.
     const nonce = Context.get(context, OfClient) === undefined ? `${engine.uniqueNumber()}` : session.nextSlot()
     const requester: Requester = { engine, session, nonce, stamp: undefined, client }
+    // With a deadline, the steps have a fiber of their own. Only its exit names a commit whose outcome is unknown.
+    let exitOfSteps: Exit.Exit<unknown, unknown> | undefined
     const undo = (exit: Exit.Exit<unknown, unknown>) =>
       releaseInBackground(
         store,
         Operation.make(store, `${label}.takeBack`, (tx) => cancelRequest(tx, requester)),
-        exit
+        exitOfSteps ?? exit
       )
     // A client makes its next request itself.
     const mustQueueAgain = () => patience === "always" && client === undefined && session.isLost()
     // If the store closes, the next request says so. A request whose commit was in flight then ends with its session.
-    const hasLostPosition = (error: E) =>
+    const hasLostPosition = (error: E | LockError) =>
       StoreError.is(error)
         ? error.mayHaveTakenEffect && engine.isClosed && client === undefined
         : LockError.is(error) &&
@@ -150,11 +154,16 @@ export const requestUnderSession = <A, E, Id>(
         requestUnderSession(store, label, waiting, makeRequest, cancelRequest)
       )
     const steps = withoutFences(makeRequest(requester, fiber), context)
-    return Effect.matchCauseEffect(restore(isPatient && engine.sync === undefined ? asPatient(steps) : steps), {
+    const limited: Effect.Effect<A | undefined, E | LockError, Id> =
+      deadline?.limitCalls(
+        Effect.onExitPrimitive(steps, (exit) => void (exitOfSteps = exit)),
+        engine.grace
+      ) ?? steps
+    return Effect.matchCauseEffect(restore(isPatient && engine.sync === undefined ? asPatient(limited) : limited), {
       // A lost session stays in the store for a while, and may get the grant. The next session releases that.
-      onSuccess: (found): Effect.Effect<A, E | StoreError, Id> =>
+      onSuccess: (found): Effect.Effect<A, E | LockError | StoreError, Id> =>
         found === undefined || mustQueueAgain() ? queueAgain() : Effect.succeed(found),
-      onFailure: (cause): Effect.Effect<A, E | StoreError, Id> => {
+      onFailure: (cause): Effect.Effect<A, E | LockError | StoreError, Id> => {
         const failed = Effect.failCause(cause)
         const undone = client === undefined ? Effect.onExit(failed, undo) : failed
         return undone.pipe(
@@ -166,7 +175,9 @@ export const requestUnderSession = <A, E, Id>(
   }
   const request = Effect.withFiber((fiber) => {
     const current = Sessions.currentIn(fiber.context, store)
-    const opened: typeof current = Exit.isExit(current) ? current : restore(current)
+    const opened: Effect.Effect<Sessions.Session, LockError | StoreError, Id> = Exit.isExit(current)
+      ? current
+      : restore(deadline?.limitCalls(current, Context.getUnsafe(fiber.context, store).engine.grace) ?? current)
     return Effect.flatMapEager(opened, (session) => requestUnder(session, fiber))
   })
   return isPatient ? despiteOutages(store, request) : request

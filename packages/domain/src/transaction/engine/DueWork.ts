@@ -192,7 +192,7 @@ export class DueWork {
 
   /** Runs some steps of each chore that is due. Otherwise a process that lives for milliseconds would never clean up. */
   readonly close: Effect.Effect<void> = Effect.suspend(() => {
-    const { backend, clock } = this.#engine
+    const { backend, clock, grace } = this.#engine
     // A `TestClock` stands still while a store closes, so no time limit would end a wait.
     if (backend.capabilities.reach === "process" || isTestClock(clock)) return Effect.void
     const now = this.#engine.nowMillis()
@@ -201,6 +201,6 @@ export class DueWork {
     const times = stepsAtClose - 1 + Math.floor(this.#ownWrites / writesPerStep)
     const someSteps = (entry: Entry) => Effect.repeat(this.#step(entry), { while: (isMore) => isMore, times })
     const all = Effect.forEach(due, someSteps, { concurrency: 64, discard: true })
-    return Effect.flatMap(Effect.timeoutOption(all, closeMillis), () => this.lastStep)
+    return Effect.flatMap(grace.waitUnlessDown(Effect.timeoutOption(all, closeMillis)), () => this.lastStep)
   })
 }

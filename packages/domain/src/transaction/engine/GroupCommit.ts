@@ -397,6 +397,7 @@ export class GroupCommit {
       const millis = monotonicMillis(engine.clock) - sentMillis
       this.batchMillis += (millis - this.batchMillis) / 8
       engine.metrics.batch(length, millis)
+      if (answers[0]!._tag !== "Failed" && batch.commits.some(hasId)) engine.grace.noteResponse()
       this.recordInOrder(batch, answers)
     }
     const handle = (exit: Exit.Exit<ReadonlyArray<Answer>, StoreError>): void => {

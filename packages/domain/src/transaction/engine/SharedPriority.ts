@@ -226,14 +226,11 @@ export class SharedPriority {
   }
 
   /** Removes all own cells before the store closes. Otherwise other processes would wait for `priorityLeaseMillis`. */
-  readonly close: Effect.Effect<void> = Effect.suspend(() =>
-    Effect.ignore(
-      Effect.timeoutOption(
-        Effect.forEach([...this.own, ...this.beingRemoved], (key) => this.removeOwn(key, maxRemovals)),
-        this.engine.options.priorityLeaseMillis
-      )
-    )
-  )
+  readonly close: Effect.Effect<void> = Effect.suspend(() => {
+    const { grace, options } = this.engine
+    const removals = Effect.forEach([...this.own, ...this.beingRemoved], (key) => this.removeOwn(key, maxRemovals))
+    return Effect.ignore(grace.waitUnlessDown(Effect.timeoutOption(removals, options.priorityLeaseMillis)))
+  })
 
   private removeOwn(key: Key, left: number): Effect.Effect<void, StoreError> {
     return Effect.flatMap(this.engine.backend.read({ keys: [key], ranges: [] }), ({ cells: [cell] }) => {

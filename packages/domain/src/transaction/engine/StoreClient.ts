@@ -16,6 +16,7 @@ import type { AskedId, Outcome } from "../../core/commits/Commit.ts"
 import type { Limits } from "../../core/commits/Limits.ts"
 import { epochOf, type Version } from "../../core/commits/Version.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { defaultGraceMillis, Grace } from "../run/Grace.ts"
 import { wholeOption } from "../run/numbers.ts"
 import { EngineMetrics, type EngineStats, makeStats } from "./EngineMetrics.ts"
 import { ProgramPolicy, withDefaultPolicy } from "./Policy.ts"
@@ -31,7 +32,10 @@ import { inBackground } from "./timers.ts"
 export interface EngineOptions {
   /** After a conflict on a key, how long a transaction may hold the key while others wait for it. Default 5. */
   readonly keyHoldMillis: number
-  /** How long an interrupted or timed-out caller waits for the outcome of a commit that was sent. Default 5,000. */
+  /**
+   * How long an interrupted or timed-out caller still waits for the store, for its commit and all its releases together.
+   * Closing the store waits as long. Default 5,000.
+   */
   readonly commitGraceMillis: number
   /** How long a transaction with priority may delay others without making progress. Default 1,000. */
   readonly priorityHoldMillis: number
@@ -48,7 +52,7 @@ export interface EngineOptions {
 
 const defaultOptions: EngineOptions = {
   keyHoldMillis: 5,
-  commitGraceMillis: 5_000,
+  commitGraceMillis: defaultGraceMillis,
   priorityHoldMillis: 1_000,
   priorityLeaseMillis: 1_000,
   maxQueuedRequests: 65_536,
@@ -88,6 +92,7 @@ export class StoreClient {
   /** Fails with that error then. */
   readonly closed: Deferred.Deferred<never, StoreError> = Deferred.makeUnsafe()
   readonly outages: Outages
+  readonly grace: Grace
   /** Reads of `backend` that wait for the end of an outage. */
   readonly patient: Reads
   /** Set if a defect has closed the store. */
@@ -153,6 +158,12 @@ export class StoreClient {
     this.context = withDefaultPolicy(context)
     this.retryPolicy = Context.get(context, ProgramPolicy)
     this.clock = Context.get(context, Clock.Clock)
+    this.grace = new Grace({
+      graceMillis: options.commitGraceMillis,
+      clock: this.clock,
+      log,
+      isClosing: () => this.isClosing
+    })
     this.clientId = clientId
     this.metrics = new EngineMetrics(this.stats, context, (effect) => this.fork(inBackground(effect), true))
   }
@@ -178,8 +189,8 @@ export class StoreClient {
   }
 
   /** Like `fork`, with the services of a caller instead of the engine's. The fiber starts at once. */
-  forkWith<R>(context: Context.Context<R>, effect: Effect.Effect<unknown, never, R>): void {
-    Fiber.runIn(Effect.runForkWith(context)(effect), this.background)
+  forkWith<R>(context: Context.Context<R>, effect: Effect.Effect<unknown, never, R>): Fiber.Fiber<unknown> {
+    return Fiber.runIn(Effect.runForkWith(context)(effect), this.background)
   }
 
   /** Ends the engine's own fibers. */

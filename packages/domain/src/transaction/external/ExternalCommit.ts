@@ -10,7 +10,6 @@ import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
-import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { AskedId, CommitId, CommitRequest, Outcome, Reply } from "../../core/commits/Commit.ts"
@@ -166,7 +165,10 @@ export class ExternalCommit {
   private settle<E>(id: AskedId | undefined, sent: Effect.Effect<Reply, E>): Effect.Effect<void, E | StoreError> {
     return Effect.gen({ self: this }, function* () {
       const exit = yield* this.awaitResponse(sent)
-      if (Exit.isSuccess(exit)) return yield* this.accept(exit.value)
+      if (Exit.isSuccess(exit)) {
+        this.engine.grace.noteResponse()
+        return yield* this.accept(exit.value)
+      }
       if (id === undefined) return yield* Effect.failCause(exit.cause)
       const outcome = yield* this.outcomeOf(id)
       if (outcome._tag === "Committed") return this.committed(outcome.version)
@@ -179,14 +181,15 @@ export class ExternalCommit {
 
   /**
    * Waits for the response to the commit. If the caller is interrupted, the commit may still take effect. So the wait
-   * goes on, but at most for `commitGraceMillis`.
+   * goes on for half of the grace period. The other half is for the question for its outcome.
    */
   private awaitResponse<E>(sent: Effect.Effect<Reply, E>): Effect.Effect<Exit.Exit<Reply, E>> {
     return Effect.gen({ self: this }, function* () {
       const fiber = yield* Effect.forkChild(sent, { startImmediately: true })
       const awaited = yield* Effect.exit(this.restore(Fiber.await(fiber)))
       if (Exit.isSuccess(awaited)) return awaited.value
-      yield* Effect.timeoutOption(Fiber.await(fiber), this.engine.options.commitGraceMillis)
+      const { grace, options } = this.engine
+      yield* grace.wait(Effect.timeoutOption(Fiber.await(fiber), options.commitGraceMillis / 2), Effect.void)
       yield* Fiber.interrupt(fiber)
       return yield* Fiber.await(fiber)
     })
@@ -194,9 +197,13 @@ export class ExternalCommit {
 
   private outcomeOf(id: AskedId): Effect.Effect<Outcome> {
     const asked = Effect.orDie(Effect.retry(this.engine.outcome(id), outcomeBackoffs))
-    return Effect.map(
-      Effect.timeoutOption(asked, this.engine.options.commitGraceMillis),
-      Option.getOrElse((): Outcome => ({ _tag: "Forgotten" }))
+    const { grace, options } = this.engine
+    const forgotten = Effect.succeed<Outcome>({ _tag: "Forgotten" })
+    const noted = Effect.tap(asked, () => Effect.sync(() => grace.noteResponse()))
+    return Effect.flatMap(Effect.exit(this.restore(Effect.void)), (caller) =>
+      Exit.hasInterrupts(caller)
+        ? grace.wait(noted, forgotten)
+        : Effect.timeoutOrElse(noted, { duration: options.commitGraceMillis, orElse: () => forgotten })
     )
   }
 

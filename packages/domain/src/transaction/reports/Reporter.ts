@@ -9,7 +9,6 @@ import type * as Cause from "effect/Cause"
 import * as Config from "effect/Config"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import * as Random from "effect/Random"
 import type * as Scope from "effect/Scope"
@@ -205,9 +204,7 @@ export class Reporter {
       yield* this.sent.await
       if (isStored && (yield* this.isTurnToRollUp)) yield* Effect.ignore(rollUp(this.engine))
     })
-    // A finalizer can't be interrupted, so the time limit needs a fiber that can.
-    const limited = Effect.interruptible(Effect.timeoutOption(finish, closeMillis))
-    return Effect.asVoid(Effect.flatMap(Effect.forkDetach(limited), Fiber.await))
+    return Effect.asVoid(this.engine.grace.waitUnlessDown(Effect.timeoutOption(finish, closeMillis)))
   })
 }
 

@@ -120,8 +120,7 @@ export class GroupTake<A> {
         const isTakenFor = this.waiting.isAmongFirst(position, this.taken - 1)
         this.waiting.remove(position)
         // In an outage, the first fiber may retry for a long time.
-        const { commitGraceMillis } = this.shape.engine.options
-        return isTakenFor ? Effect.asVoid(Effect.timeoutOption(this.allDelivered, commitGraceMillis)) : Effect.void
+        return isTakenFor ? this.shape.engine.grace.wait(this.allDelivered, Effect.void) : Effect.void
       })
     })
   }

@@ -12,7 +12,6 @@ import { AsyncReader } from "../engine/AsyncReader.ts"
 import type { Attempt } from "./Attempt.ts"
 import type { Engine } from "../engine/Engine.ts"
 import { PendingCommit, type Resolution, unknownCommit } from "../engine/PendingCommit.ts"
-import { unlessCutOff } from "./cutOff.ts"
 import type { RunningTransaction } from "./RunningTransaction.ts"
 import { isSameClock } from "../../backend/hostClock.ts"
 import { isOutage, unavailable } from "../../backend/errors.ts"
@@ -172,19 +171,13 @@ const awaitAbandoned = (
     engine.groupCommit!.unknownSequences.add(pending.sequence)
     return Effect.fail(unknownCommit(engine.clientId, pending.sequence))
   }) as Effect.Effect<never>
-  return Effect.flatMap(
-    unlessCutOff(
-      Effect.timeoutOrElse(outcome, { duration: engine.options.commitGraceMillis, orElse: () => unknown }),
-      unknown
-    ),
-    (resolution): Effect.Effect<void> => {
-      if (resolution._tag === "Committed") {
-        transaction.committedAt = resolution.version
-        if (transaction.progress !== undefined) transaction.progress.result = exit
-        return transaction.runHooks()
-      }
-      if (resolution._tag === "Failed") return Effect.fail(resolution.error) as Effect.Effect<never>
-      return Effect.void
+  return Effect.flatMap(engine.grace.wait(outcome, unknown), (resolution): Effect.Effect<void> => {
+    if (resolution._tag === "Committed") {
+      transaction.committedAt = resolution.version
+      if (transaction.progress !== undefined) transaction.progress.result = exit
+      return transaction.runHooks()
     }
-  )
+    if (resolution._tag === "Failed") return Effect.fail(resolution.error) as Effect.Effect<never>
+    return Effect.void
+  })
 }

@@ -7,6 +7,7 @@ import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
 import type { CommitId } from "../../core/commits/Commit.ts"
 import type { TakenItems } from "../../core/commits/TakenItems.ts"
 import { unavailable } from "../../backend/errors.ts"
@@ -15,32 +16,40 @@ import type { Engine } from "../engine/Engine.ts"
 import type { PendingCommit } from "../engine/PendingCommit.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import { IsReleasing } from "../engine/writeFences.ts"
-import { unlessCutOff } from "./cutOff.ts"
 import { Fences } from "./LockFences.ts"
+
+/**
+ * - `release`: the end of the session would do the same. So no caller waits for it in a known outage.
+ * - `requeue`: only this process has the items. So even closing waits for it.
+ */
+type Duty = "release" | "requeue"
 
 /**
  * Runs a transaction, and retries it until it has taken effect exactly once.
  *
- * The caller waits for the first try, but at most for `commitGraceMillis`, so that a process can end while its store
- * does not answer. Further tries run in the background, with `context`.
+ * The caller waits for the first try, but only for the grace period (`Grace.ts`), so that a process can end while its
+ * store does not answer. Further tries run in the background, with `context`.
  */
 export const eventually = <R>(
   engine: Engine,
   transaction: Effect.Effect<unknown, StoreError, R>,
-  context: Context.Context<R>
-): Effect.Effect<void, never, R> =>
-  Effect.uninterruptible(
+  context: Context.Context<R>,
+  duty: Duty = "requeue"
+): Effect.Effect<void, never, R> => {
+  const work = { transaction, ofRetries: () => context, duty }
+  return Effect.uninterruptible(
     // A store in memory answers at once, so the first try needs no time limit.
     engine.sync === undefined
-      ? Effect.contextWith((ofCaller: Context.Context<R>) =>
-          beginEventually(engine, transaction, () => context, ofCaller)
-        )
-      : Effect.provideService(
-          firstTry(engine, transaction, () => context),
-          IsReleasing,
-          true
-        )
+      ? Effect.contextWith((ofCaller: Context.Context<R>) => beginEventually(engine, work, ofCaller))
+      : Effect.provideService(firstTry(engine, work), IsReleasing, true)
   )
+}
+
+interface Work<R> {
+  readonly transaction: Effect.Effect<unknown, StoreError, R>
+  readonly ofRetries: () => Context.Context<R>
+  readonly duty: Duty
+}
 
 /**
  * Begins `eventually` at once, on a store that answers asynchronously. The first try has the context `ofCaller`. Returns
@@ -48,33 +57,30 @@ export const eventually = <R>(
  */
 export const beginEventually = <R>(
   engine: Engine,
-  transaction: Effect.Effect<unknown, StoreError, R>,
-  ofRetries: () => Context.Context<R>,
+  work: Work<R>,
   ofCaller: Context.Context<R>,
   waited = Deferred.makeUnsafe<void>()
 ): Effect.Effect<void> => {
   if (engine.isClosed) return Effect.void
-  const first = firstTry(engine, transaction, ofRetries)
-  engine.forkWith(
+  const fiber = engine.forkWith(
     Context.add(ofCaller, IsReleasing, true),
-    Effect.onExitPrimitive(first, () => void Deferred.doneUnsafe(waited, Effect.void))
+    Effect.onExitPrimitive(firstTry(engine, work), () => void Deferred.doneUnsafe(waited, Effect.void))
   )
   if (Deferred.isDoneUnsafe(waited)) return Effect.void
-  const inGrace = Effect.timeoutOption(Deferred.await(waited), engine.options.commitGraceMillis)
-  return unlessCutOff(Effect.asVoid(inGrace), Effect.void)
+  if (work.duty === "release") return engine.grace.waitUnlessDown(Deferred.await(waited))
+  engine.grace.addRequeue(fiber)
+  return engine.grace.wait(Deferred.await(waited), Effect.void)
 }
 
 /** Runs a transaction once. After a failure, leaves the further tries to the background. */
-const firstTry = <R>(
-  engine: Engine,
-  transaction: Effect.Effect<unknown, StoreError, R>,
-  ofRetries: () => Context.Context<R>
-): Effect.Effect<void, never, R> =>
-  Effect.matchEffect(transaction, {
-    onSuccess: () => Effect.void,
+const firstTry = <R>(engine: Engine, { duty, ofRetries, transaction }: Work<R>): Effect.Effect<void, never, R> =>
+  Effect.match(transaction, {
+    onSuccess: () => {},
     onFailure: (error) => {
       const again = Effect.provideContext(transaction, Context.add(ofRetries(), IsReleasing, true))
-      return Effect.sync(() => engine.fork(retryUntilKnown(engine, again, error)))
+      const retries = Effect.andThen(Effect.yieldNow, retryUntilKnown(engine, again, error))
+      const fiber = engine.forkWith(engine.context, Effect.ignore(retries))
+      if (duty === "requeue") engine.grace.addRequeue(fiber)
     }
   })
 
@@ -169,9 +175,56 @@ export const releaseInBackground = <Id>(
   store: StoreKey<Id>,
   self: Effect.Effect<unknown, StoreError, Id>,
   undone: Exit.Exit<unknown, unknown> = Exit.void
+): Effect.Effect<void, never, Id> => undo(store, self, undone, "release")
+
+/** Like `releaseInBackground`, for items that no session would bring back. */
+export const requeueInBackground = <Id>(
+  store: StoreKey<Id>,
+  self: Effect.Effect<unknown, StoreError, Id>
+): Effect.Effect<void, never, Id> => undo(store, self, Exit.void, "requeue")
+
+const undo = <Id>(
+  store: StoreKey<Id>,
+  self: Effect.Effect<unknown, StoreError, Id>,
+  undone: Exit.Exit<unknown, unknown>,
+  duty: Duty
 ): Effect.Effect<void, never, Id> =>
   Effect.withFiber(({ context }) => {
     const shape = Context.getUnsafe(context, store)
     const release = Effect.andThen(settleUnknown(shape.engine, undone), withoutFences(self, context))
-    return eventually(shape.engine, release, Context.make(store, shape))
+    return eventually(shape.engine, release, Context.make(store, shape), duty)
   })
+
+/**
+ * Runs a take whose steps are uninterruptible, in a fiber of its own. An interrupted caller waits for that fiber only for
+ * the grace period. If the take still succeeds, `requeue` gets its result. Call this in an uninterruptible region.
+ */
+export const takeDetached = <A, E, R, Id>(
+  store: StoreKey<Id>,
+  restore: <B>(wait: Effect.Effect<B>) => Effect.Effect<B>,
+  take: Effect.Effect<A, E, R>,
+  requeue: (taken: A) => Effect.Effect<void, never, R>
+): Effect.Effect<A, E, R | Id> =>
+  Effect.flatMap(store, ({ engine }) => {
+    if (engine.sync !== undefined) return take
+    const detach = Effect.forkDetach({ startImmediately: true, uninterruptible: true })
+    return Effect.flatMap(detach(take), (taker) => {
+      const abandon = () => {
+        taker.interruptUnsafe()
+        return Effect.flatMap(detach(Effect.flatMap(Fiber.join(taker), requeue)), (rest) =>
+          engine.grace.wait(Fiber.await(engine.grace.addRequeue(rest)), Effect.void)
+        )
+      }
+      return Effect.flatten(Effect.onInterrupt(restore(Fiber.await(taker)), abandon))
+    })
+  })
+
+/** Lets the requeues in the background finish before a store closes. */
+export const finishRequeues = (engine: Engine): Effect.Effect<void> =>
+  Effect.flatMap(engine.grace.close, (haveEnded) =>
+    haveEnded
+      ? Effect.void
+      : Effect.logWarning(
+          "The store closes, and the requeue of an interrupted take is not confirmed. If that take has removed an item without a lease, the item is lost. For items that must not get lost, use process"
+        )
+  )

@@ -16,18 +16,18 @@ import {
   Guard,
   heldLocksOf,
   holdInScope,
-  inMillis,
   lockLost,
-  lockTimedOut,
   ownerOf,
+  type RequestDeadline,
   type Restore,
-  SessionLost
+  SessionLost,
+  withDeadline
 } from "@weft/domain/internal/client"
 import type * as Lock from "@weft/domain/Lock"
 import type { StoreError } from "@weft/domain/StoreError"
 import { typeId } from "@weft/domain/core/typeId"
 import { sharedByCopies } from "@weft/domain/internal/copies"
-import { type ClientSession, withinGrace } from "../../client/ClientSession.ts"
+import type { ClientSession } from "../../client/ClientSession.ts"
 import { outsideRemoteLocks, type RemoteFence, RemoteFences } from "../../client/fences.ts"
 import { Remote, type RemoteShape, currentRemote } from "../../client/Remote.ts"
 import type { CallId } from "../../protocol/callId.ts"
@@ -66,6 +66,7 @@ export type Ask<A> = (request: LockRequest) => Effect.Effect<Option.Option<A>, F
 export interface Options extends Lock.RequestOptions {
   readonly ifFree: boolean
   readonly restore: Restore
+  readonly deadline?: RequestDeadline | undefined
 }
 
 /** Whether a request also outlives an outage in which its session ends, or can't be opened. */
@@ -113,16 +114,13 @@ export const asLockLost = <A, E, R>({ label, nodes }: Queue, self: Effect.Effect
  * The client keeps the time, because a retry would begin it anew on a server. When it is over, the request looks once
  * more. Otherwise a free lock could not be had within less than a round trip.
  */
-const askInTime = <A>(label: string, ask: Ask<A>, request: LockRequest, timeoutMillis: number) =>
+const askInTime = <A>(ask: Ask<A>, request: LockRequest, deadline: RequestDeadline) =>
   Effect.timeoutOrElse(beginWait(ask(request)), {
-    duration: timeoutMillis,
+    duration: deadline.leftMillis,
     orElse: () =>
       Effect.flatMap(
         Effect.timeoutOption(afterReleases(ask({ ...request, ifFree: true })), timeoutsOf().failoverMillis),
-        (last) =>
-          Option.isSome(Option.flatten(last))
-            ? Effect.succeed(Option.flatten(last))
-            : Effect.fail(lockTimedOut(label, timeoutMillis))
+        (last) => (Option.isSome(Option.flatten(last)) ? Effect.succeed(Option.flatten(last)) : deadline.fail)
       )
   })
 
@@ -137,8 +135,7 @@ export const request = <A>(
   sessions = 1
 ): Effect.Effect<Option.Option<readonly [A, Requester]>, Failure, Remote> =>
   Effect.gen(function* () {
-    const { ifFree, restore, timeout } = options
-    const millis = timeout === undefined || ifFree ? undefined : yield* inMillis("The timeout of a lock", timeout)
+    const { deadline, ifFree, restore } = options
     const remote = yield* currentRemote
     const session = yield* remote.session(queue.store)
     const requester = { remote, session, id: session.requests.next() }
@@ -152,11 +149,12 @@ export const request = <A>(
     )
     const asked = ifFree
       ? afterReleases(ask(fields))
-      : millis === undefined
+      : deadline === undefined
         ? beginWait(ask(fields))
-        : askInTime(queue.label, ask, fields, millis)
-    const attempt = Effect.onError(restore(session.run(outsideRemoteLocks(asked))), () =>
-      withinGrace(end(queue, requester))
+        : askInTime(ask, fields, deadline)
+    const calls = session.run(outsideRemoteLocks(asked))
+    const attempt = Effect.onError(restore(deadline?.limitCalls(calls, session.connection.grace) ?? calls), () =>
+      session.withinGrace(end(queue, requester))
     )
     return yield* Effect.matchEffect(attempt, {
       onSuccess: (found) => {
@@ -212,7 +210,7 @@ export class RemoteHold<G extends Grant = Grant> extends Guard<never> implements
 
 const take = <G extends Grant>(queue: Queue, ask: Ask<G>, options: Options) =>
   Effect.map(
-    request(queue, ask, options),
+    withDeadline(queue.label, options.timeout, (deadline) => request(queue, ask, { ...options, deadline })),
     Option.map(([grant, requester]) => new RemoteHold(queue, grant, requester))
   )
 

@@ -16,7 +16,6 @@ import {
 } from "@weft/domain/internal/client"
 import type * as Lock from "@weft/domain/Lock"
 import { StoreError } from "@weft/domain/StoreError"
-import { withinGrace } from "../../client/ClientSession.ts"
 import { outsideRemoteLocks } from "../../client/fences.ts"
 import { Remote } from "../../client/Remote.ts"
 import { type Stub, kind, type KindTypes, type Member, rpc, type Types } from "../Kind.ts"
@@ -96,7 +95,7 @@ class Changes {
       )
       const asked = session.run(outsideRemoteLocks(Effect.provideService(sent, Remote, requester.remote)))
       return Effect.map(
-        Effect.onError(restore(asked), () => withinGrace(this.#reduce(this.#claims, id))),
+        Effect.onError(restore(asked), () => session.withinGrace(this.#reduce(this.#claims, id))),
         (token) => {
           session.requests.release(id)
           this.token = token

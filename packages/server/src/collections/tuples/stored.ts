@@ -7,6 +7,7 @@
 import * as Array from "effect/Array"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
@@ -204,8 +205,13 @@ const waitingTakes = ({ name, send, store }: Stub<StoredTuplesTable<any>>) => {
           isDone ||= wasHeld
           return wasHeld ? Effect.void : Effect.fail(leaseLost(name))
         })
-        const done = Effect.suspend(() => (session.isLost() ? Effect.fail(leaseLost(name)) : remove))
-        return { ...item, done: Effect.uninterruptible(done) }
+        // If the caller is interrupted, the removal goes on.
+        const removed = Effect.acquireUseRelease(
+          Effect.forkDetach(remove, { startImmediately: true }),
+          Fiber.join,
+          (fiber) => session.withinGrace(fiber)
+        )
+        return { ...item, done: Effect.suspend(() => (session.isLost() ? Effect.fail(leaseLost(name)) : removed)) }
       })
     )
   return { waitAndTake, takeLeased }

@@ -1,0 +1,54 @@
+/**
+ * The option `timeout` of a request for a lock in a store. It counts from the call. Clients of a server use this too, so it
+ * imports nothing of the engine.
+ */
+import type * as Clock from "effect/Clock"
+import type * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import { monotonicMillis } from "../../backend/StoreClock.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { inMillis } from "../../transaction/run/durations.ts"
+import type { Grace } from "../../transaction/run/Grace.ts"
+import type { LockError } from "../LockTree.ts"
+import { timedOut } from "./lockErrors.ts"
+
+export class RequestDeadline {
+  readonly #clock: Clock.Clock
+  readonly #endMillis: number
+  readonly fail: Effect.Effect<never, LockError>
+
+  constructor(label: string, timeoutMillis: number, clock: Clock.Clock) {
+    this.#clock = clock
+    this.#endMillis = monotonicMillis(clock) + timeoutMillis
+    this.fail = Effect.failSync(() => timedOut(label, timeoutMillis))
+  }
+
+  get leftMillis(): number {
+    return Math.max(0, this.#endMillis - monotonicMillis(this.#clock))
+  }
+
+  readonly #passed = Effect.suspend(() => Effect.sleep(this.leftMillis))
+
+  /** Ends the wait for other holders at the deadline. */
+  limitWait<A, E, R>(wait: Effect.Effect<A, E, R>): Effect.Effect<A, E | LockError, R> {
+    return Effect.raceFirst(wait, Effect.andThen(this.#passed, this.fail))
+  }
+
+  /** Calls to the store also get the grace period. Otherwise a free lock could not be had in less than a round trip. */
+  limitCalls<A, E, R>(calls: Effect.Effect<A, E, R>, grace: Grace): Effect.Effect<A, E | LockError, R> {
+    const over = Effect.andThen(this.#passed, grace.waitUnlessDown(Effect.never))
+    return Effect.raceFirst(calls, Effect.andThen(over, this.fail))
+  }
+}
+
+/** Starts the time of a request, if it has a limit. */
+export const withDeadline = <A, E, R>(
+  label: string,
+  timeout: Duration.Input | undefined,
+  request: (deadline: RequestDeadline | undefined) => Effect.Effect<A, E, R>
+): Effect.Effect<A, E | StoreError, R> =>
+  timeout === undefined
+    ? request(undefined)
+    : Effect.flatMap(inMillis("The timeout of a lock", timeout), (millis) =>
+        Effect.clockWith((clock) => request(new RequestDeadline(label, millis, clock)))
+      )
