@@ -165,19 +165,20 @@ const openSession = <Id>(
       const closing = Effect.ignore(Effect.timeoutOption(close(store, session), leaseMillis))
       return engine.grace.waitUnlessDown(closing)
     })
-    yield* Effect.forkScoped(inBackground(sendHeartbeats(store, engine, session)))
+    // Once the session has ended, nothing waits for the outcome of its last heartbeat.
+    const heartbeats = Effect.provideService(sendHeartbeats(store, engine, session), HolderSessions, [session])
+    yield* Effect.forkScoped(inBackground(heartbeats))
+    yield* Effect.addFinalizer(() => Effect.sync(() => session.end("it was closed")))
     yield* watchOf(engine, store).during(id, leaseMillis)
     yield* Effect.forkScoped(inBackground(closeInNewEpoch(store, engine, session)))
     return session
   })
 
-const close = <Id>(store: StoreKey<Id>, session: OpenSession): Effect.Effect<void, StoreError, Id> => {
-  session.end("it was closed")
-  return Effect.andThen(
+const close = <Id>(store: StoreKey<Id>, session: OpenSession): Effect.Effect<void, StoreError, Id> =>
+  Effect.andThen(
     Operation.make(store, "session.close", (tx) => sessionOps.close(tx, session.id)),
     runCleanup(store, session.id)
   )
-}
 
 /**
  * Ends and closes a session when the store begins a new epoch. If the store does not answer then, the session expires

@@ -17,7 +17,7 @@ import * as FiberMap from "effect/FiberMap"
 import * as Latch from "effect/Latch"
 import * as Queue from "effect/Queue"
 import * as RcRef from "effect/RcRef"
-import type * as Scope from "effect/Scope"
+import * as Scope from "effect/Scope"
 import type { SqlError } from "effect/sql/SqlError"
 import type { Range } from "@weft/domain/core/commits/Commit"
 import type { Version } from "@weft/domain/core/commits/Version"
@@ -171,13 +171,16 @@ const listenToChannels = Effect.fnUntraced(function* (connection: Connection, wa
 const listen = ({ schema }: Options, endpoint: Endpoint, watchers: Watchers) => {
   let hasWarned = false
   const receive = Effect.gen(function* () {
-    const connection = yield* endpoint.connect({ listenerName })
+    const scope = yield* Scope.fork(yield* Effect.scope)
+    const connection = yield* Scope.provide(endpoint.connect({ listenerName }), scope)
     const notifications = yield* connection.driver.listen(schema)
     yield* connection.driver.query(connection.tag + registerListenerSql(quoted(schema)))
     watchers.setListening(true)
     hasWarned = false
     const receiveOne = Effect.map(Queue.take(notifications), ({ payload }) => watchers.notify(undefined, payload))
-    return yield* Effect.raceFirst(Effect.forever(receiveOne), listenToChannels(connection, watchers))
+    const receiveAll = Effect.raceFirst(Effect.forever(receiveOne), listenToChannels(connection, watchers))
+    // The driver would send `UNLISTEN`, and wait 5 seconds for a silent server. So the connection closes first.
+    return yield* Effect.onExit(receiveAll, (exit) => Scope.close(scope, exit))
   })
   const onFailure = Effect.fnUntraced(function* (error: SqlError) {
     const { message } = callFailed(error, false)

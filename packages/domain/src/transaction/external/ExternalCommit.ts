@@ -10,6 +10,7 @@ import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
+import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { AskedId, CommitId, CommitRequest, Outcome, Reply } from "../../core/commits/Commit.ts"
@@ -69,6 +70,9 @@ export class ExternalCommit {
   private readonly ids: ExternalIds
   private prepared: Pick<CommitRequest, "reads" | "ranges" | "writes"> | undefined = undefined
   private result: Exit.Exit<unknown> = Exit.void
+  /** The id of the commit, once that is sent. */
+  private sentId: AskedId | undefined = undefined
+  private isAbandoned = false
   /** Whether the request was not sent, because it writes what a transaction with priority has read. */
   isHeldBack = false
   /** Why the attempt must neither commit nor run again. */
@@ -156,6 +160,14 @@ export class ExternalCommit {
     )
   }
 
+  /** Called when the caller stops waiting. A commit that was not sent never will be. Any other may take effect. */
+  abandon(): void {
+    this.isAbandoned = true
+    if (this.sentId === undefined || this.attempt.isDecided === true) return
+    this.failure = unknownCommit(this.sentId.client, this.sentId.sequence)
+    this.decide(Exit.fail(this.failure))
+  }
+
   private base(): Version {
     const { attempt, engine } = this
     return attempt.version >= 0 ? attempt.version : Math.max(engine.lastVersion, engine.changedVersion, 0)
@@ -164,11 +176,10 @@ export class ExternalCommit {
   /** Accepts the reply. If none arrives, asks the store for the outcome. */
   private settle<E>(id: AskedId | undefined, sent: Effect.Effect<Reply, E>): Effect.Effect<void, E | StoreError> {
     return Effect.gen({ self: this }, function* () {
+      if (this.isAbandoned) return yield* Effect.interrupt
+      this.sentId = id
       const exit = yield* this.awaitResponse(sent)
-      if (Exit.isSuccess(exit)) {
-        this.engine.grace.noteResponse()
-        return yield* this.accept(exit.value)
-      }
+      if (Exit.isSuccess(exit)) return yield* this.accept(exit.value)
       if (id === undefined) return yield* Effect.failCause(exit.cause)
       const outcome = yield* this.outcomeOf(id)
       if (outcome._tag === "Committed") return this.committed(outcome.version)
@@ -188,8 +199,7 @@ export class ExternalCommit {
       const fiber = yield* Effect.forkChild(sent, { startImmediately: true })
       const awaited = yield* Effect.exit(this.restore(Fiber.await(fiber)))
       if (Exit.isSuccess(awaited)) return awaited.value
-      const { grace, options } = this.engine
-      yield* grace.wait(Effect.timeoutOption(Fiber.await(fiber), options.commitGraceMillis / 2), Effect.void)
+      yield* Effect.timeoutOption(Fiber.await(fiber), this.engine.options.commitGraceMillis / 2)
       yield* Fiber.interrupt(fiber)
       return yield* Fiber.await(fiber)
     })
@@ -197,13 +207,9 @@ export class ExternalCommit {
 
   private outcomeOf(id: AskedId): Effect.Effect<Outcome> {
     const asked = Effect.orDie(Effect.retry(this.engine.outcome(id), outcomeBackoffs))
-    const { grace, options } = this.engine
-    const forgotten = Effect.succeed<Outcome>({ _tag: "Forgotten" })
-    const noted = Effect.tap(asked, () => Effect.sync(() => grace.noteResponse()))
-    return Effect.flatMap(Effect.exit(this.restore(Effect.void)), (caller) =>
-      Exit.hasInterrupts(caller)
-        ? grace.wait(noted, forgotten)
-        : Effect.timeoutOrElse(noted, { duration: options.commitGraceMillis, orElse: () => forgotten })
+    return Effect.map(
+      Effect.timeoutOption(asked, this.engine.options.commitGraceMillis),
+      Option.getOrElse((): Outcome => ({ _tag: "Forgotten" }))
     )
   }
 
@@ -226,6 +232,7 @@ export class ExternalCommit {
     const { attempt, engine } = this
     attempt.transaction.committedAt = version
     this.decide(this.result)
+    engine.grace.noteResponse()
     engine.stats.commits++
     engine.metrics.counted()
     this.notice(version)

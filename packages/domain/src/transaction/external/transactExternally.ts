@@ -6,7 +6,7 @@
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import type * as Fiber from "effect/Fiber"
+import * as Fiber from "effect/Fiber"
 import { invalidInput } from "../../backend/errors.ts"
 import { StoreError } from "../../backend/StoreError.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
@@ -29,7 +29,7 @@ export const transactExternally = (
     let last: ExternalCommit | undefined
     const body = Effect.withFiber((fiber) => {
       const commit = (last = new ExternalCommit(attemptOf(fiber)!, restore))
-      return Effect.catchCause(attempt(commit), (cause) =>
+      return Effect.catchCause(detached(attempt(commit), commit), (cause) =>
         commit.failure === undefined
           ? Effect.andThen(awaitPriority(commit), Effect.failCause(cause))
           : Effect.fail(commit.failure)
@@ -44,6 +44,22 @@ export const transactExternally = (
       return Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause) ? Effect.fail(last.failure) : Effect.void
     })
   })
+
+/**
+ * Nothing can interrupt `BEGIN`, `COMMIT` or `ROLLBACK`, and the connection must stay reserved until they end. So an
+ * attempt has a fiber of its own, for which an interrupted caller waits only for the grace period.
+ */
+const detached = <A, E, R>(attempt: Effect.Effect<A, E, R>, commit: ExternalCommit): Effect.Effect<A, E, R> =>
+  Effect.uninterruptibleMask((restore) =>
+    Effect.flatMap(Effect.forkDetach(restore(attempt), { startImmediately: true }), (fiber) => {
+      const leave = () =>
+        commit.attempt.engine.grace.wait(
+          Fiber.interrupt(fiber),
+          Effect.sync(() => commit.abandon())
+        )
+      return Effect.flatten(Effect.onInterrupt(restore(Fiber.await(fiber)), leave))
+    })
+  )
 
 const awaitPriority = (commit: ExternalCommit): Effect.Effect<void> => {
   const { engine, journal, transaction } = commit.attempt
