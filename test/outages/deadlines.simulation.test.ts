@@ -68,9 +68,7 @@ describe.each(["locally", "over RPC"])("%s", (way) => {
         const fiber = yield* stage.outage(fault, Effect.tap(process.fork(Effect.flip(request)), Effect.sleep(5_500)))
         expect(fiber.pollUnsafe()).toMatchObject({ value: { reason: { _tag: "LockTimeout" } } })
         yield* Effect.sleep("4 seconds")
-        expect(
-          yield* other.run(Effect.all([shop.locks.status, shop.tools.semaphore("one", { permits: 1 }).status]))
-        ).toEqual([[], []])
+        expect(yield* other.run(Effect.all([shop.locks.status, Coordination.requests]))).toEqual([[], []])
         yield* process.run(request)
       }
     })

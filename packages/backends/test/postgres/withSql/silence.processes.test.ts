@@ -1,6 +1,6 @@
 /** `PostgresTx.transact` ends by itself if its connection falls silent at any statement that it sends. */
 import { assert, it } from "@effect/vitest"
-import { Deferred, Effect, Fiber, Layer, Option, Scope, Stream } from "effect"
+import { Deferred, Effect, Fiber, Layer, Option, Stream } from "effect"
 import { TestClock } from "effect/testing"
 import { Backend, Store, Tx } from "@weft/domain"
 import { inTime } from "../../../src/internal/postgres/withSql/inTime.ts"
@@ -75,13 +75,9 @@ onPostgres("PostgresTx on a connection that falls silent", (on) => {
     it.live(`keeps its timeout at ${statement}, however patient the store is`, () =>
       Effect.gen(function* () {
         const place = placeAt(on.url())
-        const client = yield* Effect.scope.pipe(Effect.flatMap(Scope.fork))
         const proxy = yield* startProxy(place.url)
         const store = storeLayer({ ...place, patienceMillis: 3_600_000 }, { commitGraceMillis: 20 })
-        const context = yield* Layer.buildWithScope(
-          Layer.merge(store, clientLayer(proxy.url, { prepare: false })),
-          client
-        )
+        const context = yield* Layer.build(Layer.merge(store, clientLayer(proxy.url, { prepare: false })))
         const { write } = yield* Effect.provide(makeTable(place), context)
         proxy.silenceAt(statement)
         const limited = PostgresTx.transact(Tx.transact(write("late")), { timeout: 500 })

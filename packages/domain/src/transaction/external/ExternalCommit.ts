@@ -73,6 +73,8 @@ export class ExternalCommit {
   /** The id of the commit, once that is sent. */
   private sentId: AskedId | undefined = undefined
   private isAbandoned = false
+  /** Runs after `abandon`. It may close the connection of the external transaction. */
+  onAbandon: Effect.Effect<void> = Effect.void
   /** Whether the request was not sent, because it writes what a transaction with priority has read. */
   isHeldBack = false
   /** Why the attempt must neither commit nor run again. */

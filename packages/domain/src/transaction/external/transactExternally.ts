@@ -46,17 +46,17 @@ export const transactExternally = (
   })
 
 /**
- * Nothing can interrupt `BEGIN`, `COMMIT` or `ROLLBACK`, and the connection must stay reserved until they end. So an
- * attempt has a fiber of its own, for which an interrupted caller waits only for the grace period.
+ * Nothing can interrupt `BEGIN`, `COMMIT` or `ROLLBACK`. So an attempt has a fiber of its own, for which an interrupted
+ * caller waits only for the grace period.
  */
 const detached = <A, E, R>(attempt: Effect.Effect<A, E, R>, commit: ExternalCommit): Effect.Effect<A, E, R> =>
   Effect.uninterruptibleMask((restore) =>
     Effect.flatMap(Effect.forkDetach(restore(attempt), { startImmediately: true }), (fiber) => {
-      const leave = () =>
-        commit.attempt.engine.grace.wait(
-          Fiber.interrupt(fiber),
-          Effect.sync(() => commit.abandon())
-        )
+      const abandon = Effect.suspend(() => {
+        commit.abandon()
+        return Effect.forkDetach(commit.onAbandon)
+      })
+      const leave = () => commit.attempt.engine.grace.wait(Fiber.interrupt(fiber), abandon)
       return Effect.flatten(Effect.onInterrupt(restore(Fiber.await(fiber)), leave))
     })
   )

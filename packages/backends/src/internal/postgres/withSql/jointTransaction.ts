@@ -14,6 +14,8 @@ import { Store } from "@weft/domain/Store"
 import * as Tx from "@weft/domain/Tx"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Scope from "effect/Scope"
 import * as Semaphore from "effect/Semaphore"
 import { makeWithTransaction, SqlClient } from "effect/sql/SqlClient"
 import type { SqlError } from "effect/sql/SqlError"
@@ -61,11 +63,16 @@ const runAttempt = (body: AnyEffect, commit: ExternalCommit, client: SqlClient, 
     transactionService: client.transactionService,
     spanAttributes,
     acquireConnection: (restore) =>
-      // The driver was checked.
-      Effect.map(
-        restore(client.reserve),
-        (own) => (joint = new JointConnection(own as DriverConnection, client, commit, store))
-      ),
+      Effect.flatMap(Effect.scope, (parent) => {
+        const scope = Scope.forkUnsafe(parent)
+        // A pool that closes would wait for this connection. The driver closes one that is released in a transaction.
+        commit.onAbandon = Scope.close(scope, Exit.void)
+        // The driver was checked.
+        return Effect.map(
+          restore(Scope.provide(client.reserve, scope)),
+          (own) => (joint = new JointConnection(own as DriverConnection, client, commit, store))
+        )
+      }),
     begin: (_, statement) => store.inTime("BEGIN", joint!.inner.execute(statement ?? "BEGIN", [], undefined)),
     // Errors of the store pass through, although the type allows only `SqlError`.
     commit: () => joint!.attempt.commitBoth() as Effect.Effect<void, SqlError>,
