@@ -214,7 +214,7 @@ describe.each(ways)("each wait and stream, %s", (way) => {
     "silent after commits": { response: "silence", outcome: "silence" }
   }))
     for (const moment of ["first call", "wait", "wake-up", "acknowledgement"])
-      if (isFullScale || way === "locally" || (name === "silent" && moment !== "wait"))
+      if (isFullScale || (name === "silent" ? way !== "on a remote store" : way === "locally" && moment === "wake-up"))
         law(
           `keeps a time limit if the store is ${name} at the ${moment}, and so does closing`,
           function* (stage, { handlers, late, process, produce, start }) {

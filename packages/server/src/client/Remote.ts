@@ -35,7 +35,7 @@ import { ifSameVersion, weftVersion } from "@weft/domain/internal/copies"
 import { CallIds } from "./CallIds.ts"
 import { type Client, make as makeClient, type Route } from "./calls.ts"
 import { type ClientSession, type Connection, makeSessions } from "./ClientSession.ts"
-import type { Headers, Sent } from "./connection.ts"
+import type { Call, Headers, Sent } from "./connection.ts"
 import { copyOf } from "./copyOf.ts"
 import { type DatedCalls, datedCalls } from "./datedCalls.ts"
 import { fixedPayload } from "./fixedPayload.ts"
@@ -257,6 +257,14 @@ const undoing = (
   return { requeue, undoUnknown }
 }
 
+/** An interrupted write that was sent waits for its outcome. Any other is never sent. */
+const finishing =
+  (grace: Client["grace"], wasSent: () => boolean): Call["afterInterrupt"] =>
+  (outcome) => {
+    const noted = Effect.map(outcome, (exit) => Exit.isSuccess(exit) && grace.noteResponse())
+    return wasSent() ? grace.wait(noted, Effect.void) : Effect.void
+  }
+
 /** Returns the function that sends calls with an id, so that they take effect once. */
 const writer = (
   client: Client,
@@ -267,7 +275,6 @@ const writer = (
   outages: Outages
 ) => {
   const { ask, grace } = client
-  const noteIfSuccess = (exit: Exit.Exit<unknown, unknown>) => Exit.isSuccess(exit) && grace.noteResponse()
   const newSeries = () => {
     const ids = new CallIds(connection.randomName)
     return { ids, ...undoing(client, connection, ids, outages) }
@@ -292,8 +299,7 @@ const writer = (
         ? unreadableResult(tag, loss)
         : unknownOutcome(tag, id, loss)
     }
-    const finish = (outcome: Effect.Effect<Exit.Exit<unknown, unknown>>) =>
-      wasSent ? grace.wait(Effect.map(outcome, noteIfSuccess), Effect.void) : Effect.void
+    const finish = finishing(grace, () => wasSent)
     const dated = date(id, isMutation)
     const send = (own: Headers = {}, onMutation?: (sent: SentMutation) => void) => {
       const onSend = ({ headers }: Sent) => {
@@ -319,7 +325,7 @@ const writer = (
     const known =
       mode === "take" ? Effect.catchIf(sent, isUnanswered, (error) => undoUnknown(tag, id, sinceMillis, error)) : sent
     const asked = Effect.onExitPrimitive(known, (exit) => {
-      noteIfSuccess(exit)
+      if (Exit.isSuccess(exit)) grace.noteResponse()
       const isUndelivered =
         Exit.hasInterrupts(exit) ||
         misunderstanding !== undefined ||
