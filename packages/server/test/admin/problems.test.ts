@@ -87,7 +87,7 @@ const nightly = backups.repeat("nightly", "1 day", "all", { maxAttempts: 1 })
 /** One night's work of each kind, under the words by which a problem must name it. */
 const kinds: Record<string, (body: Body) => Any> = {
   'transaction "close"': (body) => Tx.transactWith(body, { label: "close" }),
-  'transaction "function"': (body) => ServerFunction.make("function", served(body))({}),
+  'transaction "function"': (body) => ServerFunction.make("function", { ...served(body), timeout: "1 week" })({}),
   'transaction "query"': (body) => ServerQuery.make("query", served(body))({}),
   'mails, jobs "Digest"': (body) =>
     Effect.andThen(
