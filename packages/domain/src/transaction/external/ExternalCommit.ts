@@ -68,6 +68,11 @@ export class ExternalCommit {
   private readonly ids: ExternalIds
   private prepared: Pick<CommitRequest, "reads" | "ranges" | "writes"> | undefined = undefined
   private result: Exit.Exit<unknown> = Exit.void
+  /** The id of the commit, once that is sent. */
+  private sentId: AskedId | undefined = undefined
+  private isAbandoned = false
+  /** Runs after `abandon`. It may close the connection of the external transaction. */
+  onAbandon: Effect.Effect<void> = Effect.void
   /** Why the attempt must neither commit nor run again. */
   failure: StoreError | undefined = undefined
 
@@ -160,6 +165,14 @@ export class ExternalCommit {
     )
   }
 
+  /** Called when the caller stops waiting. A commit that was not sent never will be. Any other may take effect. */
+  abandon(): void {
+    this.isAbandoned = true
+    if (this.sentId === undefined || this.attempt.isDecided === true) return
+    this.failure = unknownCommit(this.sentId.client, this.sentId.sequence)
+    this.decide(Exit.fail(this.failure))
+  }
+
   private base(): Version {
     const { attempt, engine } = this
     return attempt.version >= 0 ? attempt.version : Math.max(engine.lastVersion, engine.changedVersion, 0)
@@ -168,6 +181,8 @@ export class ExternalCommit {
   /** Accepts the reply. If none arrives, asks the store for the outcome. */
   private settle<E>(id: AskedId | undefined, sent: Effect.Effect<Reply, E>): Effect.Effect<void, E | StoreError> {
     return Effect.gen({ self: this }, function* () {
+      if (this.isAbandoned) return yield* Effect.interrupt
+      this.sentId = id
       const exit = yield* this.awaitResponse(sent)
       if (Exit.isSuccess(exit)) return yield* this.accept(exit.value)
       if (id === undefined) return yield* Effect.failCause(exit.cause)
@@ -182,14 +197,14 @@ export class ExternalCommit {
 
   /**
    * Waits for the response to the commit. If the caller is interrupted, the commit may still take effect. So the wait
-   * goes on, but at most for `commitGraceMillis`.
+   * goes on for half of the grace period. The other half is for the question for its outcome.
    */
   private awaitResponse<E>(sent: Effect.Effect<Reply, E>): Effect.Effect<Exit.Exit<Reply, E>> {
     return Effect.gen({ self: this }, function* () {
       const fiber = yield* Effect.forkChild(sent, { startImmediately: true })
       const awaited = yield* Effect.exit(this.restore(Fiber.await(fiber)))
       if (Exit.isSuccess(awaited)) return awaited.value
-      yield* Effect.timeoutOption(Fiber.await(fiber), this.engine.options.commitGraceMillis)
+      yield* Effect.timeoutOption(Fiber.await(fiber), this.engine.options.commitGraceMillis / 2)
       yield* Fiber.interrupt(fiber)
       return yield* Fiber.await(fiber)
     })
@@ -222,6 +237,7 @@ export class ExternalCommit {
     const { attempt, engine } = this
     attempt.transaction.committedAt = version
     this.decide(this.result)
+    engine.grace.noteResponse()
     engine.stats.commits++
     engine.metrics.counted()
     this.notice(version)

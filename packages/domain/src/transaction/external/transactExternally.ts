@@ -6,9 +6,10 @@
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import type * as Fiber from "effect/Fiber"
+import * as Fiber from "effect/Fiber"
 import { invalidInput } from "../../backend/errors.ts"
 import { StoreError } from "../../backend/StoreError.ts"
+import { engineIn } from "../engine/Engine.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import type { ExternalOptions, TransactOptions } from "../kernel/TransactOptions.ts"
 import { Attempt } from "../run/Attempt.ts"
@@ -29,7 +30,7 @@ export const transactExternally = (
     let last: ExternalCommit | undefined
     const body = Effect.withFiber((fiber) => {
       const commit = (last = new ExternalCommit(attemptOf(fiber)!, restore))
-      return Effect.catchCause(attempt(commit), (cause) =>
+      return Effect.catchCause(detached(attempt(commit), commit), (cause) =>
         commit.failure === undefined ? Effect.failCause(cause) : Effect.fail(commit.failure)
       )
     })
@@ -42,6 +43,22 @@ export const transactExternally = (
       return Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause) ? Effect.fail(last.failure) : Effect.void
     })
   })
+
+/**
+ * Nothing can interrupt `BEGIN`, `COMMIT` or `ROLLBACK`. So an attempt has a fiber of its own, for which an interrupted
+ * caller waits only for the grace period.
+ */
+const detached = <A, E, R>(attempt: Effect.Effect<A, E, R>, commit: ExternalCommit): Effect.Effect<A, E, R> =>
+  Effect.uninterruptibleMask((restore) =>
+    Effect.flatMap(Effect.forkDetach(restore(attempt), { startImmediately: true }), (fiber) => {
+      const abandon = Effect.suspend(() => {
+        commit.abandon()
+        return Effect.forkDetach(commit.onAbandon)
+      })
+      const leave = () => engineIn(commit.attempt).grace.wait(Fiber.interrupt(fiber), abandon)
+      return Effect.flatten(Effect.onInterrupt(restore(Fiber.await(fiber)), leave))
+    })
+  )
 
 /**
  * Begins a branch for a savepoint that the user has made in the external transaction. Fibers of `parent` for which
