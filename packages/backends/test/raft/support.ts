@@ -59,7 +59,7 @@ const spread = (nodes: ReadonlyArray<Backend["Service"]>): Backend["Service"] =>
 }
 
 /** A network that elects the node "a" when all voters have started, instead of after an election timeout. */
-class PromptNetwork extends LocalNetwork {
+export class PromptNetwork extends LocalNetwork {
   private readonly voters: number
   private readonly started = new Map<string, Endpoint>()
 

@@ -42,7 +42,7 @@ export interface TakeRequest<T, A> {
   readonly label: string
   readonly compiled: Compiled
   /** The most tuples to take. Each attempt asks again. */
-  readonly wanted: () => number
+  readonly wanted: (tx: TxView) => number
   /** Takes up to `max` tuples without a claim. */
   readonly byRead: (tx: TxView, max: number) => ReadonlyArray<A>
   /** Whether `byRead` passes over the tuples of other takers. Otherwise it stops at them, and a claim follows. */
@@ -84,7 +84,7 @@ export class TupleClaims<T extends ReadonlyArray<unknown>> {
     const { byRead, compiled, wanted } = request
     return Effect.withFiber((fiber) => {
       const name = keyOfPlainTemplate(compiled)
-      const onlyRead = () => this.#taking(request, (tx) => byRead(tx, wanted()))
+      const onlyRead = () => this.#taking(request, (tx) => byRead(tx, wanted(tx)))
       // Processes that share a file take turns to write, and a second commit would cost a second sync.
       if (name === undefined || shapeOf(fiber, base)?.engine.backend.capabilities.reach !== "network") return onlyRead()
       const claimants = { cells: this.#cells, compiled, templates: this.#templates }
@@ -97,7 +97,7 @@ export class TupleClaims<T extends ReadonlyArray<unknown>> {
       if (known !== undefined) return byClaim(known)
       const unlessContended = this.#taking(request, (tx) => {
         if (tx.hasLostToOtherProcess) return undefined
-        const max = wanted()
+        const max = wanted(tx)
         const taken = byRead(tx, max)
         return taken.length === 0 && request.skipsClaimed !== true && isBusy(tx, claimants, max) ? undefined : taken
       })
@@ -123,7 +123,7 @@ export class TupleClaims<T extends ReadonlyArray<unknown>> {
       const record = { ...makeRecord(session.id, nonce, request.compiled.fields), isClaim: true }
       // It needn't check the session. If that has ended, observers find the cleanup actions as orphans.
       const append = base.operation("claim", (tx) =>
-        Array.from({ length: request.wanted() }, () => cells.appendTicket(tx, ticketsOf(claimants), record))
+        Array.from({ length: request.wanted(tx) }, () => cells.appendTicket(tx, ticketsOf(claimants), record))
       )
       const claim = Effect.flatMap(versionedOf(base.store, `${base.name}.claim`, append), ({ value, version }) => {
         const stamps = value.map((index) => stampBytes(version, index))

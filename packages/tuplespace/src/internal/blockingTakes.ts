@@ -81,8 +81,8 @@ const takeInGroup = <T extends ReadonlyArray<unknown>>(
       restore,
       take: (wanted, found) => {
         let count = 0
-        const countWanted = () => {
-          found((count = wanted()))
+        const countWanted = (tx: TxView) => {
+          found((count = wanted(tx)))
           return count
         }
         const taking = watcher.claims.take({

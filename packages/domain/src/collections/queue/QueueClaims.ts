@@ -52,7 +52,7 @@ type Taking<R> = Effect.Effect<ReadonlyArray<R>, StoreError, any>
 export interface TakeRequest<R> {
   readonly label: string
   /** Returns the most items to take. Each attempt calls it again, because more fibers may be waiting by then. */
-  readonly wanted: () => number
+  readonly wanted: (tx?: TxView) => number
   /** Is told how many items the commit in flight takes at most, and after a claim how many it really took. */
   readonly found?: (count: number) => void
   /** Takes without a claim: reads up to `max` items and removes them. It may wait for items. */
@@ -94,7 +94,7 @@ export class QueueClaims {
       // Claims pay only across a network. Processes that share a file take turns to write and rarely conflict, and the
       // second commit would cost a second sync.
       if (engine?.backend.capabilities.reach !== "network")
-        return this.#base.operation(request.label, (tx) => takeByRead(tx, request, request.wanted()))
+        return this.#base.operation(request.label, (tx) => takeByRead(tx, request, request.wanted(tx)))
       return (this.#claimsLeft.get(engine) ?? 0) > 0
         ? this.#byClaim(engine, request)
         : this.#byRead(engine, request, true)
@@ -104,7 +104,7 @@ export class QueueClaims {
   #byRead<R>(engine: Engine, request: TakeRequest<R>, mayClaim: boolean): Taking<R> {
     let wokenMillis: number | undefined
     const read = this.#base.operation(request.label, (tx) => {
-      const max = request.wanted()
+      const max = request.wanted(tx)
       if (tx.isAfterWait) {
         if (this.#standBackMillis.has(engine)) return "standBack"
         wokenMillis = tx.nowMillis()

@@ -26,6 +26,7 @@ import type { StoreKey, StoreShape } from "../engine/StoreKey.ts"
 import { weftVersion } from "../../backend/copies.ts"
 import { isSameClock } from "../../backend/hostClock.ts"
 import { isTooLarge } from "../../backend/errors.ts"
+import type { TxView } from "./TxView.ts"
 
 /** Number of fibers that one transaction takes for at most. */
 const maxGroupFibers = 1_024
@@ -39,11 +40,11 @@ interface Base {
 /** The collection to take from. */
 export interface Source<A> {
   /**
-   * Runs one transaction that takes up to `wanted()` items, and waits if there is none. Each attempt calls `wanted`
-   * again, and reports to `found` how many items it takes.
+   * Runs one transaction that takes up to `wanted(tx)` items, and waits if there is none. Each attempt calls `wanted`
+   * again, and reports to `found` how many items it takes. Only a take that reads no items may leave out `tx`.
    */
   readonly take: (
-    wanted: () => number,
+    wanted: (tx?: TxView) => number,
     found: (count: number) => void
   ) => Effect.Effect<ReadonlyArray<A>, StoreError, any>
   /** Requeues items for which no fiber waits any more. The caller provides the store. */
@@ -132,12 +133,17 @@ export class GroupTake<A> {
   })
 
   private takeForAll(source: Source<A>): Effect.Effect<ReadonlyArray<A>, StoreError, any> {
-    const wanted = (): number => {
+    let countedIn: TxView | undefined
+    const wanted = (tx?: TxView): number => {
       // A new attempt begins, so the previous attempt has taken nothing. Interrupted fibers need not wait for its
       // items.
       this.taken = 0
       if (this.interrupted.length > 0) queueMicrotask(() => this.taken === 0 && this.notifyInterrupted())
-      return (this.fibers = Math.min(this.maxFibers, 1 + this.waiting.length))
+      // The operation runs again after each fetch. If it counted the fibers that have arrived meanwhile, it would fetch
+      // again for as long as they arrive. So the number never grows within an attempt.
+      const max = tx !== undefined && tx === countedIn ? this.fibers : this.maxFibers
+      countedIn = tx
+      return (this.fibers = Math.min(max, 1 + this.waiting.length))
     }
     this.fibers = 0
     const taking = Effect.catch(

@@ -120,7 +120,7 @@ const sourceOf = <H extends LeasedItem>({
         const byRead = (tx: TxView, count: number) => underSession(tx, () => take(tx, count, session))
         if (claiming === undefined) {
           const takeItems = base.operation(label, (tx) => {
-            const answers = byRead(tx, wanted())
+            const answers = byRead(tx, wanted(tx))
             reportCount(taken.length)
             return answers
           })
