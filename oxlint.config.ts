@@ -188,8 +188,16 @@ const layers = [
     layer("server", [`serve/${folder}/*`], serverBan("serve"), serveBan(folder))
   ),
   // These three allow only each other, so the client can't load the server through a third module either.
-  layer("server", ["protocol/**"], { regex: "^\\.\\./", message: "protocol/ must import neither client nor server." }),
-  layer("server", ["client/**"], { regex: `^\\.\\./${noneOf(["protocol/"])}`, message: clientOnly }),
+  ...["**", "*/*"].flatMap((files, depth) => {
+    const outside = `^(\\.\\./){${depth + 1}}`
+    return [
+      layer("server", [`protocol/${files}`], {
+        regex: outside,
+        message: "protocol/ must import neither client nor server."
+      }),
+      layer("server", [`client/${files}`], { regex: outside + noneOf(["protocol/"]), message: clientOnly })
+    ]
+  }),
   layer("server", ["RemoteStore.ts"], { regex: `^\\./${noneOf(["client/", "protocol/"])}`, message: clientOnly }),
   ...[...stores, "shared"].map((store) => {
     const others = stores.filter((other) => other !== store)
