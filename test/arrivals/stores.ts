@@ -29,20 +29,34 @@ export interface Way {
   readonly roundTripMillis: number
   /** The process has no store, only the handles of a typed client. */
   readonly isTyped?: true
+  /** Only these rows run, except at full size. Default: all. */
+  readonly rows?: ReadonlyArray<string>
   /** Makes a store. The result opens a process. */
   readonly start: (sim: Sim, random: Prng) => Opening<Opening<Process>>
 }
 
+const withCache = (random: Prng) => {
+  const store = MemoryBackend.make()
+  const openProcess = farStore({ ...store, capabilities: FarStore.remote(store).capabilities })
+  return openProcess({ hasCache: true, millis: () => 0.9 + random.unit() / 5 })
+}
+
+/** The server reaches its own store as a client of Redis does. */
 const onServer = <S, X>(client: Layer.Layer<S, X, Protocol>): Way["start"] =>
   Effect.fnUntraced(function* (sim, random) {
     const world = new World(sim, random, yield* Effect.context())
     const network = new Network(world, { delay: 0, loss: 0 })
     const server = Layer.provide(
       StoreServer.layerWith<{}>(handles, { token: Redacted.make(tokenOf("client")), rawStore: true }),
-      Layer.succeed(Backend, FarStore.remote(MemoryBackend.make()))
+      Layer.succeed(Backend, (yield* withCache(random)).engine.backend)
     )
     yield* Effect.provideService(open(server), OpenPort, () => network.listen(world.addHost("server")))
-    return open(Layer.provide(client, layerConnection(network, world.addHost("client"), ["server"], () => {})))
+    return open(
+      Layer.provide(
+        client,
+        layerConnection(network, world.addHost("client"), ["server"], () => {})
+      )
+    )
   })
 
 /** Raft's ticks come from a real timer, which must never fire here. */
@@ -51,7 +65,8 @@ const neverMillis = 3_600_000
 const onRaft: Way["start"] = Effect.fnUntraced(function* (sim) {
   const network = new PromptNetwork(3)
   const transport: Transport = {
-    open: (endpoint) => network.open({ ...endpoint, receive: (message) => sim.after(1, () => endpoint.receive(message)) })
+    open: (endpoint) =>
+      network.open({ ...endpoint, receive: (message) => sim.after(1, () => endpoint.receive(message)) })
   }
   const nodes = yield* RaftBackend.makeCluster(["a", "b", "c"], () => ({ transport, tickMillis: neverMillis }))
   let opened = 0
@@ -62,20 +77,28 @@ const onRaft: Way["start"] = Effect.fnUntraced(function* (sim) {
   })
 })
 
+const basicRows = ["map.get", "map.set", "queue.take"]
+
 export const ways: Readonly<Record<string, Way>> = {
   "without a cache": {
+    rows: ["queue.take", "queue.offer with a capacity"],
     roundTripMillis: 2,
     start: () => Effect.sync(() => FarStore.openProcess(FarStore.remote(MemoryBackend.make())))
   },
   "with a read cache and a batcher": {
     roundTripMillis: 2,
-    start: (_, random) => {
-      const server = MemoryBackend.make()
-      const openProcess = farStore({ ...server, capabilities: FarStore.remote(server).capabilities })
-      return Effect.succeed(openProcess({ hasCache: true, millis: () => 0.9 + random.unit() / 5 }))
-    }
+    start: (_, random) => Effect.succeed(withCache(random))
   },
-  "on the store of a server": { roundTripMillis: 6, start: onServer(Store.layer(RemoteBackend.layer())) },
-  "by typed clients": { roundTripMillis: 6, isTyped: true, start: onServer(Collections.layerRemote<{}>(handles)) },
-  "on Raft": { roundTripMillis: 4, start: onRaft }
+  "on the store of a server": {
+    rows: basicRows,
+    roundTripMillis: 6,
+    start: onServer(Store.layer(RemoteBackend.layer()))
+  },
+  "by typed clients": {
+    rows: basicRows,
+    roundTripMillis: 6,
+    isTyped: true,
+    start: onServer(Collections.layerRemote<{}>(handles))
+  },
+  "on Raft": { rows: basicRows, roundTripMillis: 4, start: onRaft }
 }

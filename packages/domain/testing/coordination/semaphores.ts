@@ -25,6 +25,19 @@ export const semaphoreTests = ({ awaitLock, requestLock, settle, test }: Helpers
       assert.strictEqual(yield* five.available, 5)
     }))
 
+  test("a release admits all next requests that fit, each by its own permits, and none behind them", ({ semaphore }) =>
+    Effect.gen(function* () {
+      const [six, four] = [semaphore("a", { permits: 6 }), semaphore("a", { permits: 4 })]
+      const all = yield* requestLock(six.take(6))
+      yield* awaitLock(all)
+      const fitting = yield* Effect.forEach([six.take(1), six.take(2), six.take(1)], (lock) => requestLock(lock))
+      const behind = yield* Effect.forEach([four.take(1), six.take(1)], (lock) => requestLock(lock))
+      yield* all.end
+      for (const request of fitting) yield* awaitLock(request)
+      assert.strictEqual(yield* six.available, 2)
+      for (const request of [...fitting, ...behind]) yield* Effect.andThen(awaitLock(request), request.end)
+    }))
+
   test("each grant of a permit has a higher token than the one before", ({ semaphore }) =>
     Effect.gen(function* () {
       const one = semaphore("a", { permits: 1 })

@@ -1,5 +1,5 @@
 /** A server with more work than it can do, in simulated time. The store does 50 things a second. */
-import { Clock, Context, Effect, Fiber, Layer, Logger, Metric, Schema, type Scope } from "effect"
+import { Clock, Context, Effect, Fiber, Layer, Logger, Metric, Random, Schema, type Scope } from "effect"
 import * as Headers from "effect/http/Headers"
 import { ServerClient } from "effect/rpc/Rpc"
 import { describe, expect, it } from "vitest"
@@ -45,7 +45,7 @@ const makeDevice = (sim: Sim.Sim) => {
   return { occupy, work: (things: number) => (things === 0 ? Effect.void : occupy((things * 1000) / capacity)) }
 }
 
-/** Sends calls in ten waves a second, whatever their results. */
+/** Sends calls at random times (Poisson arrivals), whatever their results. */
 const offer = Effect.fnUntraced(function* (call: Call, perSecond: number, seconds: number) {
   const accepted: Array<number> = []
   const millis: Array<number> = []
@@ -58,9 +58,9 @@ const offer = Effect.fnUntraced(function* (call: Call, perSecond: number, second
     millis.push((yield* Clock.currentTimeMillis) - start)
   })
   const fibers = []
-  for (let wave = 1; wave <= seconds * 10; wave++) {
-    while (fibers.length < (wave * perSecond) / 10) fibers.push(yield* Effect.forkChild(timed(fibers.length)))
-    yield* Effect.sleep(100)
+  while (fibers.length < seconds * perSecond) {
+    fibers.push(yield* Effect.forkChild(timed(fibers.length)))
+    yield* Effect.sleep((-Math.log(1 - (yield* Random.next)) * 1000) / perSecond)
   }
   yield* Fiber.joinAll(fibers)
   return { accepted, errors, p99: millis.toSorted((a, b) => a - b)[Math.floor(millis.length * 0.99)]! }

@@ -14,6 +14,7 @@
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { toCounter } from "../../core/values/Value.ts"
+import { oncePerAttempt } from "../../transaction/run/oncePerAttempt.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 
 /** Most counters that the free capacity is split over. */
@@ -30,6 +31,7 @@ export class ShardedCapacity {
   readonly #shards: number
   #reservations = 0
   #releases = 0
+  readonly #firstShard = oncePerAttempt(() => this.#reservations++ % this.#shards)
 
   /** The keys of the counters begin with `prefix`. */
   constructor(prefix: Key, max: number = Number.POSITIVE_INFINITY) {
@@ -54,15 +56,15 @@ export class ShardedCapacity {
   }
 
   /**
-   * Counts up to `wanted` new items, as far as the limit allows. Returns how many. Starts at a different shard each time,
-   * to spread conflicts, and reads shards until it has found enough.
+   * Counts up to `wanted` new items, as far as the limit allows. Returns how many. Each attempt starts at another
+   * shard, to spread conflicts, and reads shards until it has found enough.
    */
   reserve(tx: TxView, wanted: number): number {
     if (!this.isBounded || wanted === 0) {
       this.reserveBeyondLimit(tx, wanted)
       return wanted
     }
-    const first = this.#reservations++ % this.#shards
+    const first = this.#firstShard(tx)
     tx.prefetch([this.#total, this.#keys[first]!], [])
     if (tx.counter(this.#total) !== this.max) return this.#reserveAndSplit(tx, wanted)
     let missing = wanted
@@ -104,17 +106,18 @@ export class ShardedCapacity {
 
   /** Counts fewer items. Reads nothing. */
   release(tx: TxView, count = 1): void {
-    if (count > 0) tx.add(this.isBounded ? this.#nextToRelease() : this.#total, this.isBounded ? count : -count)
+    if (count > 0)
+      tx.add(this.isBounded ? this.#keys[this.#releaseShard(tx)]! : this.#total, this.isBounded ? count : -count)
   }
 
   /**
    * Returns the shard that gets the capacity of a removed item. A write to a shard conflicts with the offers that read
-   * it. So several items in a row go to the same shard, and a take of several items disturbs few offers.
+   * it. So all items of an attempt go to the same shard, and so do those of several attempts in a row.
    */
-  #nextToRelease(): Key {
+  readonly #releaseShard = oncePerAttempt(() => {
     const run = Math.ceil(this.max / maxShards ** 2)
-    return this.#keys[Math.floor(this.#releases++ / run) % this.#shards]!
-  }
+    return Math.floor(this.#releases++ / run) % this.#shards
+  })
 
   /** Counts `count` items from now on, however many there were. Reads nothing. */
   reset(tx: TxView, count: number): void {

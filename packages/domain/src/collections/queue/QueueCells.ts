@@ -34,6 +34,9 @@ const numberLength = 9
  */
 const maxDueItems = 256
 
+/** A take reads the delayed items up to the next multiple of this time, in milliseconds. */
+const dueStepMillis = 50
+
 /** Most items at the front of each section that an eviction looks at. */
 export const maxEvictedItems = 256
 
@@ -266,7 +269,7 @@ export class QueueCells {
    */
   findAvailable(tx: TxView, max: number, read: (range: Range) => ReadonlyArray<Item>): ReadonlyArray<Item> {
     const isOrdered = this.#first !== undefined
-    const due = read({ start: this.delayed, end: this.dueEnd(tx), limit: isOrdered ? Math.max(max, maxDueItems) : max })
+    const due = this.#findDue(tx, isOrdered ? Math.max(max, maxDueItems) : max, read)
     const rest = isOrdered ? max : max - due.length
     const ready = rest > 0 ? read({ start: this.items, end: this.itemsEnd, limit: rest }) : []
     if (due.length === 0) return ready
@@ -275,6 +278,18 @@ export class QueueCells {
     const withKeys = all.map((item) => ({ item, sortKey: this.availableKey(this.keySuffix(item.key)) }))
     withKeys.sort((a, b) => (a.sortKey < b.sortKey ? -1 : 1))
     return withKeys.slice(0, max).map(({ item }) => item)
+  }
+
+  /**
+   * Returns the first delayed items that are due. A range that ends now is in no cache, so each take would need a round
+   * trip for it. So this reads a little further, to an end that stays the same for `dueStepMillis`.
+   */
+  #findDue(tx: TxView, limit: number, read: (range: Range) => ReadonlyArray<Item>): ReadonlyArray<Item> {
+    const endMillis = (Math.floor(tx.nowMillis() / dueStepMillis) + 1) * dueStepMillis
+    const found = read({ start: this.delayed, end: this.delayed + encodePart(endMillis), limit })
+    if (found.length === 0) return found
+    const end = this.dueEnd(tx)
+    return found.filter(({ key }) => key < end)
   }
 
   /** End of the range of delayed items that are due now. */

@@ -95,10 +95,12 @@ export class QueueClaims {
       // second commit would cost a second sync.
       if (engine?.backend.capabilities.reach !== "network")
         return this.#base.operation(request.label, (tx) => takeByRead(tx, request, request.wanted(tx)))
-      return (this.#claimsLeft.get(engine) ?? 0) > 0
-        ? this.#byClaim(engine, request)
-        : this.#byRead(engine, request, true)
+      return this.#isClaiming(engine) ? this.#byClaim(engine, request) : this.#byRead(engine, request, true)
     })
+  }
+
+  #isClaiming(engine: Engine): boolean {
+    return (this.#claimsLeft.get(engine) ?? 0) > 0
   }
 
   #byRead<R>(engine: Engine, request: TakeRequest<R>, mayClaim: boolean): Taking<R> {
@@ -114,6 +116,9 @@ export class QueueClaims {
         this.#standBackMillis.set(engine, Math.min(2 * (tx.nowMillis() - wokenMillis), maxStandBackMillis))
         wokenMillis = undefined
       }
+      // Other takes of this process may have begun to claim meanwhile, and a read would lose to each of these claims.
+      // Takes of several items go on reading, because many of their claims would find the queue empty.
+      if (mayClaim && max === 1 && this.#isClaiming(engine)) return "claim"
       // A claim is only for a queue that has all `max` items. A take that finds fewer has read to the end of the queue.
       // Its conflict may then have been with an offer, not with another consumer.
       const isContended =

@@ -3,8 +3,9 @@
  * compatible. A semaphore is such a lock with one mode.
  *
  * A request is one commit, which also grants it if the queue is empty. Otherwise a second commit grants it once all
- * earlier requests are granted and its compatibility function agrees. Each waiter watches the request before it. The
- * first waiter watches the holders. Nothing polls. A release is one commit and wakes at most two waiters.
+ * earlier requests are granted and its compatibility function agrees. That commit also grants the next requests that
+ * fit. Each waiter watches the request before it. The first waiter watches the holders. Nothing polls. A release is one
+ * commit and wakes at most two waiters.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -44,10 +45,12 @@ type Failure = Lock.LockError | StoreError
 class HeldModeRequest<Id> extends HeldRecord<Id> {
   static readonly is = typeId(this, "HeldModeRequest")
   readonly queue: modeOps.LockQueue
+  private readonly grantsFollowers: boolean
 
-  constructor(queue: modeOps.LockQueue, held: HeldRecordOptions<Id>) {
+  constructor(queue: modeOps.LockQueue, grantsFollowers: boolean, held: HeldRecordOptions<Id>) {
     super(held, Cells.modesRecordPrefix(held.session.id))
     this.queue = queue
+    this.grantsFollowers = grantsFollowers
   }
 
   protected deleteRecord(tx: TxView): void {
@@ -77,7 +80,7 @@ class HeldModeRequest<Id> extends HeldRecord<Id> {
   private tryGrant(waits: boolean): Effect.Effect<"granted" | "wait" | { readonly behind: Key }, Failure, Id> {
     const { queue, recordKey, store, label } = this
     const tryOnce = versioned(store, `${label}.grant`, (tx) => {
-      const found = modeOps.grant(tx, queue, recordKey)
+      const found = modeOps.grant(tx, queue, recordKey, this.grantsFollowers)
       if (found === "wait" && waits) throw retry
       return found
     })
@@ -229,9 +232,11 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
     return despiteDeadHolders(store, options, requested, () => holders)
   }
 
-  private toHeld({ engine, session }: Requester, stamp: Key, owner: string): HeldModeRequest<Id> {
+  private toHeld({ client, engine, session }: Requester, stamp: Key, owner: string): HeldModeRequest<Id> {
     const { queue, store } = this
-    return new HeldModeRequest(queue, { label: queue.label, store, engine, session, stamp, owner })
+    // The functions of a client's modes may be answers of that client, which must not decide for others.
+    const grantsFollowers = client === undefined || queue.modesOf !== undefined
+    return new HeldModeRequest(queue, grantsFollowers, { label: queue.label, store, engine, session, stamp, owner })
   }
 
   /** Makes a request under this process's session. If it doesn't complete, it is removed. */

@@ -4,15 +4,20 @@
  */
 import * as Cells from "../../core/locks/CoordinationCells.ts"
 import * as KeyDecode from "../../core/keys/KeyDecode.ts"
-import { type Key, prefixEnd } from "../../core/keys/Key.ts"
+import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
+import { stampBytes } from "../../core/keys/KeyCodec.ts"
 import { stampOf } from "../../core/locks/LockCells.ts"
-import { type Modes, tally, reasonNeverGranted } from "../../core/locks/ModeRules.ts"
+import { countGrantable, type Modes, tally, reasonNeverGranted } from "../../core/locks/ModeRules.ts"
 import { type Remove, type Ticket, cleanupOf, cleanupValue } from "../../core/sessions/SessionCells.ts"
 import type { Appended } from "../../locks/internal/requestUnderSession.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import type { NamedStatus } from "../CoordinationTypes.ts"
 import * as lockErrors from "../../locks/internal/lockErrors.ts"
+import { oncePerAttempt } from "../../transaction/run/oncePerAttempt.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
+
+/** Most waiting requests that a grant takes along. */
+const maxFollowers = 256
 
 /** The queue of one lock. */
 export interface LockQueue {
@@ -121,12 +126,13 @@ export const requestIfFree = (
 /**
  * Grants a request if it is next. `behind` is the position of the waiting request before it, which the caller then
  * watches, so only the first waiter reads the holders. "wait" means that it is first, but incompatible with the
- * holders.
+ * holders. `withFollowers` also grants the next requests that fit.
  */
 export const grant = (
   tx: TxView,
   queue: LockQueue,
-  recordKey: Key
+  recordKey: Key,
+  withFollowers: boolean
 ): "granted" | "gone" | "wait" | { readonly behind: Key } => {
   const stamp = stampOf(recordKey)
   const own = readRequest(tx, queue, queue.prefix + stamp)
@@ -134,9 +140,43 @@ export const grant = (
   if (own.granted) return "granted"
   const [last] = tx.range({ start: queue.prefix, end: queue.prefix + stamp, limit: 1, reverse: true })
   if (last !== undefined && !checkDefinition(queue, Cells.fromValue(last.value)).granted) return { behind: last.key }
-  if (!isCompatible(queue, own, readRequests(tx, queue, stamp))) return "wait"
+  const holders = readRequests(tx, queue, stamp)
+  if (!isCompatible(queue, own, holders)) return "wait"
+  if (withFollowers) grantFollowers(tx, queue, [...holders, { ...own, stamp }])
   tx.set(queue.prefix + stamp, Cells.toValue({ ...own, granted: true }))
   return "granted"
+}
+
+/** Adds the function of its mode to a request, as the process that made the request defines it. */
+const withRule = <R extends Cells.StoredModeRequest>(queue: LockQueue, request: R) => {
+  const modes = request.definition === queue.definition ? queue.modes : queue.modesOf?.(request.definition)
+  return { ...request, compatible: modes?.[request.mode] ?? (() => false) }
+}
+
+const versionOfAttempt = oncePerAttempt((tx) => tx.snapshotVersion)
+
+/**
+ * Grants the requests behind the last holder, as far as they fit. If each needed a commit after that of the one before
+ * it, a semaphore would admit one request in five round trips, however many permits are free.
+ *
+ * A read to the end of the queue would conflict with each new request. So it ends before the requests that are newer than
+ * the attempt.
+ */
+const grantFollowers = (tx: TxView, queue: LockQueue, holders: ReadonlyArray<StoredRequest>): void => {
+  const last = holders.at(-1)!
+  // This guesses that the next requests are like the last one. So a lock that is full reads nothing more.
+  const limit = countGrantable(holders, new Array(maxFollowers).fill(withRule(queue, last)))
+  const cells = tx.range({
+    start: successor(queue.prefix + last.stamp),
+    end: queue.prefix + stampBytes(versionOfAttempt(tx) + 1, 0),
+    limit
+  })
+  const next = cells.map(({ value }) => Cells.fromValue<Cells.StoredModeRequest>(value))
+  const count = countGrantable(
+    holders,
+    next.map((request) => withRule(queue, request))
+  )
+  for (let i = 0; i < count; i++) tx.set(cells[i]!.key, Cells.toValue({ ...next[i]!, granted: true }))
 }
 
 /** Returns whether a request still waits. Adds it to the read set. */
@@ -145,10 +185,7 @@ export const waits = (tx: TxView, queue: LockQueue, key: Key): boolean => readRe
 /** Returns why a nested request can never be granted, or `undefined` if it can. */
 export const whyNeverGranted = (tx: TxView, queue: LockQueue, stamp: Key): ReturnType<typeof reasonNeverGranted> =>
   reasonNeverGranted(
-    readRequests(tx, queue).map((request) => {
-      const modes = request.definition === queue.definition ? queue.modes : queue.modesOf!(request.definition)
-      return { ...request, id: request.stamp, compatible: modes[request.mode]! }
-    }),
+    readRequests(tx, queue).map((request) => ({ ...withRule(queue, request), id: request.stamp })),
     stamp
   )
 

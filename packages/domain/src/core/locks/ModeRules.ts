@@ -35,6 +35,8 @@ export interface QueuedRequest<Id> {
   readonly holding: ReadonlyArray<Id>
 }
 
+type Candidate = Pick<QueuedRequest<unknown>, "mode" | "weight" | "compatible">
+
 /** Counts what is held. */
 class Tally implements Holds {
   private readonly counts = new Map<string, number>()
@@ -56,6 +58,23 @@ export const tally = (holders: Iterable<{ readonly mode: string; readonly weight
   const holds = new Tally()
   for (const { mode, weight } of holders) holds.add(mode, weight)
   return holds
+}
+
+/**
+ * Returns how many of the `next` requests can be granted one after the other. It stops at a function that throws, so
+ * that only its own request fails.
+ */
+export const countGrantable = (
+  holders: ReadonlyArray<Omit<Candidate, "compatible">>,
+  next: ReadonlyArray<Candidate>
+): number => {
+  const holds = new Tally()
+  for (const { mode, weight } of holders) holds.add(mode, weight)
+  for (const request of next) {
+    if (!isCompatible(request, holds)) break
+    holds.add(request.mode, request.weight)
+  }
+  return holds.total - holders.length
 }
 
 /**
@@ -104,7 +123,7 @@ const grantInOrder = <Id>(queue: ReadonlyArray<QueuedRequest<Id>>): ReadonlyArra
   })
 }
 
-const isCompatible = ({ compatible, weight }: QueuedRequest<unknown>, holds: Holds): boolean => {
+const isCompatible = ({ compatible, weight }: Candidate, holds: Holds): boolean => {
   try {
     return compatible(holds, weight)
   } catch {

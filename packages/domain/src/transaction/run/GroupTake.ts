@@ -2,7 +2,7 @@
  * Lets fibers of one process that take items from the same collection share commits. On their own, they would all read
  * the same first item, and need a commit each. Instead the *first* fiber takes one item for each fiber that waits, in
  * one transaction. The fibers get their items in the order of their arrival. Then the next waiting fiber becomes the
- * first.
+ * first. A fiber that arrives during an attempt waits for the next one.
  *
  * Measured in simulated time, with a store that is 1 ms away: 64 takers in one process make 44 calls to the store.
  * Without group takes they make 854 calls, in a fifth less time.
@@ -26,6 +26,7 @@ import type { StoreKey, StoreShape } from "../engine/StoreKey.ts"
 import { weftVersion } from "../../backend/copies.ts"
 import { isSameClock } from "../../backend/hostClock.ts"
 import { isTooLarge } from "../../backend/errors.ts"
+import { oncePerAttempt } from "./oncePerAttempt.ts"
 import type { TxView } from "./TxView.ts"
 
 /** Number of fibers that one transaction takes for at most. */
@@ -133,17 +134,17 @@ export class GroupTake<A> {
   })
 
   private takeForAll(source: Source<A>): Effect.Effect<ReadonlyArray<A>, StoreError, any> {
-    let countedIn: TxView | undefined
+    const present = () => Math.min(this.maxFibers, 1 + this.waiting.length)
+    // An attempt that has found too few items has read to the end of the collection, and so conflicts with each new
+    // item. Its retry asks only for as many as it has found.
+    const atStart = oncePerAttempt(() => (this.taken > 0 ? this.taken : present()))
     const wanted = (tx?: TxView): number => {
+      this.fibers = tx === undefined ? present() : Math.min(atStart(tx), present())
       // A new attempt begins, so the previous attempt has taken nothing. Interrupted fibers need not wait for its
       // items.
       this.taken = 0
       if (this.interrupted.length > 0) queueMicrotask(() => this.taken === 0 && this.notifyInterrupted())
-      // The operation runs again after each fetch. If it counted the fibers that have arrived meanwhile, it would fetch
-      // again for as long as they arrive. So the number never grows within an attempt.
-      const max = tx !== undefined && tx === countedIn ? this.fibers : this.maxFibers
-      countedIn = tx
-      return (this.fibers = Math.min(max, 1 + this.waiting.length))
+      return this.fibers
     }
     this.fibers = 0
     const taking = Effect.catch(

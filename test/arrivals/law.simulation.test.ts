@@ -1,0 +1,34 @@
+/**
+ * Callers that keep arriving don't delay each other. A caller in a loop waits for its last call, so loops hide a
+ * mechanism that waits for a pause, or that serves one caller after the other. Here its backlog would grow.
+ */
+import { describe, expect, it } from "vitest"
+import { chooseSeed } from "@weft/domain/testing/Prng"
+import { isFullScale } from "@weft/domain/testing/scale"
+import { type Load, measure } from "./measure.ts"
+import { ways } from "./stores.ts"
+import { table } from "./table.ts"
+
+const seed = chooseSeed()
+
+/** The calls of each load arrive for at least 60 round trips. */
+const loads: ReadonlyArray<Load> = [
+  { processes: 1, callsPerRoundTrip: 0.25, calls: 15 },
+  { processes: 1, callsPerRoundTrip: 4, calls: 240 },
+  { processes: 3, callsPerRoundTrip: 1.5, calls: 90 }
+]
+
+for (const [where, way] of Object.entries(ways))
+  describe(where, () => {
+    for (const [name, row] of Object.entries(table)) {
+      if ((way.isTyped && row.isLocal) || (!isFullScale && way.rows?.includes(name) === false)) continue
+      const { maxProcesses = Infinity, maxRoundTrips = 20 } = row
+      it(`${name}: the p90 is at most ${maxRoundTrips} round trips`, async () => {
+        for (const load of loads.filter(({ processes }) => processes <= maxProcesses)) {
+          const sorted = (await measure(way, row, load, seed)).toSorted((a, b) => a - b)
+          const p90 = sorted[Math.floor(0.9 * sorted.length)]
+          expect(p90, `${JSON.stringify(load)}. Replay: WEFT_SEED=${seed}`).toBeLessThanOrEqual(maxRoundTrips)
+        }
+      })
+    }
+  })
