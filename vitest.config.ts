@@ -1,15 +1,15 @@
 import { availableParallelism } from "node:os"
 import { join } from "node:path"
 import { defineConfig } from "vitest/config"
+import { LongestFirst } from "./scripts/tests/LongestFirst.ts"
 import { NotRunReporter } from "./scripts/tests/notRun.ts"
 import { projects } from "./scripts/tests/projects.ts"
-import { SuitesFirst } from "./scripts/tests/SuitesFirst.ts"
 
 export default defineConfig({
   test: {
     projects: projects.map((test) => ({ test })),
     reporters: ["minimal", new NotRunReporter()],
-    sequence: { sequencer: SuitesFirst },
+    sequence: { sequencer: LongestFirst },
     silent: "passed-only",
     globalSetup: "scripts/tests/temporaryDirectory.ts",
     // Many files wait for disks, servers and leases. With one worker for each core, the cores were idle a quarter of the time.

@@ -1,9 +1,11 @@
 /**
- * Called by `.ci/run [--all] [STEP...]` in an installed clone. A step is `check`, `slow`, or a vitest project. The default
- * is `check quick slow`. The last line is `N passed, N failed`. The exit code is 0 only if nothing failed.
+ * Called by `.ci/run [--all | --search] [STEP...]` in an installed clone. A step is `check`, `slow`, or a vitest project.
+ * The default is `check quick slow`. The last line is `N passed, N failed`. The exit code is 0 only if nothing failed.
  *
- * It makes a short run (`tests/shortRun.ts`), and stops at the first step that fails. `--all` runs every test with a new
- * seed, measures the coverage of the quick ones, and goes on after failures.
+ * - Without a flag, it makes a short run (`tests/shortRun.ts`), and stops at the first step that fails.
+ * - `--all` runs every test with its fixed seed, and with those that have failed (`tests/failedSeeds.ts`). It measures
+ *   the coverage of the quick tests, and the durations of all files.
+ * - `--search` runs every test with a new seed.
  */
 import { randomInt } from "node:crypto"
 import { mkdtempSync, readFileSync, rmSync } from "node:fs"
@@ -11,21 +13,30 @@ import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { parseArgs } from "node:util"
 import { checkRun, count, describeFailures, type Report, slowestFiles, type TestRun } from "./ciCount.ts"
-import { root } from "./files.ts"
+import { pathOf, root } from "./files.ts"
 import { runProgram } from "./programs.ts"
+import { type FailedSeed, failedSeeds } from "./tests/failedSeeds.ts"
+import { roundNumber } from "./tests/shortRun.ts"
 
 /** One fault can make hundreds of tests wait for their time limit. So a short run ends after so many failed tests. */
 const maxFailures = 3
 
-const { positionals, values } = parseArgs({ allowPositionals: true, options: { all: { type: "boolean" } } })
-const isAll = values.all === true
-const steps = positionals.length > 0 ? positionals : ["check", "quick", "slow"]
-const seed = process.env["WEFT_SEED"] ?? String(randomInt(2 ** 30))
-const env = { ...process.env, ...(isAll ? { WEFT_SEED: seed } : { WEFT_SHORT_RUN: "1" }) }
+type Variables = Readonly<Record<string, string>>
 
-const npm = (step: string, args: ReadonlyArray<string>): number => {
+const options = { all: { type: "boolean" }, search: { type: "boolean" } } as const
+const { positionals, values } = parseArgs({ allowPositionals: true, options })
+const mode = values.search ? "search" : values.all ? "all" : "short"
+const steps = positionals.length > 0 ? positionals : [...(mode === "search" ? [] : ["check"]), "quick", "slow"]
+const seed = process.env["WEFT_SEED"] ?? String(randomInt(2 ** 30))
+const { note, variables } = {
+  short: { variables: { WEFT_SHORT_RUN: "1" }, note: `The round of this run: WEFT_ROUND=${roundNumber}` },
+  all: { variables: { WEFT_MEASURE: "1" }, note: "`npm run test:durations` records the durations of this run." },
+  search: { variables: { WEFT_SEED: seed }, note: `The seed of this run: WEFT_SEED=${seed}` }
+}[mode]
+
+const npm = (step: string, args: ReadonlyArray<string>, env: Variables = {}): number => {
   const started = performance.now()
-  const { status } = runProgram("npm", args, { env, stdio: "inherit" })
+  const { status } = runProgram("npm", args, { env: { ...process.env, ...env }, stdio: "inherit" })
   console.log(`── ${step}: exit ${status}, ${((performance.now() - started) / 1000).toFixed(0)} s`)
   return status ?? 1
 }
@@ -40,32 +51,45 @@ const read = (path: string): Report | undefined => {
 
 /** Slow tests print each file that has ended, so that a log shows how far a run has come. */
 const commandOf = (step: string): ReadonlyArray<string> => {
-  if (step === "quick") return ["run", isAll ? "coverage" : "test", "--", "--reporter=minimal"]
+  if (step === "quick") return ["run", mode === "all" ? "coverage" : "test", "--", "--reporter=minimal"]
   if (step === "slow") return ["run", "test:slow", "--", "--reporter=default"]
   return ["exec", "--", "vitest", "run", `--project=${step}`, "--reporter=default"]
 }
 
-const test = (step: string): TestRun => {
+const test = (step: string, command: ReadonlyArray<string>, env: Variables): TestRun => {
   const folder = mkdtempSync(join(tmpdir(), "weft-ci-"))
   const output = join(folder, "vitest.json")
-  const bail = isAll ? [] : [`--bail=${maxFailures}`]
-  const exit = npm(step, [...commandOf(step), ...bail, "--reporter=json", `--outputFile.json=${output}`])
+  // A round may have no file of a project.
+  const short = mode === "short" ? [`--bail=${maxFailures}`, "--passWithNoTests"] : []
+  const reporters = ["--reporter=./scripts/tests/ProgressReporter.ts", "--reporter=json", `--outputFile.json=${output}`]
+  const exit = npm(step, [...command, ...short, ...reporters], env)
   const report = read(output)
   rmSync(folder, { recursive: true, force: true })
   return { exit, report }
 }
 
-const seedLines = isAll ? [`The seed of this run: WEFT_SEED=${seed}`] : []
-for (const line of seedLines) console.log(line)
+/** Runs a file with a seed that has failed. If no test has its pattern any more, that counts as a failure. */
+const replay = ({ env, file, testName = "." }: FailedSeed): TestRun => {
+  const command = ["exec", "--", "vitest", "run", file, `--testNamePattern=${testName}`, "--reporter=minimal"]
+  const { exit, report } = test(`${file} with WEFT_SEED=${env["WEFT_SEED"]}`, command, env)
+  return { exit: report?.numPassedTests === 0 ? 1 : exit, report }
+}
+
+const failedSeedsOf = ({ report }: TestRun): ReadonlyArray<FailedSeed> =>
+  failedSeeds.filter(({ file }) => report?.testResults.some(({ name }) => pathOf(name) === file))
+
+console.log(note)
 const runs: Array<TestRun> = []
 const failures: Array<string> = []
 for (const step of steps) {
-  const run = step === "check" ? checkRun(npm(step, ["run", "check"])) : test(step)
-  runs.push(run)
-  failures.push(...describeFailures(step, run))
-  if (failures.length > 0 && !isAll) break
+  const run = step === "check" ? checkRun(npm(step, ["run", "check"])) : test(step, commandOf(step), variables)
+  for (const each of [run, ...(mode === "all" ? failedSeedsOf(run).map(replay) : [])]) {
+    runs.push(each)
+    failures.push(...describeFailures(step, each))
+  }
+  if (failures.length > 0 && mode === "short") break
 }
-for (const text of [...slowestFiles(runs), ...failures, ...seedLines]) console.log(text.replaceAll(join(root, "/"), ""))
+for (const text of [...slowestFiles(runs), ...failures, note]) console.log(text.replaceAll(join(root, "/"), ""))
 const { failed, passed } = count(runs)
 console.log(`${passed} passed, ${failed} failed`)
 process.exitCode = failed === 0 ? 0 : 1

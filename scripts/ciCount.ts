@@ -67,7 +67,7 @@ export const slowestFiles = (runs: ReadonlyArray<TestRun>): ReadonlyArray<string
 
 const maxReasonLines = 4
 
-const withReason = (what: string, reason = ""): string =>
+export const withReason = (what: string, reason = ""): string =>
   [`FAILED ${what}`, ...reason.split("\n", maxReasonLines).map((line) => `    ${line.slice(0, 300)}`)].join("\n")
 
 /** Names what has failed in a step. A log is often cut to its end, so CI repeats this there. */

@@ -11,6 +11,9 @@ export interface Source {
 
 export const root = fileURLToPath(new URL("..", import.meta.url))
 
+/** Returns the path of a file from the root, with forward slashes. */
+export const pathOf = (absolute: string): string => relative(root, absolute).replaceAll(sep, "/")
+
 const skipped = new Set(["node_modules", "dist", ".git", "results", "coverage", ".cache", ".vitest", "tmp"])
 const text =
   /(?:\.(?:ts|tsx|mts|mjs|js|json|md|yml|yaml|txt|lua|html|css|sh|npmrc|gitignore)|\/run|Dockerfile|LICENSE)$/
@@ -26,5 +29,5 @@ const walk = (directory: string): ReadonlyArray<string> =>
 /** All text files, ordered by path. */
 export const sources = (): ReadonlyArray<Source> =>
   walk(root)
-    .map((path) => ({ path: relative(root, path).replaceAll(sep, "/"), text: readFileSync(path, "utf8") }))
+    .map((path) => ({ path: pathOf(path), text: readFileSync(path, "utf8") }))
     .toSorted((a, b) => (a.path < b.path ? -1 : 1))

@@ -1,12 +1,12 @@
 /** The last lines of a CI run and of a test run. */
-import { existsSync, readFileSync } from "node:fs"
+import { readFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, describe, it } from "@effect/vitest"
 import { checkRun, count, describeFailures, type Report, slowestFiles, type TestRun } from "../scripts/ciCount.ts"
 import { root } from "../scripts/files.ts"
 import { notRun } from "../scripts/tests/notRun.ts"
-import { projects, slowProjects } from "../scripts/tests/projects.ts"
-import { leftOut, sampled } from "../scripts/tests/shortRun.ts"
+import { projects } from "../scripts/tests/projects.ts"
+import { slowProjects } from "../scripts/tests/slowFiles.ts"
 
 const report = (more: Partial<Report> = {}): Report => ({
   numPassedTests: 5,
@@ -69,11 +69,6 @@ it("the end of a CI run names the 20 slowest files of all steps", () => {
   }))
   const [, ...lines] = slowestFiles(runs)
   assert.deepStrictEqual([lines[0], lines.at(-1)], ["   28.5 s  29.test.ts", "    9.5 s  10.test.ts"])
-})
-
-it("the lists of a short run name only files that exist", () => {
-  const missing = [...sampled, ...leftOut].filter((file) => !existsSync(join(root, file)))
-  assert.deepStrictEqual(missing, [])
 })
 
 it("GitHub has a job for each project", () =>

@@ -1,12 +1,14 @@
 name: CI
+run-name: ${{ github.event.schedule == '17 4 * * *' && 'Search with new seeds' || '' }}
 
 on:
   push:
     branches: [main]
   pull_request:
-  # These three run `.ci/run --all`. The caller is release.yaml, for a tag.
+  # These three run `.ci/run --all`. The caller is release.yaml, for a tag. The second schedule runs `--search`.
   schedule:
     - cron: "17 2 * * *"
+    - cron: "17 4 * * *"
   workflow_dispatch:
   workflow_call:
 
@@ -14,7 +16,7 @@ permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event.schedule || github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
 
 jobs:
@@ -31,15 +33,15 @@ jobs:
       image: node:24-bookworm
       options: --init --privileged --shm-size 4g
     env:
-      ALL: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag') && '--all' || '' }}
+      FLAG: ${{ github.event.schedule == '17 4 * * *' && '--search' || (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag') && '--all' || '' }}
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
       # The checks ask git for the files, and the clone belongs to another user than root.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: .ci/run ${{ env.ALL }} ${{ matrix.step }}
-      - if: ${{ !cancelled() && env.ALL != '' && matrix.step == 'quick' }}
+      - run: .ci/run ${{ env.FLAG }} ${{ matrix.step }}
+      - if: ${{ !cancelled() && env.FLAG == '--all' && matrix.step == 'quick' }}
         uses: actions/upload-artifact@v4
         with:
           name: coverage

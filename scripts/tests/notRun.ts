@@ -1,7 +1,7 @@
 /** Ends a run of whole projects with the suites that it skipped or left out, and the commands that run them. */
 import { relative } from "node:path"
 import type { Reporter, TestModule, Vitest } from "vitest/node"
-import { slowProjects } from "./projects.ts"
+import { slowProjects } from "./slowFiles.ts"
 
 declare module "vitest" {
   interface TaskMeta {

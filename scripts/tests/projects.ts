@@ -1,13 +1,10 @@
 /** The vitest projects. `NAME.chaos.test.ts` belongs to `chaos`, and so on. All other test files belong to `quick`. */
-import { isShortRun, leftOut } from "./shortRun.ts"
+import { isShortRun, roundAt, roundNumber } from "./shortRun.ts"
+import { filesEndingIn, slowProjects } from "./slowFiles.ts"
 
-/** The projects that `npm test` leaves out. CONTRIBUTING.md says what they contain. */
-export const slowProjects = ["browser", "ceph", "chaos", "laws", "processes", "simulation"]
-
-const filesEndingIn = (suffix: string): Array<string> =>
-  ["packages/*/test", "apps/*/test", "test"].map((folder) => `${folder}/**/*${suffix}`)
-
-const selection = isShortRun ? { exclude: [...leftOut], setupFiles: "scripts/tests/sample.ts" } : {}
+const selection = isShortRun
+  ? { exclude: [...roundAt(roundNumber).leftOut], setupFiles: "scripts/tests/sample.ts" }
+  : {}
 
 const slow = slowProjects.map((name) => ({ name, include: filesEndingIn(`.${name}.test.ts`), ...selection }))
 

@@ -1,5 +1,7 @@
 /** Runs before each test file of a short run. */
 import { beforeEach } from "vitest"
-import { isInShortRun } from "./shortRun.ts"
+import { roundAt, roundNumber } from "./shortRun.ts"
 
-beforeEach(({ skip, task }) => skip(!isInShortRun(task.file.name, task.name), "only with .ci/run --all"))
+const { hasTest } = roundAt(roundNumber)
+
+beforeEach(({ skip, task }) => skip(!hasTest(task.file.name, task.name), "in another round"))

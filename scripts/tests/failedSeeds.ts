@@ -1,0 +1,17 @@
+/** Seeds with which a test has failed. `.ci/run --all` runs each again, after the usual seed of its file. */
+
+export interface FailedSeed {
+  readonly file: string
+  /** `WEFT_SEED`, and the other variables of the command that replays the failure. */
+  readonly env: Readonly<Record<string, string>>
+  /** A pattern for vitest's `-t`, which saves time. */
+  readonly testName?: string
+}
+
+export const failedSeeds: ReadonlyArray<FailedSeed> = [
+  // The random names of clients gave one seed two histories.
+  {
+    file: "packages/server/test/client/simulation/typedClients.simulation.test.ts",
+    env: { WEFT_SEED: "13", WEFT_HISTORIES: "1" }
+  }
+]
