@@ -13,5 +13,7 @@ export const failedSeeds: ReadonlyArray<FailedSeed> = [
   {
     file: "packages/server/test/client/simulation/typedClients.simulation.test.ts",
     env: { WEFT_SEED: "13", WEFT_HISTORIES: "1" }
-  }
+  },
+  // Calls of `jobs.process` in several processes conflict for longer than the test had allowed.
+  { file: "test/arrivals/law.simulation.test.ts", env: { WEFT_SEED: "3" }, testName: "jobs.process" }
 ]

@@ -32,3 +32,14 @@ for (const [where, way] of Object.entries(ways))
       })
     }
   })
+
+describe("no take starves", () => {
+  const longest = async (name: string, load: Load) =>
+    Math.max(...(await measure(ways["without a cache"]!, table[name]!, load, seed)))
+
+  it(`beside offers to a queue that is nearly empty (WEFT_SEED=${seed})`, async () =>
+    expect(await longest("queue.offer to takers", { processes: 1, callsPerRoundTrip: 2, calls: 800 })).toBeLessThan(30))
+
+  it(`beside the claims of its own process (WEFT_SEED=${seed})`, async () =>
+    expect(await longest("queue.poll", { processes: 3, callsPerRoundTrip: 8, calls: 800 })).toBeLessThan(60))
+})

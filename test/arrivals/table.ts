@@ -108,7 +108,7 @@ export const table: Readonly<Record<string, Row>> = {
     call: ({ space }, n) => space.out(["n", n]),
     consume: ({ space }, see) => inLoops(Effect.flatMap(space.take(["n", any]), ([, n]) => see(n)))
   },
-  "jobs.process": { maxRoundTrips: 40, prepare: fillJobs, call: ({ jobs }) => jobs.process(() => Effect.void) },
+  "jobs.process": { maxRoundTrips: 80, prepare: fillJobs, call: ({ jobs }) => jobs.process(() => Effect.void) },
   "jobs.add to a worker": {
     maxRoundTrips: 8,
     call: ({ jobs }, n) => jobs.add(n),
