@@ -18,9 +18,11 @@ import type { Cell } from "../core/commits/Commit.ts"
 import type { RangeRead } from "../core/commits/Journal.ts"
 import type { Key } from "../core/keys/Key.ts"
 import type { Version } from "../core/commits/Version.ts"
+import { partialReaders } from "../schema/newerValues.ts"
+import { engineIn } from "./engine/Engine.ts"
+import { mayGuess } from "./reads/guesses.ts"
 import type { Attempt } from "./run/Attempt.ts"
 import { deepFreeze } from "../core/values/Sharing.ts"
-import { withLifetime } from "./run/lifetime.ts"
 import { isCurrent, type QueryResult, runQuery, untilOutdated } from "./run/liveQuery.ts"
 import { attemptOf, inAttempt } from "./run/currentAttempt.ts"
 import { transact } from "./run/runTransaction.ts"
@@ -121,7 +123,7 @@ export const make = <A, R, Id = Store>(
       return Effect.tap(isCurrent(asked), (isSame) => (isSame || asked !== computed ? Effect.void : missed.open))
     })
     const age = new CopyAge(confirm, maxAgeMillis, yield* Clock.Clock, yield* Effect.scope)
-    const compute = age.whileReading(Effect.map(runQuery(withLifetime(read), store, { label: "View" }), computedOf))
+    const compute = age.whileReading(Effect.map(runQuery(read, store, { label: "View" }), computedOf))
     let computed: ComputedView<A> = yield* despiteOutages(store, compute)
     let failure: StoreError | undefined
     const ref = yield* SubscriptionRef.make<Viewed<A>>({ value: computed.value, version: computed.version })
@@ -191,16 +193,16 @@ const computedOf = <A>({ attempt, clock, value, version }: QueryResult<A>): Comp
  * Returns whether the attempt uses the copy.
  */
 const useCopy = (attempt: Attempt, computed: ComputedView<unknown>): boolean => {
-  const { engine, journal, transaction } = attempt
-  if (engine.groupCommit === undefined || attempt.parent !== undefined) return false
-  if (computed.attempt.hasPartialReads) return false
-  if (transaction.number > 1 || journal.hasWrites || attempt.fetch !== undefined) return false
-  const { speculativeReads } = engine.groupCommit
+  if (!mayGuess(attempt) || partialReaders.has(computed.attempt)) return false
+  const { journal, snapshot } = attempt
+  if (journal.hasWrites || snapshot.fetch !== undefined) return false
+  const { speculativeReads } = engineIn(attempt).groupCommit!
   if (attempt.version >= 0 && attempt.version !== computed.version) return false
   if (attempt.mustAskTime || attempt.nowMillis() >= computed.untilMillis) return false
   if (computed.cells.some(({ key }) => speculativeReads.isWritten(key, `${key}\0`))) return false
   if (computed.ranges.some(({ end, start }) => speculativeReads.isWritten(start, end))) return false
-  if (attempt.snapshot.state === "empty") attempt.snapshot.advance(computed.version, speculativeReads.position)
+  if (snapshot.state === "empty") snapshot.advance(computed.version, speculativeReads.position)
+  snapshot.hasAssumptions = true
   attempt.wakeAt(computed.untilMillis)
   for (const { cell, key } of computed.cells) journal.addRead(key, cell)
   for (const range of computed.ranges) journal.addRange(range)

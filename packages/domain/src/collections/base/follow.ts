@@ -21,6 +21,7 @@ import type { Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Value } from "../../core/values/Value.ts"
 import { expiryOf } from "../../core/values/ValueMetadata.ts"
+import { scheduleEviction } from "../../due/scheduleEviction.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
 import type { KeyOf } from "../../schema/Key.ts"
 import { type Bounds, rangeOf } from "../../schema/KeyRange.ts"
@@ -34,6 +35,7 @@ import type { Followed } from "./Changes.ts"
 import type { Collection } from "./Collection.ts"
 import { FollowedCopy, type Row, type RowChange } from "./FollowedCopy.ts"
 import { despiteOutages } from "../../transaction/run/patiently.ts"
+import { onlyOutside, waitInstead } from "../../transaction/run/onlyOutside.ts"
 
 /** The most entries or changes that one operation decodes. Between two such operations, new changes can arrive. */
 const decodedAtOnce = 1024
@@ -72,9 +74,12 @@ class Follower<K, V> {
   /** Streams one snapshot and its changes. Ends at a gap in the changes. */
   readonly untilGap: Stream.Stream<Followed<K, V>, StoreError, any> = Stream.unwrap(
     Effect.gen({ self: this }, function* () {
-      const scanned = yield* scanToEnd(this.#engine.patient, this.#span, (entries, at) => this.#decode(entries, at))
+      const { backend, patient } = this.#engine
+      const scanned = yield* scanToEnd(patient, this.#span, storeNow(backend), (entries, at) =>
+        this.#decode(entries, at)
+      )
       if (scanned === undefined) return Stream.empty
-      const { changed, rows, version } = scanned
+      const { changed, nowMillis, rows, version } = scanned
       const capacity = Math.max(minQueuedChanges, rows.length + changed.size)
       const queue = yield* Stream.toQueue(this.#changesAfter(version), { capacity })
       // This comes after the subscription, which must begin while the store still remembers `version`.
@@ -82,7 +87,6 @@ class Follower<K, V> {
       const written = [...changed].flatMap(([key, cell]) => (cell === undefined ? [] : [{ key, cell }]))
       const newRows = yield* this.#decode(written, version)
       const copy = new FollowedCopy<K, V>()
-      const nowMillis = yield* storeNow(this.#engine.backend)
       const snapshot = copy.begin([], version, nowMillis)
       const parts: Array<typeof snapshot> = []
       // In one piece, a million rows would block the process for seconds. A busy store forgets its commits in that time.
@@ -155,7 +159,7 @@ class Follower<K, V> {
     const base = this.#base
     const expiry = expiryOf(stored)
     // The process that wrote the entry may have ended. So this process removes the entry, too, if it has the right.
-    if (expiry !== undefined && base.expiring !== undefined) tx.scheduleEviction(base.expiring, expiry, "foreignWrite")
+    if (expiry !== undefined && base.expiring !== undefined) scheduleEviction(tx, base.expiring, expiry, "foreignWrite")
     const key = tryRead(() => this.#key.decode(at, base.items.length))
     const entry = Result.flatMap(key, (key) =>
       Result.map(base.values.decodePastOrError(tx, stored, at, version), (value) => [key, value] as const)
@@ -233,6 +237,7 @@ export const follow = <K, V>(
 ): Stream.Stream<Followed<K, V>, StoreError, any> =>
   Stream.unwrap(
     Effect.gen(function* () {
+      yield* onlyOutside(`${base.name}.follow`, waitInstead)
       const { engine } = yield* storeIn(base.store)
       // An invalid bound throws a `StoreError`. Inside an operation, that becomes a typed failure of the stream.
       const { end, start } = yield* despiteOutages(

@@ -16,21 +16,16 @@ import * as Workflow from "effect/workflow/Workflow"
 import { StoreError } from "../../backend/StoreError.ts"
 import { isSignal } from "../../transaction/engine/signals.ts"
 import { independently } from "../../transaction/external/strayWrites.ts"
+import type { Ending } from "../../transaction/kernel/Ending.ts"
 import { isPromise, returnedPromise } from "../../transaction/run/promises.ts"
 import { transact } from "../../transaction/run/runTransaction.ts"
 import { Store } from "../../transaction/Store.ts"
 import * as Tx from "../../transaction/Tx.ts"
-import { unknownEffect } from "../../backend/errors.ts"
+import { AfterCommit, checkAfterCommit, clockEntity } from "../../interop/cluster.ts"
 import { refuseRepeat, watchTries } from "./repeatedActivity.ts"
 
 type Storage = MessageStorage.MessageStorage["Service"]
 type Step = Effect.Effect<unknown, unknown>
-
-/** Effect keeps here what it does after the commit of a transaction. */
-const AfterCommit = Context.Reference<Array<Step> | undefined>(
-  "effect/cluster/MessageStorage/TransactionNotifications",
-  { defaultValue: () => undefined }
-)
 
 /** What one run of a handler has saved in the storage. */
 interface Saved {
@@ -41,9 +36,6 @@ interface Saved {
   /** Set if the response is no success. An activity that only suspends has no cause. */
   setback?: { readonly cause: Cause.Cause<unknown> | undefined } | undefined
 }
-
-/** The entity of Effect's workflow engine that keeps durable timers. */
-const clockEntity = "Workflow/-/DurableClock"
 
 const CurrentSaved = Context.Reference<Saved | undefined>("@weft/domain/WeftCluster/Saved", {
   defaultValue: () => undefined
@@ -104,16 +96,14 @@ const attemptOf = Effect.fnUntraced(function* <A, E, R>(handler: Effect.Effect<A
  * After a plain interruption, Effect would store the signal that began the wait as the response. After a defect, Effect
  * leaves the request for the next run of the entity.
  */
-const aroundWait = (wait: Effect.Effect<void, unknown>) =>
-  Effect.catchCauseIf(Effect.interruptible(wait), Cause.hasInterruptsOnly, () =>
-    Effect.die(new Error("A handler was interrupted while it waited for a change. Nothing was written. It runs again"))
-  )
-
-/** If Effect had another key for `AfterCommit`, callers would get responses before their commit. */
-const checkAfterCommit = (storage: Storage): Effect.Effect<void> =>
-  Effect.flatMap(storage.withTransaction(AfterCommit), (steps) =>
-    steps === undefined ? Effect.die(unknownEffect("delay a response until its commit")) : Effect.void
-  )
+const aroundWait = (wait: Effect.Effect<void, unknown>, { _tag }: Ending) =>
+  _tag !== "Wait"
+    ? wait
+    : Effect.catchCauseIf(Effect.interruptible(wait), Cause.hasInterruptsOnly, () =>
+        Effect.die(
+          new Error("A handler was interrupted while it waited for a change. Nothing was written. It runs again")
+        )
+      )
 
 /** Makes a storage whose `withTransaction` runs transactions of the store. */
 export const withTransactions = (encoded: MessageStorage.Encoded, store: Store.Shape) => {
@@ -145,7 +135,7 @@ const transactional = (storage: Storage, store: Store.Shape): Storage => ({
     }),
   withTransaction: <A, E, R>(handler: Effect.Effect<A, E, R>) =>
     AfterCommit.use((outer) => {
-      const committed = transact(attemptOf(handler), Store, { aroundWait, refuse: refuseRepeat }).pipe(
+      const committed = transact(attemptOf(handler), Store, { participant: { aroundWait }, refuse: refuseRepeat }).pipe(
         independently,
         Effect.provideService(Store, store),
         Effect.catchIf(StoreError.is, Effect.die)

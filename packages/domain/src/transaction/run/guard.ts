@@ -1,0 +1,29 @@
+/** Keeps the body of a transaction apart from Effect's shared work, and from transactions of other systems. */
+import * as Context from "effect/Context"
+import { supervise, withGuards } from "../../interop/supervisor.ts"
+import { engineIn } from "../engine/Engine.ts"
+import { writesData } from "../external/strayWrites.ts"
+import type { Guard } from "../kernel/EngineParts.ts"
+import { isInEffectTx, writeInEffectTx } from "../../interop/effectTx.ts"
+import { refuseSharedWork } from "../../interop/sharedWork.ts"
+import { Transaction } from "../Transaction.ts"
+import { withObservedClock } from "./lifetime.ts"
+
+export const guard: Guard = {
+  enter: (attempt) => {
+    const { context, fiber } = attempt.transaction
+    const engine = engineIn(attempt)
+    // A new supervisor makes Effect compute the fiber's `cache` again, so successive transactions of a caller share this
+    // context. A `WeakMap` of all callers would cost more than it saves.
+    if (engine.lastContexts?.ofCaller !== context)
+      engine.lastContexts = { ofCaller: context, ofBody: withGuards(withObservedClock(context), fiber) }
+    supervise(fiber)
+    fiber.setContext(Context.add(engine.lastContexts.ofBody, Transaction, attempt))
+  },
+  refuseUse: refuseSharedWork,
+  // A rollback of an `Effect.tx`, or of a SQL transaction that the attempt is not part of, would not undo the write.
+  refuseWrite: ({ context }, { engine, journal, transaction }) => {
+    const error = isInEffectTx(transaction.context) ? writeInEffectTx() : engine.backend.external?.refuseWrite(context)
+    return error !== undefined && writesData(journal) ? error : undefined
+  }
+}
