@@ -153,7 +153,7 @@ const withRule = <R extends Cells.StoredModeRequest>(queue: LockQueue, request: 
   return { ...request, compatible: modes?.[request.mode] ?? (() => false) }
 }
 
-const versionOfAttempt = oncePerAttempt((tx) => tx.snapshotVersion)
+const versionOfAttempt = oncePerAttempt((tx) => tx.version)
 
 /**
  * Grants the requests behind the last holder, as far as they fit. If each needed a commit after that of the one before
