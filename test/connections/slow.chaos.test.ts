@@ -121,7 +121,7 @@ const onPostgres = (isPooled: boolean) => () => {
   it.live(largeName, () => Effect.flatMap(start, ({ entry }) => largeCalls(entry)))
 
   it.live.each([
-    ["the store", "select weft.open_store('default', -1, 0)", "is_working", 3],
+    ["the store", "select weft.begin_epoch('default', '', -1, 0)", "is_working", 3],
     ["a table", "lock weft.cells in exclusive mode", "counter", 4]
   ] as const)("a commit that waits for the lock of %s keeps its connection", ([, lock, sign, times]) =>
     Effect.gen(function* () {

@@ -208,7 +208,7 @@ export const make = Effect.fnUntraced(function* (given: Options) {
   const read = yield* ReadBatcher.make({ cache, send, maxCalls: maxReadCalls })
   const changes = yield* ChangeReader.make(changeSource(store, notifier))
   yield* Effect.addFinalizer(() => Effect.sync(() => (store.isClosed = true)))
-  const open = read({ keys: [], ranges: [] })
+  const open = store.open()
   // The schema may have been dropped since another store of this process has installed it.
   yield* Effect.catchIf(open, isMissing, () => Effect.andThen(install(server, schema, options.migrate, place), open))
   const backend = Backend.of({
@@ -228,6 +228,7 @@ export const make = Effect.fnUntraced(function* (given: Options) {
     changes,
     outcome: (id) => (isSqlId(id) ? store.whileOpen(sqlOutcome({ store, server, label }, id)) : outcome(commit, id)),
     raiseEpoch: store.raiseEpoch,
+    place: () => store.known.place,
     readCache: cache,
     inbox: {
       call: callOf(store.schema, namespace),
@@ -241,7 +242,7 @@ export const make = Effect.fnUntraced(function* (given: Options) {
     },
     external: makeStoreInDatabase({ store, server, limits, label, inTime: inTime(maxWaitMillis) })
   })
-  return backendLogs.set(backend, yield* makeBackendLog(open, logs))
+  return backendLogs.set(backend, yield* makeBackendLog(read({ keys: [], ranges: [] }), logs))
 })
 
 const changeSource = (store: PostgresStore, notifier: Notifier.Notifier): ChangeReader.ChangeSource => ({

@@ -131,7 +131,7 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
     emptyBatch,
     { script: readScript, write: () => {} }
   )
-  yield* server.call(emptyBatch, () => {}, asStoreError)
+  yield* server.open(-1, asStoreError)
   const changes = yield* ChangeReader.make(changeSource(connection, server, storeLabel))
   const commit = (requests: ReadonlyArray<CommitRequest>) =>
     commitBatch({ server, cache, limits, script, storeLabel }, requests)
@@ -159,10 +159,11 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
     changes: (request) => Stream.tapError(changes(request), warnIfDenied),
     outcome: (id) => outcome(commit, id),
     raiseEpoch: (above) =>
-      Effect.flatMap(epochAfter(above), () => server.raiseEpoch(above, asStoreError)).pipe(
+      Effect.flatMap(epochAfter(above), () => server.open(above, asStoreError)).pipe(
         // A move ends with a new epoch. If a crash lost its fence, the old place would take writes again.
         Effect.andThen(Effect.promise(() => connection.health.requestSnapshot()))
       ),
+    place: () => server.known.place,
     readCache: cache
   })
   return backendLogs.set(backend, server.log)

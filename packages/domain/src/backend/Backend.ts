@@ -31,6 +31,7 @@ import type { Version } from "../core/commits/Version.ts"
 import type { StoreClock } from "./StoreClock.ts"
 import type { StoreError } from "./StoreError.ts"
 import { backendVersions } from "./copies.ts"
+import type { Place } from "../core/StoreIdentity.ts"
 
 /** What a store supports and guarantees. */
 export interface Capabilities {
@@ -55,11 +56,8 @@ export interface Capabilities {
    * commits of other processes. Commits check what was read in both cases.
    */
   readonly reads?: "latest" | "local" | undefined
-  /**
-   * A random name, only for a store whose data can end with its processes. A client of a server compares the name when
-   * it connects again, and so notices that it has reached a different store.
-   */
-  readonly identity?: string | undefined
+  /** Whether the data ends with the processes that have opened the store. Such a store can't move. */
+  readonly isEphemeral?: boolean | undefined
   /** Whether SQL can add jobs to the store. Unlike `Backend.inbox`, this also reaches the clients of a server. */
   readonly hasInbox?: boolean | undefined
   /** What is unsafe in the settings of the store's server, in whole sentences. It is listed among the problems. */
@@ -218,6 +216,11 @@ export class Backend extends Context.Service<
      * `BackendKit.epochAfter` returns the version at which to continue.
      */
     readonly raiseEpoch?: ((above: Version) => Effect.Effect<void, StoreError>) | undefined
+    /**
+     * Returns the random name that the store got when it was created here, without a round trip. Optional. Without it,
+     * the clients of a server can't tell this store from another one.
+     */
+    readonly place?: (() => Place) | undefined
     readonly sync?: SyncLane | undefined
     readonly readCache?: ReadCache | undefined
     readonly external?: ExternalTransactions | undefined

@@ -1,6 +1,7 @@
 /** The store in the memory of this process. The Raft store uses its streams of changes, too. */
 import * as Effect from "effect/Effect"
 import * as Base64Url from "effect/encoding/Base64Url"
+import { constant } from "effect/Function"
 import * as Layer from "effect/Layer"
 import * as Stream from "effect/Stream"
 import { Backend, type Capabilities, type Limits } from "./Backend.ts"
@@ -37,6 +38,7 @@ export const of = (machine: Machine): Backend["Service"] => ({
       machine.raiseEpoch(version)
       streamsOf(machine).wakeAll()
     }),
+  place: constant({ name: Base64Url.encode(globalThis.crypto.getRandomValues(new Uint8Array(12))) }),
   sync: machine
 })
 
@@ -62,7 +64,7 @@ const capabilities = (machine: Machine): Capabilities => ({
   history: true,
   rules,
   limits: machine.limits,
-  identity: Base64Url.encode(globalThis.crypto.getRandomValues(new Uint8Array(12)))
+  isEphemeral: true
 })
 
 /**

@@ -104,7 +104,7 @@ export class Denied extends Schema.TaggedError<Denied>()("Denied", {
    * - `SessionEnded`: the session under which a client has sent the call is over.
    * - `MissingRight`: the caller of a remote handle lacks a right.
    * - `NotOffered`: the call needs more than the record that its server offers.
-   * - `OtherStore`: the server has another store than the one that the client has met first.
+   * - `OtherStore`: the address now leads to another store than the one that this process has opened.
    */
   code: Schema.optionalKey(
     Schema.Literals(["Certificate", "SessionEnded", "MissingRight", "NotOffered", "OtherStore"])

@@ -7,6 +7,7 @@
  * | `(null, "move", "sql")` | exists once SQL may add no more jobs |
  * | `(null, "move", "objection", client)` | an `Objection` of a process that has not reached the target |
  * | `(null, "move", "arrival", mover)` | the epoch of this mover's fence, in each place that has the data which it has handed over |
+ * | `(null, "move", "origin")`, `(null, "move", "loss")` | see `StoreIdentity.ts` |
  * | `(null, "restore")` | in the target, a `Claim` |
  *
  * They belong to a place, so a backup leaves them out, and a restore leaves them alone.

@@ -34,6 +34,8 @@ export interface Endpoint {
   readonly connect: (use: Use) => Effect.Effect<Connection, SqlError, Scope.Scope>
   /** Each of these is called before a silent connection is closed. */
   readonly onSilence: Set<() => void>
+  /** Closes all connections but one. Their calls fail, as if the network had. */
+  readonly closeAll: (except?: Connection) => void
   /** The logs of the stores that use the server. */
   readonly logs: Set<OutageLog>
 }
@@ -159,6 +161,7 @@ export const make = Effect.fnUntraced(function* (configs: Configs, label: string
   })
   yield* Effect.addFinalizer(() => Effect.sync(() => watchdog.close()))
   const shared: Shared = { watchdog, abandon, onSilence: new Set() }
+  const sockets = new Map<Connection, Socket>()
 
   const connect = Effect.fnUntraced(function* (config: PgConnection.Config, { listenerName, onClose }: Use) {
     let opened: WatchedSocket | undefined
@@ -177,12 +180,20 @@ export const make = Effect.fnUntraced(function* (configs: Configs, label: string
     const driver: PgConnection.PgConnection = listenerName === undefined ? made : yield* made.pin
     const { socket, tag, watched }: WatchedSocket = opened!
     const connection: Connection = { driver, tag, watched }
-    socket.once("close", () => onClose?.(connection))
+    sockets.set(connection, socket)
+    socket.once("close", () => {
+      sockets.delete(connection)
+      onClose?.(connection)
+    })
     opened!.endHandshake()
     return connection
   })
   const endpoint: Endpoint = {
     connect: (use) => inEitherWay(ways, (config) => connect(config, use)),
+    closeAll: (except) => {
+      for (const [connection, socket] of sockets)
+        if (connection !== except) socket.destroy(new Error("the address leads to another server now"))
+    },
     logs,
     onSilence: shared.onSilence
   }

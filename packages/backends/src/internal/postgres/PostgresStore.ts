@@ -2,6 +2,7 @@
 import * as Effect from "effect/Effect"
 import * as FiberHandle from "effect/FiberHandle"
 import { memoize } from "effect/Function"
+import * as Semaphore from "effect/Semaphore"
 import {
   type CacheRequest,
   type CacheUpdate,
@@ -11,10 +12,10 @@ import {
 } from "@weft/domain/BackendKit"
 import type * as Commit from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
-import { epochOf, make as makeVersion, maxNumber, type Version } from "@weft/domain/core/commits/Version"
+import { epochOf, type Version } from "@weft/domain/core/commits/Version"
 import { type Channel, channelsOf } from "@weft/domain/core/keys/Channels"
 import { closedError, commitUnknown } from "@weft/domain/internal/errors"
-import type { StoreError } from "@weft/domain/StoreError"
+import { StoreError } from "@weft/domain/StoreError"
 import type { Interest, LogPage } from "../shared/ChangeReader.ts"
 import { arrayText, bytesOf, cellOf, channelParams, keyOf, commitKeysOf } from "./columns.ts"
 import { commitResults, decodeReplies, encodeBatch, type RepliesRow, settingFields } from "./commitCodec.ts"
@@ -26,6 +27,9 @@ import type { Notifier } from "./Notifier.ts"
 import { type CallFailed, toStoreError } from "./postgresError.ts"
 import { quoted } from "./schemaSql.ts"
 import { type Response, type Server, withRealClock } from "./Server.ts"
+import { originOf } from "@weft/domain/core/StoreIdentity"
+import { KnownStore, type Opened, type Opening } from "../shared/KnownStore.ts"
+import type { OpenedRow } from "./openSql.ts"
 
 export interface Options {
   readonly server: Server
@@ -64,6 +68,7 @@ const routines = {
   commit_batch: committing,
   commit_changes: committing,
   commit_with_sql: (name: string, args: string) => `select * from ${name}(${args})`,
+  open_store: reading,
   read_cells: reading,
   read_log: reading
 }
@@ -135,14 +140,12 @@ export class PostgresStore {
   private readonly fastPath: CircuitBreaker
   /** The last client of each kind of commit. The fast path would fail for one that the server does not know. */
   private readonly knownClient: { ofBatches?: string | undefined; withSql?: string | undefined } = {}
-  /** The highest version that the server has reported. A store that lacks it has lost commits, and begins an epoch. */
-  private seen: Version = -1
-  /** When the server has last reported `seen`, by its own clock. */
-  private seenSeconds = 0
+  readonly known: KnownStore
+  private readonly openLock = Semaphore.makeUnsafe(1)
 
   constructor(options: Options, cache: ReadCache) {
-    const { limits, recentBytes, restartEpochs } = options
-    const settings = { ...limits, recentBytes, restartEpochs }
+    const settings = { ...options.limits, recentBytes: options.recentBytes }
+    this.known = new KnownStore(options.label, options.server.reconnect)
     this.options = options
     this.cache = cache
     this.fronts = new Fronts(cache)
@@ -150,6 +153,10 @@ export class PostgresStore {
     this.fastPath = options.fastPath
     this.namespace = options.namespace
     this.settings = arrayText(settingFields.map((name) => settings[name]))
+  }
+
+  private get seen(): Version {
+    return this.known.version
   }
 
   /** The name of the schema, quoted for SQL. */
@@ -171,14 +178,30 @@ export class PostgresStore {
         return Effect.succeed(requests.map(() => Limits.exceeded("batchRequests", limits, requests.length)))
       const large = new LargeValues()
       const changes = this.changesOf(requests, this.knownClient.ofBatches, large)
-      return changes === undefined ? this.sendRequests(requests, this.seen) : this.sendChanges(requests, changes, large)
+      return changes === undefined ? this.sendRequests(requests) : this.sendChanges(requests, changes, large)
     })
 
-  /** The server begins an epoch for a process that claims the last version of the one before. */
   readonly raiseEpoch = (above: Version): Effect.Effect<void, StoreError> =>
-    Effect.flatMap(epochAfter(above), () =>
-      Effect.asVoid(this.sendRequests([], Math.max(this.seen, makeVersion(epochOf(above), maxNumber))))
-    )
+    Effect.flatMap(epochAfter(above), () => this.open(above))
+
+  /** Finds out what the server has (`KnownStore.ts`). Fails unless this process may go on there. */
+  open(above?: Version): Effect.Effect<void, StoreError> {
+    return this.whileOpen(this.openLock.withPermit(Effect.suspend(() => this.openStep(this.known.opening(above)))))
+  }
+
+  private openStep(asked: Opening): Effect.Effect<void, StoreError> {
+    const { namespace, options, seen } = this
+    const params = [namespace, String(seen), asked.place, String(asked.above), String(options.restartEpochs)]
+    return this.query<OpenedRow, void>(this.statement("open_store", params), this.toError, ({ rows }) => {
+      const next = this.known.next(asked, openedOf(rows[0]!))
+      if (next !== undefined) return StoreError.is(next) ? Effect.fail(next) : this.openStep(next)
+      if (epochOf(this.seen) === epochOf(seen)) return Effect.void
+      this.cache.addCommits([], [], { version: this.seen }, this.cache.ask())
+      if (seen >= 0) options.announce(namespace, this.seen, "all")
+      this.onNewVersion?.("all")
+      return Effect.void
+    })
+  }
 
   /**
    * The steps of `commit` before and after a call of `commit_with_sql`. No second call can follow that one, so it gets the
@@ -187,7 +210,7 @@ export class PostgresStore {
   encodeWithSql(request: Commit.CommitRequest): EncodedBatch {
     const large = new LargeValues()
     const changes = this.changesOf([request], this.knownClient.withSql, large)
-    const { accept, params } = this.encode([request], this.seen, large)
+    const { accept, params } = this.encode([request], large)
     return {
       params: [...params, ...(changes ?? changeParameters.map(() => null))],
       accept: (row) => {
@@ -205,6 +228,10 @@ export class PostgresStore {
     return Effect.map(synced, () => version <= this.seen && epochOf(version) === epochOf(this.seen))
   }
 
+  private get seenParams(): ReadonlyArray<string> {
+    return [this.namespace, String(this.seen), this.known.place.name]
+  }
+
   /** The first two parameters of each routine are the namespace and the version that was seen. */
   statement(name: Routine, params: ReadonlyArray<unknown>): Statement {
     let sql = this.statements.get(name)
@@ -215,7 +242,7 @@ export class PostgresStore {
       sql = routines[name](`${this.schema}.${name}`, params.map((_, i) => (i === 1 ? seen : `$${i + 1}`)).join(", "))
       this.statements.set(name, sql)
     }
-    return [sql, [...params, String(this.seenSeconds)]]
+    return [sql, [...params, String(this.known.atMillis / 1000)]]
   }
 
   /** Sends a call, and learns the server's time from its response. */
@@ -250,7 +277,6 @@ export class PostgresStore {
   /** Encodes a batch for `commit_batch`, or for `commit_changes` if it has `changes`. */
   private encode(
     requests: ReadonlyArray<Commit.CommitRequest>,
-    seen: Version,
     large: LargeValues,
     changes?: ReadonlyArray<unknown>
   ): EncodedBatch {
@@ -259,10 +285,10 @@ export class PostgresStore {
     const batch = changes ?? encodeBatch(requests, refused, this.fronts.of, large)
     const asked = this.cache.ask()
     return {
-      params: [this.namespace, String(seen), ...cacheParams(asked), this.settings, ...large.params, ...batch],
+      params: [...this.seenParams, ...cacheParams(asked), this.settings, ...large.params, ...batch],
       accept: (row) => {
         const replies = decodeReplies(row, requests, refused, limits)
-        this.learn(requests, replies, row, seen, asked)
+        this.learn(requests, replies, row, asked)
         return replies
       }
     }
@@ -274,23 +300,29 @@ export class PostgresStore {
     changes: ReadonlyArray<unknown>,
     large: LargeValues
   ): Replies {
-    const { seen } = this
-    const { accept, params } = this.encode(requests, seen, large, changes)
+    const { accept, params } = this.encode(requests, large, changes)
     return this.send(requests, this.statement("commit_changes", params), false, ({ isResent, rows }) => {
       if (rows[0]!.store_version === null) {
         this.fastPath.failed()
-        return this.sendRequests(requests, seen, isResent)
+        return this.sendRequests(requests, isResent)
       }
       this.fastPath.succeeded()
       return Effect.succeed(accept(rows[0]!))
     })
   }
 
-  private sendRequests(requests: ReadonlyArray<Commit.CommitRequest>, seen: Version, mayBeCommitted = false): Replies {
-    const { accept, params } = this.encode(requests, seen, new LargeValues())
+  private sendRequests(requests: ReadonlyArray<Commit.CommitRequest>, mayBeCommitted = false): Replies {
+    const { accept, params } = this.encode(requests, new LargeValues())
     return this.send(requests, this.statement("commit_batch", params), mayBeCommitted, ({ isResent, rows }) => {
-      const replies = accept(rows[0]!)
       const id = firstId(requests)
+      if (rows[0]!.store_version === null) {
+        const wasSent = mayBeCommitted || isResent
+        return Effect.matchEffect(this.open(), {
+          onFailure: (error) => Effect.fail(id && wasSent ? this.unknown(id, error.message, error) : error),
+          onSuccess: () => this.sendRequests(requests, wasSent)
+        })
+      }
+      const replies = accept(rows[0]!)
       if (id !== undefined) this.knownClient.ofBatches = id.client
       const isForgotten = (mayBeCommitted || isResent) && replies.some(({ _tag }) => _tag === "TooOld")
       // The engine sends the batch again, and asks for the outcomes of these ids.
@@ -326,7 +358,6 @@ export class PostgresStore {
     requests: ReadonlyArray<Commit.CommitRequest>,
     replies: ReadonlyArray<Commit.Reply>,
     row: CommitRow,
-    seen: Version,
     asked: CacheRequest
   ): void {
     const { store_version: version } = row
@@ -336,9 +367,7 @@ export class PostgresStore {
       // A request with a known id is answered with the version of its first copy, which may have had other writes.
       if (reply._tag === "Committed" && reply.version > version - own.length) this.fronts.addCommit(requests[i]!, reply)
     })
-    const { announce } = this.options
-    if (seen >= 0 && epochOf(version) !== epochOf(seen)) announce(this.namespace, version, "all")
-    else if (own.length > 0 && row.has_listeners) announce(this.namespace, version, channelsIn(own))
+    if (own.length > 0 && row.has_listeners) this.options.announce(this.namespace, version, channelsIn(own))
     this.see(row, own)
   }
 
@@ -392,16 +421,16 @@ export class PostgresStore {
     })
   }
 
-  /** Calls a function that reads. If the store is new or may have lost commits, an empty batch opens it first. */
+  /** Calls a function that reads. If the store is not as this process knows it, opens it first. */
   private call<Row extends Stamp, A>(
     name: Routine,
     params: ReadonlyArray<unknown>,
     decode: (rows: ReadonlyArray<Row>) => A
   ): Effect.Effect<A, StoreError> {
     if (this.isClosed) return Effect.fail(closedError())
-    const call = this.statement(name, [this.namespace, String(this.seen), ...params])
+    const call = this.statement(name, [...this.seenParams, ...params])
     return this.query<Row & { readonly is_overdue: boolean }, A>(call, this.toError, ({ rows }) => {
-      if (rows[0]!.store_version === null) return Effect.flatMap(this.commit([]), () => this.call(name, params, decode))
+      if (rows[0]!.store_version === null) return Effect.flatMap(this.open(), () => this.call(name, params, decode))
       return rows[0]!.is_overdue ? Effect.map(this.startReceipt(), () => decode(rows)) : Effect.succeed(decode(rows))
     })
   }
@@ -416,9 +445,7 @@ export class PostgresStore {
   }
 
   private note({ seconds, store_version: version }: Stamp): void {
-    if (version < this.seen) return
-    this.seen = version
-    this.seenSeconds = seconds
+    this.known.note(version, seconds * 1000)
   }
 
   private see(stamp: Stamp, own: ReadonlyArray<Commit.CommitKeys>): void {
@@ -427,11 +454,22 @@ export class PostgresStore {
     this.note(stamp)
     // The response to a read may have overtaken that of a commit.
     if (version <= seen && own.length === 0) return
-    this.onNewVersion?.(epochOf(version) === epochOf(seen) ? channelsIn(own) : "all")
+    this.onNewVersion?.(channelsIn(own))
   }
 
   private readonly toError = (failure: CallFailed): StoreError => toStoreError(this.options.label, failure)
 }
+
+const openedOf = (row: OpenedRow): Opened => ({
+  place: { name: row.store_place, epochBounds: row.epoch_bounds },
+  origin: originOf(cellOf(row.origin, 0)),
+  version: row.store_version,
+  server: row.server_name,
+  nowMillis: row.seconds * 1000,
+  createdMillis: row.created_seconds * 1000,
+  isNew: row.is_new,
+  hasDiverged: row.has_diverged
+})
 
 /** The cache names the same list until its channels change. */
 const boundsOf = /* @__PURE__ */ memoize((channels: ReadonlyArray<Channel>) => channelParams(channels)[0])

@@ -12,6 +12,7 @@ import * as Pool from "effect/Pool"
 import { type Connection, type Endpoint, Silence } from "./Endpoint.ts"
 import { CallFailed, callFailed, transientMillis } from "./postgresError.ts"
 import { QuietCalls } from "./QuietCalls.ts"
+import { serverNameSql } from "./openSql.ts"
 
 export interface Options {
   readonly endpoint: Endpoint
@@ -21,6 +22,7 @@ export interface Options {
 
 /** What a connection has found out about its server. */
 export interface Session {
+  readonly serverName: string
   /** Whether no pooler is in between. A pooler may lose prepared statements and notifications. */
   readonly isDirect: boolean
   readonly isReadCommitted: boolean
@@ -46,6 +48,8 @@ export interface Server {
   ) => Effect.Effect<Response<Row>, CallFailed>
   /** Of the newest connection. `undefined` before the first. */
   readonly session: () => Session | undefined
+  /** Makes later calls use new connections. */
+  readonly reconnect: () => void
 }
 
 /** A server does not wait for the clock of a test. */
@@ -68,7 +72,7 @@ const maxIdleMillis = 60_000
 const spareMillis = 10_000
 
 const sessionSql = `select pg_backend_pid() as pid, current_setting('transaction_isolation') as isolation,
-  current_setting('transaction_read_only') as read_only, current_setting('fsync') as fsync`
+  current_setting('transaction_read_only') as read_only, current_setting('fsync') as fsync, ${serverNameSql} as server`
 
 const inspect = ({ driver, tag, watched }: Connection): Effect.Effect<Session, CallFailed> =>
   watched(driver.query(tag + sessionSql, [], false)).pipe(
@@ -77,6 +81,7 @@ const inspect = ({ driver, tag, watched }: Connection): Effect.Effect<Session, C
       row["read_only"] === "on"
         ? Effect.fail(new CallFailed({ kind: "standby", message: "it is a standby, or read-only", mayHaveRun: false }))
         : Effect.succeed({
+            serverName: String(row["server"]),
             // A pooler makes up the number that it gives its clients.
             isDirect: row["pid"] === driver.processId,
             isReadCommitted: row["isolation"] === "read committed",
@@ -131,11 +136,15 @@ const makePool = Effect.fnUntraced(function* ({ endpoint, maxConnections }: Opti
     max: maxConnections,
     timeToLive: maxIdleMillis
   })
+  const retireAll = (except?: Connection): void => {
+    for (const connection of open) if (connection !== except) retire(connection)
+  }
   // A NAT or a failover silences all connections at once. A call would otherwise wait on one after the other.
-  endpoint.onSilence.add(() => Array.from(open).forEach(retire))
+  endpoint.onSilence.add(retireAll)
   yield* Effect.forkScoped(Effect.forever(hasSeveral.whenOpen(Effect.delay(closeSpares, spareMillis))))
   const quietCalls = new QuietCalls()
   return {
+    retireAll,
     invalidate: (connection: Connection) => Pool.invalidate(pool, connection),
     use: <A>(call: (connection: Connection) => Effect.Effect<A, CallFailed>) =>
       quietCalls.inTurn(
@@ -162,6 +171,12 @@ export const make = Effect.fnUntraced(function* (options: Options) {
       onFailure: (failure) => onFailure(connection, failure),
       onSuccess: (session) => {
         sessions.set(connection, session)
+        // The address was switched, and the old server may still run. Commits there would be lost, and a listener would
+        // hear nothing.
+        if (newest !== undefined && newest.serverName !== session.serverName) {
+          pool.retireAll(connection)
+          options.endpoint.closeAll(connection)
+        }
         newest = session
         return sendOn(connection, sql, params)
       }
@@ -183,7 +198,8 @@ export const make = Effect.fnUntraced(function* (options: Options) {
         const attempt = () => pool.use((connection) => sendOn(connection, sql, params))
         return retried<Row>(attempt, patienceMillis, options.endpoint)
       }),
-    session: () => newest
+    session: () => newest,
+    reconnect: pool.retireAll
   }
   return server
 })

@@ -31,6 +31,7 @@ type Columns = ReadonlyArray<readonly [name: string, type: string]>
 export const commitParameters: Columns = Object.entries({
   namespace: "text",
   seen: "bigint",
+  seen_place: "text",
   cached: "bigint",
   cached_channels: "bytea[]",
   settings: "bigint[]",
@@ -77,8 +78,7 @@ export const settingFields = [
   "recentCommits",
   "recentBytes",
   "deleteRangeKeys",
-  "keyBytes",
-  "restartEpochs"
+  "keyBytes"
 ] as const
 
 /** A request that the process has refused has only the `length` 1. The last three are counts. */

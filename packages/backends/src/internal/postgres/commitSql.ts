@@ -306,8 +306,7 @@ declare${syncVariables(schema)}${variables(schema)}${slotVariables}${writeVariab
 begin
   replies := '{}';${beginBatch(schema)}
   if not ${isIntact} then
-    head := ${schema}.open_store(namespace, seen, ${setting.restartEpochs});
-    keeps_lock := true;
+    return;
   end if;
   current_version := head.version;
   ${loadCells(schema, "unnest(keys) k(key)", "cell")}

@@ -1,12 +1,14 @@
 /** The SQL that takes the lock of a store, creates or drops the store, and begins an epoch if commits may be lost. */
-import { cycleMillis, maxEpoch, maxNumber, numbersPerMilli } from "@weft/domain/core/commits/Version"
+import { cycleMillis, maxEpoch, maxLostCommits, maxNumber, numbersPerMilli } from "@weft/domain/core/commits/Version"
+import { maxPastEpochs, originKey } from "@weft/domain/core/StoreIdentity"
+import { findCell } from "./cellsSql.ts"
 import { deleteLargeValues, largeStoreOf, unusedReferences } from "./largeValues.ts"
-import { readSettings } from "./planSql.ts"
+import { readSettings, setLockTimeout, storeTimeout, tableTimeout } from "./planSql.ts"
 import { receiptStoreOf } from "./receiptsSql.ts"
 
 /** The SQLSTATEs that the functions raise. */
 export const sqlStates = {
-  epochsUsedUp: "WF001",
+  notOpen: "WF001",
   wrongIsolation: "WF002",
   subscriber: "WF003",
   incomplete: "WF004",
@@ -17,15 +19,14 @@ export const sqlStates = {
 /** `version >> epochShift` is the epoch of a version. */
 export const epochShift = Math.log2(maxNumber + 1)
 
-/** Whether the store `head` lacks the version `seen`: it is ahead, or from an earlier beginning of the same epoch. */
-const lacksSeen = `(seen > head.version
-    or (seen < head.epoch_start and seen >> ${epochShift} = head.epoch_start >> ${epochShift}))`
-
 /** Whether the tables show no loss in the store `head`. */
 export const isWhole = "head.is_marked and head.has_log and head.has_cells"
 
-/** Whether the store `head` exists, and has lost nothing. Otherwise `open_store` has work to do. */
-export const isIntact = `(${isWhole} and not ${lacksSeen}) is true`
+/** Whether the store `head` is the one that the caller has seen, in the same epoch. Otherwise the caller must open it. */
+export const isIntact = `(${isWhole} and head.place = seen_place and seen between head.epoch_start and head.version) is true`
+
+/** Tells a server from all others, and from itself before its last start. */
+export const serverNameSql = "extract(epoch from pg_postmaster_start_time())::text"
 
 /** A snapshot from before the lock would hide the last commits. */
 export const requireReadCommitted = `if current_setting('transaction_isolation') <> 'read committed' then
@@ -79,6 +80,8 @@ const startEpoch = (schema: string): string => `if head.has_log then
     on conflict (store, key, generation) do update set version = excluded.version;
     update ${schema}.stores
     set epoch_start = first_version, log_start = first_version, timeline = ${schema}.timeline(namespace),
+      past_epochs = case when is_new then past_epochs
+        else past_epochs[cardinality(past_epochs) - ${2 * maxPastEpochs - 3}:] || array[head.epoch_start, head.version] end,
       restarts_until = case when is_restart then greatest(restarts_until, now()) + interval '1 week' else restarts_until end
     where id = head.id;`
 
@@ -96,6 +99,51 @@ returns bigint language sql ${readSettings} as $$
   ) then seen | ${maxNumber} else seen end
 $$;`
 
+const isAbove = `head.version >> ${epochShift} > above >> ${epochShift}`
+
+/** A store in another place than the caller expects is left alone. */
+const needsNoEpoch = `(seen_place not in ('', head.place) or (${isWhole} and ${isAbove})) is true`
+
+/** The result of `open_store`. */
+export interface OpenedRow {
+  readonly store_version: number
+  readonly store_place: string
+  readonly epoch_bounds: ReadonlyArray<number>
+  readonly origin: Uint8Array | null
+  readonly server_name: string
+  readonly created_seconds: number
+  readonly is_new: boolean
+  readonly has_diverged: boolean
+  readonly seconds: number
+}
+
+const openStore = (schema: string): string => `
+-- Describes a store, after begin_epoch if that has work to do. Otherwise it takes no lock, and writes nothing.
+create or replace function ${schema}.open_store(
+  namespace text, seen bigint, seen_place text, above bigint, restart_epochs bigint,
+  out store_version float8, out store_place text, out epoch_bounds float8[], out origin bytea, out server_name text,
+  out created_seconds float8, out is_new boolean, out has_diverged boolean
+) language plpgsql ${readSettings} as $$
+declare
+  head ${schema}.heads;
+begin
+  is_new := false;
+  select * into head from ${schema}.heads where name = namespace;
+  if not ${needsNoEpoch} then
+    is_new := ${schema}.begin_epoch(namespace, seen_place, above, restart_epochs);
+    select * into head from ${schema}.heads where name = namespace;
+  end if;
+  store_version := case when seen between head.durable and head.version then seen else head.durable end;
+  store_place := head.place;
+  epoch_bounds := head.past_epochs || head.epoch_start;
+  origin := ${findCell(schema, "value", `decode('${Buffer.from(originKey, "latin1").toString("hex")}', 'hex')`)};
+  server_name := ${serverNameSql};
+  created_seconds := date_part('epoch', head.created);
+  -- See seen_before_start.
+  has_diverged := seen & ${maxNumber} = ${maxNumber};
+end $$;
+`
+
 export const openSql = (schema: string): string => `
 -- Changes with a promotion, a point-in-time recovery, a copy of the database, or a copy of the rows of a store.
 create or replace function ${schema}.timeline(namespace text) returns text language plpgsql as $$
@@ -110,37 +158,39 @@ exception when insufficient_privilege or feature_not_supported or object_not_in_
 end $$;
 ${seenBeforeStart(schema)}
 
--- Takes the lock of a store until the transaction ends, and returns its head. "seen" is the highest version that the
--- caller knows, or -1. A new epoch is visible without a receipt, so the caller must commit synchronously.
-create or replace function ${schema}.open_store(namespace text, seen bigint, restart_epochs bigint)
-returns ${schema}.heads language plpgsql as $$
+-- Takes the lock of a store until the transaction ends. Creates the store if there is none, and returns whether it has.
+-- Begins an epoch if the store may have lost commits, or is not yet in an epoch after that of the version "above".
+create or replace function ${schema}.begin_epoch(namespace text, seen_place text, above bigint, restart_epochs bigint)
+returns boolean language plpgsql as $$
 declare
   head ${schema}.heads;
   first_version bigint;
   is_restart boolean;
+  is_new boolean;
 begin
   ${requireReadCommitted}
-  perform ${takeLock(schema)};
+  -- A new epoch is visible without a receipt.
+  perform ${setLockTimeout(storeTimeout)}, ${takeLock(schema)}, ${setLockTimeout(tableTimeout)}, ${requireSync};
   select * into head from ${schema}.heads where name = namespace;
-  if ${isIntact} then
-    return head;
+  if ${needsNoEpoch} then
+    return false;
   end if;
+  is_new := head.id is null;
 
   ${requireOwnTables(schema)}
 
   -- As Version.nextEpoch. A new store takes its number from the clock, too: the server may have lost an earlier one.
-  first_version := (extract(epoch from clock_timestamp()) * 1000)::bigint % ${cycleMillis} * ${numbersPerMilli};
-  if greatest(seen, head.version) >= 0 then
-    first_version := first_version + (((greatest(seen, head.version) >> ${epochShift}) + 1) << ${epochShift});
+  first_version := (extract(epoch from clock_timestamp()) * 1000)::bigint % ${cycleMillis} * ${numbersPerMilli}
+    + (least((greatest(above, head.version) >> ${epochShift}) + 1, ${maxEpoch}) << ${epochShift});
+  if head.version >> ${epochShift} = ${maxEpoch} then
+    first_version := greatest(first_version, head.version + ${maxLostCommits});
   end if;
   -- Only the mark is gone. A crash or the sleep of a hosted database does that, and loses nothing. But so does the start
   -- of a base backup. So it begins an epoch, unless that happens so often that the epochs would run out.
-  is_restart := head.is_marked is null and head.has_log and not ${lacksSeen}
+  is_restart := head.is_marked is null and head.has_log and ${isAbove}
     and head.timeline = ${schema}.timeline(namespace);
   if is_restart and greatest(head.restarts_until, now()) >= now() + restart_epochs * interval '1 week' then
     first_version := head.epoch_start;
-  elsif first_version >> ${epochShift} > ${maxEpoch} then
-    raise 'All epochs of the store are used up' using errcode = '${sqlStates.epochsUsedUp}';
   else
     while head.id is null loop
       insert into ${schema}.stores (id, name, epoch_start, log_start)
@@ -153,10 +203,9 @@ begin
   insert into ${schema}.marks select head.id, first_version, oid, xmin from pg_database where datname = current_database();
   -- Within a savepoint, xmin is not the id of the whole transaction.
   update ${schema}.marks set written_in = tableoid, written_by = xmin where store = head.id;
-  select * into head from ${schema}.heads where name = namespace;
-  return head;
+  return is_new;
 end $$;
-`
+${openStore(schema)}`
 
 export const dropSql = (schema: string): string => `
 -- For operators: deletes a store with all its data. Returns whether there was one.

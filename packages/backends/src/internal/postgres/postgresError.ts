@@ -5,7 +5,6 @@
  */
 import * as Data from "effect/Data"
 import type { SqlError } from "effect/sql/SqlError"
-import { maxEpoch } from "@weft/domain/core/commits/Version"
 import { corrupt, denied, hasCode, limitExceeded, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { sqlStates } from "./openSql.ts"
@@ -16,7 +15,7 @@ import { sqlStates } from "./openSql.ts"
  * - `busy`: refused for the moment
  * - `missing`, `restoring`, `incomplete`: the schema lacks tables, their primary keys, or the rows of some of them
  */
-type Kind = keyof typeof outages | keyof typeof refusals | "tooLarge" | "epochsUsedUp" | "corrupt"
+type Kind = keyof typeof outages | keyof typeof refusals | "tooLarge" | "corrupt"
 
 /** One attempt of a call has failed. */
 export class CallFailed extends Data.TaggedError("CallFailed")<{
@@ -53,7 +52,6 @@ const kindsByState: ReadonlyArray<readonly [RegExp, Kind]> = [
   [missingStates, "missing"],
   [/^54000/, "tooLarge"],
   [/^XX00[12]/, "corrupt"],
-  [new RegExp(`^${sqlStates.epochsUsedUp}`), "epochsUsedUp"],
   [new RegExp(`^${sqlStates.subscriber}`), "subscriber"],
   [new RegExp(`^${sqlStates.incomplete}`), "incomplete"],
   [new RegExp(`^${sqlStates.restoring}`), "restoring"],
@@ -129,14 +127,6 @@ export const toStoreError = (subject: string, { cause, kind, message: said }: Ca
     case "tooLarge": {
       const message = text("A call is too large for", "Read or change less data at once.")
       const limit = { limit: "maxRowBytes", max: maxRowBytes, actual: maxRowBytes + 1 }
-      return limitExceeded(message, limit)
-    }
-    case "epochsUsedUp": {
-      const message = text(
-        "No new epoch can begin for",
-        "If tests empty or reset the database, open the store anew in each test file. Otherwise copy the collections to another namespace."
-      )
-      const limit = { limit: "maxEpoch", max: maxEpoch, actual: maxEpoch + 1 }
       return limitExceeded(message, limit)
     }
     default: {

@@ -124,7 +124,7 @@ const readCells = (schema: string): string => `
 -- A negative limit reads its range from the end. The "found" arrays have an element for each
 -- cell. Its position is that of its key, or minus that of its range. The value of a key is null if the process knows it.
 create or replace function ${schema}.read_cells(
-  namespace text, seen bigint, cached bigint, cached_channels bytea[], wanted bytea[], known_versions bigint[],
+  namespace text, seen bigint, seen_place text, cached bigint, cached_channels bytea[], wanted bytea[], known_versions bigint[],
   starts bytea[], fronts bytea[], front_versions bigint[], ends bytea[], limits bigint[],
   out store_version float8, out is_overdue boolean, out missed_keys bytea[], out missed_versions float8[],
   out found_positions int[], out found_keys bytea[], out found_versions float8[], out found_values bytea[]
@@ -160,7 +160,7 @@ const readLog = (schema: string): string => `
 -- Returns one page of the log after a version: the keys on some channels, and the values on those of them that are also in
 -- "value_channels". The last row has the version at which the page ends, and may have no commits.
 create or replace function ${schema}.read_log(
-  namespace text, seen bigint, after_version bigint, channels bytea[], signals bytea[],
+  namespace text, seen bigint, seen_place text, after_version bigint, channels bytea[], signals bytea[],
   value_channels bytea[], value_signals bytea[]
 )
 returns table (

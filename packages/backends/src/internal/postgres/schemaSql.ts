@@ -92,6 +92,9 @@ create view ${schema}.format as select 0 as version;
 create table ${schema}.stores (
   id int primary key,                          -- random, so that no store inherits rows that another has left
   name text collate "C" not null unique,
+  place text collate "C" not null default gen_random_uuid(), -- tells the store from others of that name
+  created timestamptz not null default clock_timestamp(),
+  past_epochs bigint[] not null default '{}',  -- the first and the last version of the latest ones
   epoch_start bigint not null,                 -- the version at which this epoch began
   log_start bigint not null,                   -- the log has every commit after this version
   version_watermark bigint not null default 0, -- the lowest base of a request whose client is unknown

@@ -10,8 +10,8 @@ import { performance } from "node:perf_hooks"
 import { setTimeout as sleep } from "node:timers/promises"
 import * as Effect from "effect/Effect"
 import type { CacheRequest, ReadCache, StoreClock } from "@weft/domain/BackendKit"
-import { nextEpoch, type Version } from "@weft/domain/core/commits/Version"
-import type { StoreError } from "@weft/domain/StoreError"
+import { epochOf, type Version } from "@weft/domain/core/commits/Version"
+import { StoreError } from "@weft/domain/StoreError"
 import type { OutageLog } from "@weft/domain/internal/client"
 import type { Connection, Script } from "./Connection.ts"
 import { Reader, Writer } from "../shared/msgpack.ts"
@@ -26,6 +26,8 @@ import {
   type Failure
 } from "./redisError.ts"
 import { beginList, status } from "./scriptLayout.ts"
+import { KnownStore, type Opening } from "../shared/KnownStore.ts"
+import { readOpened } from "./luaEpoch.ts"
 
 export interface Options {
   /** How error messages name the store. */
@@ -53,6 +55,10 @@ export interface Call {
   readonly write: (to: Writer) => void
   /** What the response must have for the read cache. */
   readonly asked?: CacheRequest
+  /** Only for a call that opens the store. */
+  readonly opening?: Opening
+  /** Opens the store before the call, until it is in an epoch after that of this version. */
+  readonly above?: Version
 }
 
 const noCache: CacheRequest = { since: -1, channels: [] }
@@ -124,9 +130,11 @@ export class Server {
   private lastAnswerMillis = -Infinity
   /** Whether a call has failed since the last response. */
   private hasFailed = false
-  /** The current history (see `ScriptResponse`), and the highest version seen in it. */
+  /** The current history (see `ScriptResponse`). */
   history = ""
-  highestVersion: Version = 0
+  readonly known: KnownStore
+  /** The opening in flight. All calls that need one share it. */
+  private opened: Promise<number> | undefined
   /** Learns of each failed attempt, once the store is open. */
   log: OutageLog | undefined
   private usual = encodeUsual("", "", noCache.channels)
@@ -134,6 +142,7 @@ export class Server {
   constructor(connection: Connection, options: Options, openCall: Call, statusCall: Call) {
     this.connection = connection
     this.options = options
+    this.known = new KnownStore(options.storeLabel, () => connection.reconnect())
     this.openCall = openCall
     this.statusCall = statusCall
   }
@@ -179,13 +188,16 @@ export class Server {
     const server = this.id
     const mark = clock.mark()
     const onFailure = (error: unknown) => this.onFailure(pending, error)
+    const resend = (code: number) => this.prepareResend(code, server, pending).then(() => this.retry(pending), onFailure)
+    const { above } = pending.call
+    if (above !== undefined && epochOf(this.known.version) <= epochOf(above)) return void resend(status.closed)
     const onReply = (bytes: Buffer) => {
       try {
         const reply = new Reader(bytes)
         const code = this.readStatus(reply)
         clock.observe(this.clockMillis, mark)
         if (code === status.done) pending.succeed(this.readResponse(reply, pending.mayHaveRun))
-        else this.prepareResend(code, server, pending).then(() => this.retry(pending), onFailure)
+        else void resend(code)
       } catch (error) {
         onFailure(error)
       }
@@ -195,6 +207,7 @@ export class Server {
 
   private onFailure(pending: PendingCall, error: unknown): void {
     if (pending.isInterrupted) return
+    if (StoreError.is(error)) return pending.fail(new CallFailed(pending.mayHaveRun, error))
     const { storeLabel } = this.options
     const failure = failureOf(error)
     if (!isTransient(failure))
@@ -221,17 +234,9 @@ export class Server {
     pending.fail(new CallFailed(pending.mayHaveRun, toStoreError(storeLabel, failure, error)))
   }
 
-  /**
-   * Begins the epoch after that of `above`, unless the store has reached it. The script does that for a client
-   * that has seen a higher version than the store has.
-   */
-  raiseEpoch<E>(above: Version, toError: (error: unknown) => E): Effect.Effect<void, E> {
-    const first = nextEpoch(above)
-    const raise = Effect.suspend(() => {
-      this.highestVersion = Math.max(this.highestVersion, first - 1)
-      return this.call(this.openCall, ({ version }) => version, toError)
-    })
-    return Effect.flatMap(raise, (version) => (version < first ? this.raiseEpoch(above, toError) : Effect.void))
+  /** Opens the store in an epoch after that of `above`, unless this process has seen it there. -1 stands for any epoch. */
+  open<E>(above: Version, toError: (error: unknown) => E): Effect.Effect<void, E> {
+    return this.call({ ...this.statusCall, above }, ignore, toError)
   }
 
   private deadline(): number {
@@ -243,7 +248,7 @@ export class Server {
     const silentMillis = performance.now() - this.lastAnswerMillis
     const mayBeReplaced = this.hasFailed && silentMillis > this.options.failoverMillis / 2
     this.readStatus(await this.ask(this.statusCall, 0))
-    if (!mayBeReplaced || this.highestVersion === 0) return
+    if (!mayBeReplaced || this.known.version < 0) return
     await sleepFor(settleMillis, pending)
     this.readStatus(await this.ask(this.statusCall, 0))
   }
@@ -254,10 +259,22 @@ export class Server {
     if (code === status.late && this.id === server) await sleepFor(settleMillis, pending)
     if (code !== status.closed) return
     const { id } = this
-    const reply = await this.ask(this.openCall, this.deadline())
-    const opened = this.readStatus(reply)
-    if (opened === status.done) this.readResponse(reply, false)
-    else await this.prepareResend(opened, id, pending)
+    this.opened ??= this.openStep(this.known.opening(pending.call.above)).finally(() => (this.opened = undefined))
+    await this.prepareResend(await this.opened, id, pending)
+  }
+
+  /** Returns the status of the last step. Rejects with a `StoreError` if this process must not use the store. */
+  private async openStep(opening: Opening): Promise<number> {
+    const reply = await this.ask({ ...this.openCall, opening }, this.deadline())
+    const code = this.readStatus(reply)
+    if (code !== status.done) return code
+    const { history, ...found } = readOpened(reply)
+    const next = this.known.next(opening, { ...found, server: this.id, nowMillis: this.clockMillis })
+    if (StoreError.is(next)) throw next
+    if (next !== undefined) return this.openStep(next)
+    if (history !== this.history) this.options.cache.clear()
+    this.history = history
+    return code
   }
 
   private async ask(call: Call, deadline: number): Promise<Reader> {
@@ -295,7 +312,9 @@ export class Server {
     const { history, id } = this
     if (id !== this.usual.id || history !== this.usual.history || channels !== this.usual.channels)
       this.usual = encodeUsual(id, history, channels)
-    const to = new Writer().number(deadline).encoded(this.usual.nameBytes).number(this.highestVersion)
+    const to = new Writer().number(deadline).encoded(this.usual.nameBytes)
+    if (call.opening === undefined) to.number(this.known.version).boolean(false)
+    else to.number(call.opening.above).text(call.opening.place)
     to.boolean(isFull).number(since).encoded(this.usual.channelBytes)
     call.write(to)
     return to.finish()
@@ -320,11 +339,7 @@ export class Server {
     const history = rest.textLike(this.history)
     const version = rest.number()
     const kept = rest.number()
-    if (history !== this.history) {
-      this.options.cache.clear()
-      this.history = history
-      this.highestVersion = version
-    } else if (version > this.highestVersion) this.highestVersion = version
+    this.known.note(version, this.clockMillis)
     return { history, version, kept, isResent, rest }
   }
 }

@@ -136,7 +136,6 @@ end
  * Response: status, time, server, history, version, kept, and the version at which the page ends. Batches follow.
  */
 export const logScriptText = `${openLua("local payload = VALUES[nextValue]")}${String.raw`
-if isNewHistory then return mpack({ ${status.closed}, now, server }) end
 ${channelsLua}
 local history, version, kept = ${meta.history}, ${meta.version}, ${meta.kept}
 local from, wanted, withValues = payload[1], {}, {}

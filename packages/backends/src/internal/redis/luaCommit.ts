@@ -26,20 +26,20 @@
  * The steps of a request are parts of one loop. As functions, they would be created anew in each call.
  */
 import type { Limits } from "@weft/domain/core/commits/Limits"
-import { cycleMillis, maxEpoch, maxNumber, numbersPerMilli } from "@weft/domain/core/commits/Version"
+import { maxNumber } from "@weft/domain/core/commits/Version"
 import { typeBytes } from "@weft/domain/core/keys/KeyCodec"
 import { fromCounter } from "@weft/domain/core/values/Value"
 import { headerBytes } from "@weft/domain/core/values/ValueCodec"
 import { type Script, scriptOf } from "./Connection.ts"
-import { channelEnd, keysBeforeHashes } from "./keys.ts"
+import { channelEnd } from "./keys.ts"
 import { findMarkLua, marks, recordOutcomeLua } from "./luaClients.ts"
+import { historyLua } from "./luaEpoch.ts"
 import { makeRoomLua, refuseWhenFullLua } from "./luaFull.ts"
-import { fetchLua, openLua, redisFormat } from "./luaOpen.ts"
+import { fetchLua, openLua } from "./luaOpen.ts"
 import { prefixesLua, rangesLua } from "./luaRanges.ts"
 import { takesLua } from "./luaTakes.ts"
 import { writeLua } from "./luaWrite.ts"
 import {
-  argument,
   changeElements,
   client,
   invalidRequest,
@@ -72,26 +72,6 @@ const rejected = `{ ${replyKinds.conflict}, version, {}, {}, ${noRequest} }`
 /** A counter is a header, which begins with the byte of its codec, and then a float64. */
 const counter = fromCounter(0).bytes
 const counterHeader = `\\${counter.subarray(0, headerBytes).join("\\")}`
-
-/** Begins a history if the call needs one. Sets `history`, `versionBefore` and `version`. */
-const historyLua = String.raw`
-if isNewHistory then
-  local top = max(meta and ${meta.version} or 0, ${argument.seenVersion})
-  -- As Version.nextEpoch. A new store takes its number from the clock, too: the server may have lost an earlier one.
-  local first = math.fmod(now, ${cycleMillis}) * ${numbersPerMilli}
-  if meta or top > 0 then first = first + (floor(top / ${epoch}) + 1) * ${epoch} end
-  if first >= ${maxEpoch + 1} * ${epoch} then return redis.error_reply('WEFTEPOCHS all ${maxEpoch + 1} epochs are used up') end
-  if not meta then
-    ${meta.format}, ${meta.hashes} = ${redisFormat}, #KEYS - ${keysBeforeHashes}
-    ${meta.versionWatermark}, ${meta.uses}, ${meta.clients} = 0, 0, 0
-  end
-  -- A server gets a new random name at each start, and begins no two histories with one version in one microsecond.
-  ${meta.server}, ${meta.history} = server, sub(redis.sha1hex(mpack({ server, time, first })), 1, ${nameDigits})
-  ${meta.version}, ${meta.kept}, ${meta.halfVersion}, ${meta.unpublished}, ${meta.bytes} = first, first, first, first, 0
-  ${meta.priorityVersion} = first
-end
-local history, versionBefore, version = ${meta.history}, ${meta.version}, ${meta.version}
-`
 
 /** The cells as the batch leaves them so far. */
 const stateLua = String.raw`

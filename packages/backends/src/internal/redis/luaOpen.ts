@@ -9,24 +9,23 @@
  *   - `deadline`: by the server's clock, in milliseconds. 0 for none
  *   - `server`: the name of the server that the client knows
  *   - `history`, `seenVersion`: the history that the client knows, and the highest version that it has seen there
+ *   - `opens`: false, or the `place` of an `Opening` (`KnownStore.ts`). `seenVersion` is then its `above`
  *   - `isFull`: whether the server has just refused this call for lack of memory
  *   - `cacheVersion`, `CHANNELS`: the version of the client's read cache, and a list of what the keys begin with that it needs
  *   - the payload: what to read or to commit
  *
  * A response begins with its status, the server's time and its name. The status is `done`, or `late` if the
- * call did nothing, or `closed` if a read finds that the store must be opened first.
+ * call did nothing, or `closed` if the store is not as the client knows it, and must be opened first.
  *
  * A call is `late` if it arrives after its deadline, or at another server than the client knows. The server may have been
  * replaced in both cases. A replica fails the call, because it may be behind.
  *
- * Version numbers belong to an epoch, and a *history* is the random name of one epoch. A new epoch begins when
- * `master_replid` is new, when the client has seen a version above the present one, or when it knows the present epoch
- * under another name. Each means that acknowledged commits may be lost.
+ * Version numbers belong to an epoch, and a *history* is the random name of one epoch. Only a call that opens the store begins
+ * one: if `master_replid` is new, which means that acknowledged commits may be lost, or if its client asks for that.
  *
  * In a small call, creating tables, functions and strings takes as long as the commands do. So the scripts keep
  * values in locals, and create a function only in a call that needs it.
  */
-import { maxNumber } from "@weft/domain/core/commits/Version"
 import { maxRecentCommits } from "@weft/domain/core/machine/KeyLog"
 import { shared } from "@weft/domain/core/SystemKeys"
 import { keysBeforeHashes } from "./keys.ts"
@@ -85,6 +84,7 @@ if ${argument.deadline} > 0 and (now > ${argument.deadline} or server ~= ${argum
 -- - format: the number of the stored format
 -- - hashes: the number of hashes for its cells
 -- - server, history: the name of the server on which it was written last, and the name of its epoch
+-- - place: its name, the time of its creation and its epochBounds (StoreIdentity.ts), with spaces between them
 -- - version, versionWatermark: as in Apply.ts
 -- - kept, halfVersion, bytes: which recent commits it keeps (luaWrite.ts)
 -- - uses, clients: how many outcomes were recorded in all, and how many clients have a record (luaClients.ts)
@@ -106,8 +106,10 @@ local keyCount = call('EXISTS', unpack(KEYS))
 if keyCount ~= (meta and #KEYS or 0) then
   return redis.error_reply('WEFTCORRUPT ' .. keyCount .. ' of ' .. #KEYS .. ' keys are left')
 end
-local isNewHistory = not meta or ${meta.server} ~= server or ${argument.seenVersion} > ${meta.version}
-  or (${argument.history} ~= ${meta.history} and ${argument.history} ~= '' and floor(${argument.seenVersion} / ${maxNumber + 1}) == floor(${meta.version} / ${maxNumber + 1}))
+local isNewHistory = not meta or ${meta.server} ~= server
+if not ${argument.opens} and (isNewHistory or ${argument.history} ~= ${meta.history} or ${argument.seenVersion} > ${meta.version}) then
+  return mpack({ ${status.closed}, now, server })
+end
 `
 
 /** Sets `byHash`. */

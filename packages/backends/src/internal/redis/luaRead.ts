@@ -5,14 +5,12 @@
  * the store. The ranges are one flat list, with start, end, limit (as text, -1 for none) and isReverse of each.
  *
  * Response: status, time, server, history, version, kept, the keys of each range, the cells of all keys and ranges, and the
- * two versions between which the client's read cache has missed commits. Their keys follow. If the store is new or has lost
- * commits, the status is `closed`: only the commit script can begin a history.
+ * two versions between which the client's read cache has missed commits. Their keys follow.
  */
 import { fetchLua, missedLua, openLua } from "./luaOpen.ts"
 import { meta, nextList, status } from "./scriptLayout.ts"
 
 export const readScriptText = `${openLua("")}${String.raw`
-if isNewHistory then return mpack({ ${status.closed}, now, server }) end
 local version, kept = ${meta.version}, ${meta.kept}
 if not VALUES[nextValue] then return mpack({ ${status.done}, now, server, ${meta.history}, version, kept }) end
 ${missedLua("version")}

@@ -8,6 +8,7 @@ import { forgetClientsLua, packClientsLua } from "./luaClients.ts"
 import { byHashLua, firstHash, missedLua, packedMeta, priorityChannel } from "./luaOpen.ts"
 import { maxEntryBytes } from "./redisError.ts"
 import { callInParts, digitsOf, meta, room, status } from "./scriptLayout.ts"
+import { openedLua } from "./luaEpoch.ts"
 
 /** The streams are trimmed once in so many versions. */
 const versionsPerTrim = 64
@@ -104,6 +105,6 @@ ${packClientsLua}
 ${forgetClientsLua}
     call('HSET', META, '', ${packedMeta})
   end
-end
+end${openedLua}
 return mpack({ ${status.done}, now, server, history, version, kept, versionWatermarkBefore, replies, missedFrom, versionBefore }) .. missed .. touchedEntry
 `

@@ -14,7 +14,7 @@ const fieldsOf = <const Name extends string>(
 /** The first values in the argument of all scripts, as `Server.ts` writes them. `luaOpen.ts` explains them. */
 export const argument = fieldsOf(
   (_, name) => `asked_${name}`,
-  ["deadline", "server", "history", "seenVersion", "isFull", "cacheVersion"]
+  ["deadline", "server", "history", "seenVersion", "opens", "isFull", "cacheVersion"]
 )
 
 /** Hexadecimal digits in the name of a server, which is the beginning of its `master_replid`, and of a history. */
@@ -28,6 +28,7 @@ export const meta = fieldsOf(
     "hashes",
     "server",
     "history",
+    "place",
     "version",
     "versionWatermark",
     "kept",
@@ -41,8 +42,8 @@ export const meta = fieldsOf(
   ]
 )
 
-/** How Lua's `struct` packs these fields: two bytes, two names, and a float64 for each other one. */
-export const metaStruct = `>BBc${nameDigits}c${nameDigits}${"d".repeat(Object.keys(meta).length - 4)}`
+/** How Lua's `struct` packs these fields: two bytes, two names, a string, and a float64 for each other one. */
+export const metaStruct = `>BBc${nameDigits}c${nameDigits}s${"d".repeat(Object.keys(meta).length - 5)}`
 
 /** What the commit script knows of a client, in the local `c`. `luaClients.ts` explains the fields. */
 export const client = fieldsOf(

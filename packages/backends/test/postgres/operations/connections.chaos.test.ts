@@ -84,7 +84,7 @@ withPostgres("cut connections to PostgreSQL", () => {
       const before = yield* reader.version
       const client = yield* Effect.retry(open(server.url, { replyMillis: 500 }), { times: 20 })
       const holder = yield* sessionOf(server.url)
-      yield* holder("begin; select weft.open_store('default', -1, 0)")
+      yield* holder("begin; select weft.begin_epoch('default', '', -1, 0)")
       const commit = yield* Effect.forkChild(client.commit(increment))
       const copies = new Set<number>()
       while (copies.size < 2) {

@@ -27,6 +27,8 @@ import { writeAtomically } from "./writeAtomically.ts"
 
 /** Describes a complete backup. */
 export interface Summary {
+  /** The random name of the store. A restore into an empty store keeps it. */
+  readonly identity: string
   /** The backup has the store as it was at this version. */
   readonly version: Version
   /** When the store had that version, in milliseconds since 1970. */
@@ -124,8 +126,8 @@ const readFrames = Effect.fnUntraced(function* <E, R, R2>(
   yield* Stream.runForEach(decode(backup), (frame) => {
     if (frame._tag === "Records") records += frame.records.length
     else {
-      const { checksum, endBytes: bytes, takenMillis, version } = frame
-      summary = { version, takenMillis, records, bytes, checksum }
+      const { checksum, endBytes: bytes, identity, takenMillis, version } = frame
+      summary = { identity, version, takenMillis, records, bytes, checksum }
     }
     return use(frame)
   })
@@ -177,7 +179,7 @@ export const restore = <E, R, Id = Store>(
         onProgress({ phase: "verify", bytes: frame.endBytes })
       )
     )
-    yield* steps.begin(summary.version, replace)
+    yield* steps.begin(summary, replace)
     const replaceCells = Effect.gen(function* () {
       yield* onProgress({ phase: "clear", bytes: 0 })
       yield* steps.clear

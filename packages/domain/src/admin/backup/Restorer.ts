@@ -13,7 +13,7 @@ import { invalidInput, isTooLarge, limitExceeded, unavailable } from "../../back
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range } from "../../core/commits/Commit.ts"
 import type { Limits } from "../../core/commits/Limits.ts"
-import type { Version } from "../../core/commits/Version.ts"
+import { epochOf, type Version } from "../../core/commits/Version.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { format } from "../../core/keys/KeyDecode.ts"
@@ -28,6 +28,9 @@ import * as Operation from "../../transaction/run/Operation.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import { type BackupRecord, inGroups } from "./backupFormat.ts"
 import { inSmallSteps } from "../../transaction/StepLimit.ts"
+import { identityOf, type Origin, originKey, originOf, type Seen } from "../../core/StoreIdentity.ts"
+import { jsonValue } from "../../core/values/JsonValue.ts"
+import { findStore, placeOf, reportLoss } from "../../transaction/moves/identityCells.ts"
 
 /** Most cells and bytes that one transaction writes, if the store's limits allow it. */
 const maxStepCells = 1_000
@@ -124,6 +127,9 @@ export const inSteps = <R>(
   return Effect.forEach(groups, writeOrSplit, { discard: true })
 }
 
+/** The store of a backup, and its version. */
+type Source = Pick<Seen, "identity" | "version">
+
 export class Restorer {
   readonly #store: StoreKey<any>
   readonly #engine: Engine
@@ -155,19 +161,38 @@ export class Restorer {
   }
 
   /** Steps 1 and 2. If the store refuses a new epoch, it stays as it was. */
-  begin(backupVersion: Version, replace: boolean): Effect.Effect<void, StoreError, any> {
+  begin(backup: Source, replace: boolean): Effect.Effect<void, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       const { backend } = this.#engine
-      const wasUnfinished = yield* Operation.make(this.#store, "restore.begin", (tx) => {
-        const isUnfinished = this.#check(tx, replace)
-        tx.set(restoreMarker, fromCounter(backupVersion))
-        return isUnfinished
+      const { before, origin, wasUnfinished } = yield* Operation.make(this.#store, "restore.begin", (tx) => {
+        const wasUnfinished = this.#check(tx, replace)
+        const [before, origin] = [tx.get(originKey), this.#originAfter(tx, backup, wasUnfinished)]
+        tx.set(restoreMarker, fromCounter(backup.version))
+        tx.set(originKey, jsonValue(origin))
+        return { before, origin, wasUnfinished }
       })
       const { cells, version } = yield* backend.read({ keys: [restoreMarker], ranges: [] })
       this.#markerVersion = cells[0]?.version ?? -1
-      const undo = wasUnfinished ? Effect.void : this.#step("undo", (tx) => tx.delete(restoreMarker))
-      yield* Effect.tapError(backend.raiseEpoch!(Math.max(version, backupVersion)), () => Effect.ignore(undo))
+      const undo = this.#step("undo", (tx) => {
+        if (!wasUnfinished) tx.delete(restoreMarker)
+        if (before === undefined) tx.delete(originKey)
+        else tx.set(originKey, before)
+      })
+      yield* Effect.tapError(backend.raiseEpoch!(Math.max(version, backup.version)), () => Effect.ignore(undo))
+      // On other stores, each process reports that when it reads the fence in the new epoch.
+      if (origin.hasReplaced && backend.capabilities.followsMoves !== true)
+        yield* reportLoss(backend, { kind: "wentBack" }, (yield* findStore(backend)).version)
     })
+  }
+
+  /** An empty store becomes the store of the backup. Any other keeps its identity, as when staging gets the data of production. */
+  #originAfter(tx: TxView, backup: Source, isUnfinished: boolean): Origin {
+    const value = tx.get(originKey)
+    const origin = originOf(value && { value })
+    const hasReplaced = isUnfinished ? origin?.hasReplaced === true : hasData(tx)
+    const identity = hasReplaced ? identityOf({ origin, place: placeOf(this.#engine.backend) }) : backup.identity
+    const epoch = Math.max(tx.epoch, epochOf(backup.version)) + 1
+    return { identity, epoch, upTo: identity === backup.identity ? backup.version : 0, hasReplaced }
   }
 
   /** Step 3. */

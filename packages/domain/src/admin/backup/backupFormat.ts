@@ -43,7 +43,7 @@ export interface BackupRecord {
 
 export type Frame =
   | { readonly _tag: "Records"; readonly records: ReadonlyArray<BackupRecord> }
-  | { readonly _tag: "End"; readonly version: Version; readonly takenMillis: number }
+  | { readonly _tag: "End"; readonly version: Version; readonly takenMillis: number; readonly identity: string }
 
 /** A frame that was read. `endBytes`: where it ends in the backup. */
 export type CheckedFrame = Frame & { readonly checksum: string; readonly endBytes: number }
@@ -115,7 +115,7 @@ const bodiesOf = (frame: Frame): ReadonlyArray<Uint8Array> => {
   body[0] = bodyKinds.end
   viewOf(body).setFloat64(1, frame.version)
   viewOf(body).setFloat64(9, frame.takenMillis)
-  return [body]
+  return [body, new TextEncoder().encode(frame.identity)]
 }
 
 /** Encodes frames. Emits nothing before the first one has come. */
@@ -211,10 +211,11 @@ class Decoder {
 /** Returns `undefined` for a body that no backup has. */
 const frameOf = (body: Uint8Array): Frame | undefined => {
   const view = viewOf(body)
-  if (body[0] === bodyKinds.end && body.length === 17) {
+  if (body[0] === bodyKinds.end && body.length >= 17) {
     const version = view.getFloat64(1)
     const isVersion = Number.isSafeInteger(version) && version >= 0
-    return isVersion ? { _tag: "End", version, takenMillis: view.getFloat64(9) } : undefined
+    const identity = new TextDecoder().decode(body.subarray(17))
+    return isVersion ? { _tag: "End", version, takenMillis: view.getFloat64(9), identity } : undefined
   }
   const records: Array<BackupRecord> = []
   let at = 1

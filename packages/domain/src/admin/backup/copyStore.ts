@@ -30,6 +30,8 @@ import { type BackupRecord, bytesOf, type Frame } from "./backupFormat.ts"
 import { restoreMarker } from "../../core/SystemKeys.ts"
 import { restoreNotComplete } from "../../transaction/restoreMarker.ts"
 import { inSmallSteps } from "../../transaction/StepLimit.ts"
+import { identityOf } from "../../core/StoreIdentity.ts"
+import { findStore } from "../../transaction/moves/identityCells.ts"
 
 export const allKeys = { start: "", end: prefixEnd("") }
 
@@ -192,7 +194,7 @@ const lastFrames = (backend: Backend["Service"], buffer: ChangeBuffer): Stream.S
     )
   return Stream.flatMap(scan(backend, [InboxCells.all], buffer.version), ({ entries, isFirst, isLast, version }) => {
     const rows: Frame = { _tag: "Records", records: entries.map(({ cell, key }) => makeRecord(key, cell.value)) }
-    const end = Effect.map(storeNow(backend), (takenMillis): Frame => ({ _tag: "End", version, takenMillis }))
+    const end = Effect.zipWith(storeNow(backend), findStore(backend), (takenMillis, found): Frame => ({ _tag: "End", version, takenMillis, identity: identityOf(found) }))
     return (isFirst ? changesUpTo(version) : Stream.empty).pipe(
       Stream.concat(Stream.succeed(rows)),
       Stream.concat(isLast ? Stream.fromEffect(end) : Stream.empty)

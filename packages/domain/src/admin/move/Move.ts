@@ -149,7 +149,7 @@ const leave = Effect.fnUntraced(function* (mover: Mover, name: string) {
   const fencedMillis = monotonicMillis(yield* Clock.Clock)
   yield* source.enter("fenced")
   yield* begin("fence")
-  yield* Effect.andThen(mirror.advanceTo(source.fenceVersion), target.complete(source.fence!)).pipe(
+  yield* Effect.andThen(mirror.advanceTo(source.fenceVersion), target.complete(source)).pipe(
     Effect.timeoutOrElse({ duration: maxFencedMillis, orElse: () => Effect.fail(tooSlow()) })
   )
   yield* Effect.mapError(source.enter("moved"), unfinished)
@@ -200,7 +200,7 @@ const resume = Effect.fnUntraced(function* (mover: Mover) {
   if (!claim.isComplete) {
     yield* target.claim(source)
     yield* copy(source, target, yield* begin("copy"))
-    yield* target.complete(fence)
+    yield* target.complete(source)
   }
   yield* handOver(mover)
 })

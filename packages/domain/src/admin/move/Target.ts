@@ -17,6 +17,8 @@ import type { BackupRecord } from "../backup/backupFormat.ts"
 import { forEachPage } from "../backup/copyStore.ts"
 import { deletedRanges, firstCells, inSteps, staged } from "../backup/Restorer.ts"
 import { overtaken, type Source } from "./Source.ts"
+import { identityOf, type Origin, originKey } from "../../core/StoreIdentity.ts"
+import { findStore } from "../../transaction/moves/identityCells.ts"
 
 const writeOf = ({ key, value }: BackupRecord): Write => (value === undefined ? makeDelete(key) : makeSet(key, value))
 
@@ -98,15 +100,19 @@ export class Target {
     return Effect.andThen(this.checkSizes(records), steps)
   }
 
-  /** Puts the cleanup actions of sessions in their place, and records that the target has everything. */
-  complete(ids: Cells.Ids): Effect.Effect<void, StoreError> {
+  /** Puts the cleanup actions of sessions in their place, and records that the target has everything, and which store. */
+  complete(source: Source): Effect.Effect<void, StoreError> {
     const unstage = ({ key, value }: BackupRecord) => [
       { key, value: undefined },
       { key: key.slice(restoreMarker.length), value }
     ]
     return Effect.andThen(
       forEachPage(this.backend, staged, ({ records }) => this.write(records.flatMap(unstage))),
-      this.#mark(ids, true)
+      Effect.flatMap(findStore(source.backend), (found) => {
+        const epoch = epochOf(this.#version) + 1
+        const origin: Origin = { identity: identityOf(found), epoch, upTo: this.#version, hasReplaced: false }
+        return this.#mark(source.fence!, true, { key: originKey, value: jsonValue(origin) })
+      })
     )
   }
 
@@ -131,8 +137,8 @@ export class Target {
     return this.#commit([{ key: restoreMarker, value: undefined }])
   }
 
-  #mark({ move, mover }: Cells.Ids, isComplete: boolean): Effect.Effect<void, StoreError> {
-    const marked = this.#commit([{ key: restoreMarker, value: jsonValue({ move, mover, isComplete }) }])
+  #mark({ move, mover }: Cells.Ids, isComplete: boolean, ...more: ReadonlyArray<BackupRecord>): Effect.Effect<void, StoreError> {
+    const marked = this.#commit([{ key: restoreMarker, value: jsonValue({ move, mover, isComplete }) }, ...more])
     return Effect.map(marked, () => void (this.#markerVersion = this.#version))
   }
 

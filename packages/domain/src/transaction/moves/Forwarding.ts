@@ -29,6 +29,7 @@ import type { Key } from "../../core/keys/Key.ts"
 import { arrivalKey, arrivals, fence } from "../../core/MoveCells.ts"
 import { toCounter } from "../../core/values/Value.ts"
 import { type Place, Whereabouts } from "./Whereabouts.ts"
+import { placeOf } from "./identityCells.ts"
 
 type Service = Backend["Service"]
 type Requests = ReadonlyArray<CommitRequest>
@@ -42,11 +43,11 @@ const isCommitted = ({ _tag }: Reply | Outcome): boolean => _tag === "Committed"
 
 const endOf = (change: Change) => (change._tag === "Gap" ? change.to : change.version)
 
-/** What differs from place to place. `capabilities` may have getters. Clients of a server know the store by its identity. */
-const membersOf = ({ capabilities, external, hasTurn, inbox }: Service, first: Service) => ({
+/** What differs from place to place. `capabilities` may have getters. */
+const membersOf = ({ capabilities, external, hasTurn, inbox }: Service) => ({
   capabilities: Object.defineProperties({} as Capabilities, {
     ...Object.getOwnPropertyDescriptors(capabilities),
-    ...Object.getOwnPropertyDescriptors({ followsMoves: true, identity: first.capabilities.identity })
+    ...Object.getOwnPropertyDescriptors({ followsMoves: true })
   }),
   external,
   hasTurn,
@@ -76,19 +77,20 @@ class Forwarding {
 
   constructor(first: Service, scope: Scope.Scope, context: Context.Context<never>) {
     const where = (this.#where = new Whereabouts(first, scope, context, () => {
-      Object.assign(this.backend, membersOf(where.place.backend, first))
+      Object.assign(this.backend, membersOf(where.place.backend))
       // Engines still report to the log of an earlier place, which may be up while the store is down, or the reverse.
       const log = backendLogs.get(where.place.origin?.place.backend)
       if (log !== undefined) log.probe = askForTime(this.backend)
     }))
     this.backend = {
       ...first,
-      ...membersOf(first, first),
+      ...membersOf(first),
       read: this.#read,
       commit: (requests) => this.commit(requests, where.place.backend),
       changes: this.#changes,
       outcome: (id) => Effect.suspend(() => this.#outcome(id, where.place)),
       raiseEpoch: first.raiseEpoch && ((above) => where.place.backend.raiseEpoch!(above)),
+      place: () => placeOf(where.place.backend),
       readCache: readCacheOf(where)
     }
   }
@@ -192,7 +194,8 @@ class Forwarding {
 /** The first read of a process also reads the fence, which saves a short process a round trip. */
 const readWithFence = (place: Place, request: ReadRequest) =>
   Effect.map(place.backend.read({ ...request, keys: [...request.keys, fence] }), (reply) => {
-    if (reply.cells.at(-1) === undefined && place.readableAt < 0) place.readableAt = reply.version
+    const isUsual = reply.cells.at(-1) === undefined && placeOf(place.backend).loss === place.loss
+    if (isUsual && place.readableAt < 0) place.readableAt = reply.version
     return { ...reply, cells: reply.cells.slice(0, -1) }
   })
 
@@ -216,7 +219,7 @@ const forwardings = /* @__PURE__ */ descriptionsOf<Forwarding>("backend's forwar
 
 /** Whether a store's data ends with its processes. Such a store can't move, so it needs no fence. */
 export const isInMemory = ({ capabilities, sync }: Service): boolean =>
-  sync !== undefined || (capabilities.durability === "memory" && capabilities.identity !== undefined)
+  sync !== undefined || capabilities.isEphemeral === true
 
 /** Returns a backend that follows its store, or `backend` if that needs nothing. Later places close with the scope. */
 export const forwarding = Effect.fnUntraced(function* (backend: Service) {

@@ -24,6 +24,8 @@ import { inBackground } from "../engine/timers.ts"
 import { Owner } from "../reports/ProcessName.ts"
 import { DirectWriter } from "./DirectWriter.ts"
 import { Places } from "./Places.ts"
+import { type Loss, type Origin, originKey, originOf } from "../../core/StoreIdentity.ts"
+import { placeOf, reportLoss } from "./identityCells.ts"
 
 /** How long a call waits for a mover, in milliseconds. A mover that lives lifts its fence earlier. */
 const maxWaitMillis = 15_000
@@ -47,10 +49,22 @@ export class Place {
   readableAt: Version = -1
   /** The condition that the fence has not changed since it was last seen to allow writes. */
   check: ReadCheck = { key: Cells.fence, version: 0 }
+  /** The last loss that the backend has told of. */
+  loss: Loss | undefined
 
   constructor(backend: Backend["Service"], origin?: Place["origin"]) {
     this.backend = backend
     this.origin = origin
+    this.loss = placeOf(backend).loss
+  }
+
+  /** Returns the loss since `readableAt`, if the backend has noticed one, or a restore has replaced the data. */
+  takeLoss(filled: Origin | undefined, version: Version): Loss | undefined {
+    const { loss } = placeOf(this.backend)
+    if (loss !== this.loss) return (this.loss = loss)
+    if (filled?.hasReplaced !== true || this.readableAt < 0) return undefined
+    const isSince = epochOf(this.readableAt) < filled.epoch && filled.epoch <= epochOf(version)
+    return isSince ? { kind: "wentBack" } : undefined
   }
 
   get firstEpoch(): number {
@@ -123,10 +137,12 @@ export class Whereabouts {
 
   readonly #look: Effect.Effect<Found, StoreError> = Effect.gen({ self: this }, function* () {
     const { place } = this
-    const { cells, version } = yield* place.backend.read({ keys: [Cells.fence], ranges: [] })
-    const [cell] = cells
+    const { cells, version } = yield* place.backend.read({ keys: [Cells.fence, originKey], ranges: [] })
+    const [cell, origin] = cells
     const fence = Cells.fenceOf(cell)
     if (fence?.state === "moved") return yield* this.#follow(fence)
+    const loss = place.takeLoss(originOf(origin), version)
+    if (loss !== undefined) yield* reportLoss(place.backend, loss, version)
     place.readableAt = version
     if (fence?.state === "fenced") return "fenced"
     if (fence?.state === "copying" && cell!.version !== place.check.version)

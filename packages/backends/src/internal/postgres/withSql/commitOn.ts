@@ -79,7 +79,7 @@ const explain = Effect.fnUntraced(function* (
 ): Effect.fn.Return<Reply, SqlError | StoreError> {
   const { label, limits, store } = options
   const { code, detail, message }: { code?: string; detail?: string; message?: string } = Object(error.reason.cause)
-  // An epoch that the transaction has begun was rolled back with it. This read begins it for good.
+  // This read opens the store, if that is needed.
   const tooOld = Effect.map(
     store.read({ keys: [], ranges: [] }, { since: -1, channels: [] }),
     ({ version }): Reply => ({

@@ -1,7 +1,7 @@
 /** The SQL function that commits one request as the last statement of a user's transaction. */
 import { batchParameters, commitParameters, commitResults, declared, replyKinds } from "../commitCodec.ts"
 import { changeParameters } from "../fastPath/Changes.ts"
-import { requireReadCommitted } from "../openSql.ts"
+import { requireReadCommitted, sqlStates } from "../openSql.ts"
 
 /** The SQLSTATEs that it raises. The detail of `notAccepted` is a `NotAccepted` as JSON. */
 export const withSqlStates = { notAccepted: "WF010", otherDatabase: "WF011" } as const
@@ -42,7 +42,9 @@ begin
     end if;
   end if;
   call ${schema}.commit_batch(${names(...commitParameters, ...batchParameters)}, true, ${names(...commitResults)});
-  if replies[1] <> ${replyKinds.committed} then
+  if store_version is null then
+    raise 'The store of Weft is in another epoch, or is another store. Weft checks which' using errcode = '${sqlStates.notOpen}';
+  elsif replies[1] <> ${replyKinds.committed} then
     raise 'The store of Weft has not accepted this transaction, usually because of a conflict' using
       errcode = '${withSqlStates.notAccepted}',
       detail = json_build_object(

@@ -55,6 +55,8 @@ export const sqlOutcome = Effect.fnUntraced(function* (
   { label, server, store }: { readonly label: string; readonly server: Server; readonly store: PostgresStore },
   { client, sequence }: CommitId
 ): Effect.fn.Return<Outcome, StoreError> {
+  // The server of another store would tell the outcome of another transaction.
+  yield* store.open()
   const params = [client, String(sequence)]
   const { rows } = yield* Effect.mapError(
     server.query<Status>(statusSql(store.schema), [...params, store.namespace]),

@@ -1,0 +1,124 @@
+/**
+ * What a process knows of its store on PostgreSQL or Redis, and what it does when its address leads to something else.
+ *
+ * Each call names the history that the process knows, and does nothing in any other. The process then *opens* the store:
+ * the server describes what it has, and this class decides. So a call never changes another store, and a call that was
+ * sent long ago never begins an epoch.
+ */
+import { epochOf, maxEpoch, type Version } from "@weft/domain/core/commits/Version"
+import * as StoreIdentity from "@weft/domain/core/StoreIdentity"
+import { otherStore } from "@weft/domain/internal/client"
+import { limitExceeded } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
+
+/** Asks a server to create the store if it has none, and to begin an epoch if it may have lost commits. */
+export interface Opening {
+  /** The server changes no store in a place of another name. Empty for any place. */
+  readonly place: string
+  /** The store must reach an epoch after that of this version. -1 for none. */
+  readonly above: Version
+  /** What the process had seen before it asked. Other calls may see later versions than the response has. */
+  readonly seen: StoreIdentity.Seen | undefined
+  /** What an earlier step has found. */
+  readonly loss?: StoreIdentity.Loss | undefined
+}
+
+export interface Opened extends StoreIdentity.Found {
+  /** The name of the server. It is new after each start. */
+  readonly server: string
+  readonly nowMillis: number
+  readonly createdMillis: number
+  /** Whether this very call has created the store. */
+  readonly isNew: boolean
+  /** Whether the store has another commit under the version that the process has seen. */
+  readonly hasDiverged?: boolean
+}
+
+/**
+ * If an address leads to two running servers in turn, each lacks the commits of the other, and each change would cost an
+ * epoch. So a process leaves a server only so often, and then refuses it. That allows one switch to be taken back.
+ */
+const maxDepartures = 2
+
+/** Least time between two new connections to an address that leads to a wrong server, in milliseconds. */
+const reconnectMillis = 1000
+
+export class KnownStore {
+  place: StoreIdentity.Place = { name: "" }
+  /** The highest version that the server has reported, and when it has last done so, by its own clock. */
+  version: Version = -1
+  atMillis = 0
+  server = ""
+  private identity = ""
+  private readonly departures = new Map<string, number>()
+  private reconnectedMillis = -Infinity
+  private readonly label: string
+  private readonly reconnect: () => void
+
+  /** `reconnect` ends the present connections. Otherwise they would stay with a wrong server after the address is mended. */
+  constructor(label: string, reconnect: () => void) {
+    this.label = label
+    this.reconnect = reconnect
+  }
+
+  private get seen(): StoreIdentity.Seen | undefined {
+    const { atMillis, identity, place, version } = this
+    return version < 0 ? undefined : { identity, place: place.name, version, atMillis }
+  }
+
+  /** Call it with each response of a call. */
+  note(version: Version, atMillis: number): void {
+    if (version < this.version) return
+    this.version = version
+    this.atMillis = atMillis
+  }
+
+  /** Returns the first step. Open the store only once at a time. */
+  opening(above: Version = -1): Opening {
+    return { place: this.place.name, above, seen: this.seen }
+  }
+
+  /** Returns the next step, or `undefined` once the store is open, or the error if the process must not use it. */
+  next(asked: Opening, found: Opened): Opening | StoreError | undefined {
+    const { name, epochBounds } = found.place
+    const isSameHistory = found.server === this.server && epochBounds?.at(-1) === this.place.epochBounds?.at(-1)
+    const seen = isSameHistory ? asked.seen : this.seen
+    if (seen === undefined) return this.accept(found, undefined)
+    if (this.departures.get(found.server) === maxDepartures)
+      return this.refuse(found, "is on two running servers, and this process has already left this one for the other")
+    const isAsked = name === asked.place
+    const isSuccessor = isAsked || found.isNew || found.createdMillis >= seen.atMillis
+    const verdict = StoreIdentity.compare(seen, found, isSuccessor)
+    if (verdict === "other") return this.refuse(found)
+    const kind = verdict === "same" && found.hasDiverged === true ? "wentBack" : verdict
+    const loss = kind === "same" ? asked.loss : { kind }
+    const needsEpoch = loss !== undefined && epochOf(found.version) <= epochOf(seen.version)
+    if (needsEpoch && epochOf(seen.version) === maxEpoch) return epochsUsedUp(this.label)
+    if (isAsked && !needsEpoch) return this.accept(found, loss)
+    return { place: name, above: Math.max(asked.above, needsEpoch ? seen.version : -1), seen, loss }
+  }
+
+  private accept(found: Opened, loss: StoreIdentity.Loss | undefined): undefined {
+    if (found.server !== this.server) this.departures.set(this.server, (this.departures.get(this.server) ?? 0) + 1)
+    this.server = found.server
+    this.identity = StoreIdentity.identityOf(found)
+    this.place = { ...found.place, loss: loss ?? this.place.loss }
+    this.note(found.version, found.nowMillis)
+    return undefined
+  }
+
+  private refuse({ server }: Opened, why?: string): StoreError {
+    if (server !== this.server && performance.now() - this.reconnectedMillis >= reconnectMillis) {
+      this.reconnectedMillis = performance.now()
+      this.reconnect()
+    }
+    return otherStore(this.label, why)
+  }
+}
+
+const epochsUsedUp = (label: string): StoreError =>
+  limitExceeded(
+    `The store of ${label} has lost commits that this process has seen, and the process has used up all ${maxEpoch + 1} epochs. Nothing was written. ` +
+      "Restart the process. If tests empty or reset the database, open the store anew in each test file.",
+    { limit: "maxEpoch", max: maxEpoch, actual: maxEpoch + 1 }
+  )

@@ -1,0 +1,27 @@
+/** What a process says when it has reached another store, or its own has lost commits. */
+import type { Loss } from "../core/StoreIdentity.ts"
+import { denied } from "./errors.ts"
+import type { StoreError } from "./StoreError.ts"
+
+/** `label` names the address, and `found` says what is there. */
+export const otherStore = (label: string, found = "is not the one that this process has opened"): StoreError =>
+  denied(
+    `The store of ${label} ${found}. Nothing was read or written there. Check where the address leads. If that is right, open the store again`,
+    { code: "OtherStore" }
+  )
+
+export const lossInWords = {
+  wentBack: {
+    what: "The store has gone back to an older state",
+    meaning:
+      "Acknowledged commits are lost, so numbers may be given out twice, and jobs may be missing or run again. " +
+      "Look for a restore, a failover, or an address that now leads to a copy"
+  },
+  emptied: {
+    what: "The store was emptied",
+    meaning:
+      "All its earlier data is lost, so counters begin again, and jobs are missing. If you did not mean that, restore a backup"
+  }
+} satisfies Record<Loss["kind"], unknown>
+
+export const lossWarning = ({ kind }: Loss): string => `${lossInWords[kind].what}. ${lossInWords[kind].meaning}.`
