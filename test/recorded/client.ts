@@ -16,7 +16,8 @@ const server = Effect.gen(function* () {
   const memory = Context.get(yield* Layer.build(MemoryBackend.layer({ version: 1 })), Backend)
   const { capabilities, changes, commit, outcome, read } = memory
   const backend = Layer.succeed(Backend, {
-    capabilities: { ...capabilities, identity: "recorded" },
+    capabilities,
+    place: () => ({ name: "recorded" }),
     changes,
     commit,
     outcome,

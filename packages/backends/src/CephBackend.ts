@@ -22,6 +22,8 @@ import { StoreError } from "@weft/domain/StoreError"
 import { CephStore, type Settings } from "./internal/ceph/CephStore.ts"
 import { changesAfter, outcome } from "./internal/shared/storeMethods.ts"
 import { MayCreate } from "./internal/shared/creation.ts"
+import { identityOf, originKey, originOf } from "@weft/domain/core/StoreIdentity"
+import { otherStore } from "@weft/domain/internal/client"
 
 export interface Options extends Settings {
   readonly limits?: Partial<Limits> | undefined
@@ -72,6 +74,7 @@ const options: Config.Config<Options> = Config.all({
 export const make = Effect.fnUntraced(function* (options: Options) {
   yield* checkFormat
   const store = yield* open(options, yield* MayCreate)
+  yield* Effect.tryPromise({ try: () => keepToOwnStore(store, options), catch: asStoreError })
   const commit = (requests: ReadonlyArray<CommitRequest>) => commitBatch(store, requests)
   return Backend.of({
     capabilities: {
@@ -90,6 +93,10 @@ export const make = Effect.fnUntraced(function* (options: Options) {
       Effect.flatMap(epochAfter(above), () =>
         Effect.tryPromise({ try: () => store.raiseEpoch(above), catch: asStoreError })
       ),
+    place: () => {
+      const { head, index, loss } = store.localState
+      return { name: head.place, epochBounds: index.epochBounds, loss }
+    },
     hasTurn: () => store.hasTurn,
     readCache: {
       recentKeys: (from, to) => store.localState.recent.recentKeys(from, to),
@@ -100,13 +107,28 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   })
 })
 
+const connect = (options: Options, mayCreate: boolean): Promise<CephStore> =>
+  CephStore.open({ ...options, limits: MachineLimits.make({ ...defaultLimits, ...options.limits }) }, mayCreate)
+
+const identityIn = async (store: CephStore): Promise<string> => {
+  const { cells } = await read(store, { keys: [originKey], ranges: [] })
+  return identityOf({ origin: originOf(cells[0]), place: { name: store.localState.head.place } })
+}
+
+/** The cells of another store must not get into this process's copy. So its identity is read through a second one. */
+const keepToOwnStore = async (store: CephStore, options: Options): Promise<void> => {
+  const identity = await identityIn(store)
+  store.logReader.requireOwnStore = async () => {
+    const found = await connect(options, false)
+    if ((await identityIn(found).finally(() => found.close())) !== identity)
+      throw otherStore(`the name "${options.name ?? "default"}" in the Ceph pool "${options.pool}"`)
+  }
+}
+
 const open = (options: Options, mayCreate: boolean) =>
   Effect.acquireRelease(
     Effect.tryPromise({
-      try: () => {
-        const limits = MachineLimits.make({ ...defaultLimits, ...options.limits })
-        return CephStore.open({ ...options, limits }, mayCreate)
-      },
+      try: () => connect(options, mayCreate),
       catch: asStoreError
     }),
     (store) => Effect.promise(() => store.close())

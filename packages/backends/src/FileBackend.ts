@@ -9,6 +9,7 @@
  * A commit writes one row and waits for one sync. Commits that arrive during a sync share the next one. A read checks
  * for new commits of other processes (about 2 microseconds). Then it is served from memory or with one query.
  */
+import * as Clock from "effect/Clock"
 import * as Config from "effect/Config"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -141,11 +142,13 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   const context = yield* Effect.context<never>()
   const warn = (message: string) => void Effect.runForkWith(context)(Effect.logWarning(message))
   const cacheBytes = options.cacheBytes ?? (yield* ReadCacheBytes)
+  const atMillis = Math.floor(yield* Clock.currentTimeMillis)
   const writer = yield* Effect.acquireRelease(
     Effect.flatMap(open({ ...options, cacheBytes }, limits), (store) => startWriter(store, options, warn)),
     (writer) => Effect.promise(() => writer.close())
   )
   const { store } = writer
+  const checkpoint = { version: store.version, atMillis }
   return Backend.of({
     capabilities: capabilities(limits),
     read: (request) => read(store, writer, request),
@@ -153,6 +156,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
     changes: (request) => changes(store, writer, request),
     outcome: (id) => outcome(writer.commit, id),
     raiseEpoch: (above) => raiseEpochAbove(writer, above),
+    place: () => ({ name: store.placeName, epochBounds: store.index.epochBounds, checkpoint }),
     hasTurn: () => writer.hasTurn,
     readCache: store.readCache(writer)
   })

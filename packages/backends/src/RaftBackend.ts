@@ -349,7 +349,9 @@ const backendOf = (
       limits: machine.machine.limits,
       reads: isLocal ? "local" : "latest",
       failoverMillis: options.failoverMillis,
-      identity: machine.identity,
+      get isEphemeral() {
+        return this.durability === "memory"
+      },
       clock: options.clock
     },
     read: (request) => Effect.map(isLocal ? running : current, () => readMachine(machine.machine, request)),
@@ -363,6 +365,7 @@ const backendOf = (
       ),
     outcome: (id) => outcome(commitBatch, id),
     raiseEpoch: (above) => raiseEpoch(node, above),
+    place: () => ({ name: machine.identity!, epochBounds: machine.epochBounds }),
     readCache: {
       recentKeys: (from, to) => machine.machine.recentKeys(from, to),
       version: () => (node.driver.ended ? -1 : machine.version),

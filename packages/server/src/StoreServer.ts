@@ -10,6 +10,7 @@
  * never sent. But without TLS, others on the network can read and change everything else.
  */
 import type { Server } from "node:http"
+import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as HttpRouter from "effect/http/HttpRouter"
@@ -58,6 +59,9 @@ import { serveGroup } from "./serve/net/serveGroup.ts"
 import type { WebSocketOptions } from "./serve/net/webSockets.ts"
 import { ConnectionStore, layerStoreHandlers } from "./serve/store/storeHandlers.ts"
 import { withJoinedCommits } from "./serve/store/withJoinedCommits.ts"
+import { storeMillis } from "@weft/domain/internal"
+import { withVersionNotices } from "./protocol/versionNotices.ts"
+import { StoreCheck } from "./serve/store/StoreCheck.ts"
 
 export type { Credentials } from "./serve/net/credentials.ts"
 export { defaultPort }
@@ -209,6 +213,8 @@ const serveRecord = Effect.fnUntraced(function* <C extends Readonly<Record<strin
     const message = `The server itself has the call ${taken}. It was not started. Rename that member of the record`
     return yield* invalidInput(message)
   }
+  const [backend, clock] = [yield* Backend, yield* Clock.Clock]
+  const { version } = StoreCheck.of(backend)
   const storeOf = yield* transactionStoresOf(options)
   const typed = layerTypedHandlers<C>(collections, options)
   const handlers = yield* Layer.build(
@@ -220,6 +226,7 @@ const serveRecord = Effect.fnUntraced(function* <C extends Readonly<Record<strin
     // The handlers are those of the two groups.
     handlers: handlers as Context.Context<unknown>,
     disableTracing: options.traces !== true,
+    wrapProtocol: (protocol) => withVersionNotices(protocol, version, () => storeMillis(backend.capabilities, clock)),
     around: (connection) => Effect.scoped(Effect.provideServiceEffect(connection, Store, storeOfCaller))
   })
   return server

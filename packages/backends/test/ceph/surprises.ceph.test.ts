@@ -24,32 +24,9 @@ import { until } from "../services/kit.ts"
 import { onCeph } from "../services/onCeph.ts"
 import { value } from "../file/support.ts"
 import { raiseEpoch } from "../raiseEpoch.ts"
+import { copyOfHead, type Entries, objects, restoreHead } from "./objects.ts"
 
 const open = (options: CephBackend.Options) => Effect.map(CephBackend.make(options), (store) => new Client(store))
-
-/** A connection to the objects of a store. */
-const objects = ({ client = "admin", key, monitors, name, pool, replySeconds = 30 }: CephBackend.Options) =>
-  Effect.acquireRelease(
-    Effect.promise(() =>
-      Cluster.connect({ storeLabel: "a test", client, key, monitors, pool, namespace: `weft/${name}`, replySeconds })
-    ),
-    (cluster) => Effect.promise(() => cluster.close())
-  )
-
-type Entries = QueryResult["entries"]
-
-const copyOfHead = Effect.fnUntraced(function* (raw: Cluster) {
-  const found = yield* Effect.promise(() => raw.read(HeadObject.object, [{ after: "", max: 1000 }], locking.wait))
-  assert.ok(typeof found !== "number")
-  return found[0]!.entries
-})
-
-const restoreHead = (raw: Cluster, put: Entries) =>
-  Effect.promise(async () => {
-    await raw.delete(HeadObject.object)
-    const nextGuard = decodeHead(put.find(([name]) => name === headName)![1]).tag
-    await raw.write(HeadObject.object, { create: true, expect: [], put, nextGuard })
-  })
 
 const empty = new Uint8Array()
 

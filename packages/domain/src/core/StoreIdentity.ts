@@ -79,6 +79,10 @@ export const seenOf = (found: Found, nowMillis: number): Seen => ({
   atMillis: Math.max(nowMillis, found.place.checkpoint?.atMillis ?? 0)
 })
 
+/** Returns the `epochBounds` after an epoch has ended at `last`, and the next has begun at `first`. */
+export const withEpoch = (bounds: ReadonlyArray<Version>, last: Version, first: Version): ReadonlyArray<Version> =>
+  [...bounds, last, first].slice(-2 * maxPastEpochs - 1)
+
 const isWithin = (bounds: ReadonlyArray<Version>, version: Version): boolean => {
   const start = bounds.findLastIndex((bound, i) => i % 2 === 0 && bound <= version)
   if (start < 0) return bounds.length > 2 * maxPastEpochs
@@ -98,5 +102,7 @@ const hasAll = ({ origin, place, version }: Found, seen: Seen): boolean => {
 /** `isSuccessor`: if this is another store, it was created in the stead of the one that the process has seen. */
 export const compare = (seen: Seen, found: Found, isSuccessor: boolean): Verdict => {
   if (seen.place !== found.place.name && seen.identity !== identityOf(found)) return isSuccessor ? "emptied" : "other"
-  return hasAll(found, seen) ? "same" : "wentBack"
+  if (hasAll(found, seen)) return "same"
+  // On Ceph, an emptied store begins anew under its old name.
+  return found.origin === undefined && seen.version < (found.place.epochBounds?.[0] ?? 0) ? "emptied" : "wentBack"
 }

@@ -30,6 +30,7 @@ import { queueProblems, spaceProblems, subscriptionProblems } from "./problems/i
 import { jobProblems } from "./problems/jobs.ts"
 import { lockProblems } from "./problems/locks.ts"
 import type { Look } from "./problems/Look.ts"
+import { lossProblems } from "./problems/loss.ts"
 import { Past } from "./problems/Past.ts"
 import { reportedProblems } from "./problems/reported.ts"
 import { workflowProblems } from "./problems/workflows.ts"
@@ -238,6 +239,7 @@ export const statusOf = Effect.fnUntraced(function* (
       Effect.forEach(entries, (entry) => check(look, viewer, entry, workflows.get(entry.name)), manyAtOnce),
       inboxProblems(look, viewer, queues, insight.asServer(InspectInbox.queues)),
       viewer.user === undefined ? ifReadable("reports", insight.asServer(reportedProblems(look))) : Effect.undefined,
+      ifReadable("record of losses", insight.asServer(lossProblems(look))),
       ifReadable("locks", ofLocks)
     ],
     manyAtOnce

@@ -33,6 +33,7 @@ import type { Value } from "@weft/domain/core/values/Value"
 import { checkAction } from "@weft/domain/internal"
 import { collectionRanges, isCovered, type KeyRange, keysBelow, latchRanges, ticketRanges } from "./keyRanges.ts"
 import { mayHaveSessions, type Rights } from "./needs.ts"
+import * as StoreIdentity from "@weft/domain/core/StoreIdentity"
 
 const { cleanup, exists, heartbeat } = Cells.prefixes
 const { locks, modeLocks, reminders, waiterQuotas } = SystemKeys.shared
@@ -107,6 +108,7 @@ export class Access {
       ...this.#latches,
       only(SystemKeys.restoreMarker),
       only(SystemKeys.partitionMarker),
+      only(StoreIdentity.originKey),
       only(originKey)
     ]
   }

@@ -13,12 +13,15 @@
  * without writes needs at least one, in which the server confirms what it has read.
  */
 import * as Cause from "effect/Cause"
+import * as Clock from "effect/Clock"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import type * as Schedule from "effect/Schedule"
+import * as Semaphore from "effect/Semaphore"
 import * as Stream from "effect/Stream"
 import * as RpcClient from "effect/rpc/RpcClient"
+import { RpcClientDefect, RpcClientError } from "effect/rpc/RpcClientError"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { Backend, type ChangesRequest } from "@weft/domain/Backend"
 import { type CacheRequest, checkFormat, ReadBatcher, ReadCache, StoreClock } from "@weft/domain/BackendKit"
@@ -29,12 +32,12 @@ import {
   type Reply,
   rejectsOnlyThisCopy
 } from "@weft/domain/core/commits/Commit"
-import { epochOf } from "@weft/domain/core/commits/Version"
+import type { Version } from "@weft/domain/core/commits/Version"
 import { commitUnknown, limitExceeded, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import { backendLogs, makeBackendLog } from "@weft/domain/internal/client"
+import { backendLogs, makeBackendLog, storeMillis } from "@weft/domain/internal/client"
 import { type Call, connect, type Connected, type Sent } from "./connection.ts"
-import { seenVersions } from "./seenVersions.ts"
+import { SeenStore } from "./SeenStore.ts"
 import { notAnswered } from "./retry.ts"
 import { checkFailover } from "../protocol/pings.ts"
 import { bytesOfCommit, maxFrameBytes } from "../protocol/messageSize.ts"
@@ -42,6 +45,7 @@ import { protocols } from "../protocol/protocols.ts"
 import { joinChunks, maxReadCalls, type ReadChunk, type ReadResponse } from "../protocol/readChunks.ts"
 import { changeCodec, readCodec, replyCodec, requestCodec } from "../protocol/wireValues.ts"
 import { StoreRpcs } from "../protocol/StoreRpcs.ts"
+import { fence } from "@weft/domain/core/MoveCells"
 
 const offer = { protocol: protocols.newest, oldest: protocols.oldest }
 
@@ -83,20 +87,20 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
   yield* checkFormat
   yield* checkFailover(options.failoverMillis)
   const cache = yield* ReadCache.make
-  let identity: string | undefined = undefined
+  const store = new SeenStore()
   const connection = yield* Effect.updateService(
-    connect(StoreRpcs, { ...options, waits: new Set(["Store.changes"]), identityOf: () => identity }),
+    connect(StoreRpcs, { ...options, waits: new Set(["Store.changes"]), identityOf: () => store.header }),
     RpcClient.Protocol,
     (protocol) => clearingOnLoss(protocol, cache)
   )
-  const { ask, client, failoverMillis, leave } = connection
+  const { ask, client, failoverMillis, leave = Effect.void } = connection
 
   const clock = yield* StoreClock.make("its server")
-  const { sendCommits, sendOpen, sendRead } = callsOf(client, cache, clock)
+  const { sendCommits, sendOpen, sendRead } = callsOf(client, cache, clock, store)
   // A server without these RPCs answers with a defect.
   const open = () => ask({ tag: "Store.open", explain: notAStore }, sendOpen)
-  const { epoch: firstEpoch, limits, protocol: _protocol, ...supported } = yield* open()
-  identity = supported.identity
+  const { store: first, limits, protocol: _protocol, ...supported } = yield* open()
+  yield* store.accept(first)
 
   const capabilities = {
     ...supported,
@@ -107,31 +111,39 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
     // The server checks the fence for its clients, which have neither the right to read it nor the next address.
     followsMoves: true
   }
-  const seen = seenVersions(capabilities, leave)
 
-  // A new epoch may be a move to a place with other limits, or local reads. An engine reads in each epoch before it writes.
-  let epoch = firstEpoch
-  const renewLimits = (response: ReadResponse): Effect.Effect<ReadResponse, StoreError> => {
-    if (epochOf(response.version) <= epoch) return Effect.succeed(response)
-    return Effect.map(open(), (opened) => {
-      capabilities.limits = opened.limits
-      capabilities.reads = opened.reads
-      epoch = epochOf(response.version)
-      return response
-    })
+  // A new epoch may follow a loss, or a move to a place with other limits. An engine reads in each epoch before it writes.
+  const ownClock = yield* Clock.Clock
+  const reopening = Semaphore.makeUnsafe(1)
+  const reopen = Effect.flatMap(Effect.suspend(open), (opened) => {
+    capabilities.limits = opened.limits
+    capabilities.reads = opened.reads
+    return store.accept(opened.store)
+  })
+  const after: After = (version, result) => {
+    store.note(version, storeMillis(capabilities, ownClock) + clockErrorMillis)
+    if (!store.isOutdatedBy(version)) return Effect.succeed(result)
+    const once = Effect.suspend(() => (store.isOutdatedBy(version) ? reopen : Effect.void))
+    return Effect.as(reopening.withPermit(once), result)
   }
-  const send = (request: ReadRequest, asked: CacheRequest) =>
-    Effect.flatMap(
-      ask({ tag: "Store.read" }, (sent) => seen.checkRead(sendRead(request, asked, sent))),
-      renewLimits
+  const send = (request: ReadRequest, asked: CacheRequest) => {
+    const copy = (sent: Sent) =>
+      capabilities.reads === "local"
+        ? notBehind(sendRead(request, asked, sent), store.seen!.version, leave)
+        : sendRead(request, asked, sent)
+    return Effect.flatMap(ask({ tag: "Store.read" }, copy), (response) =>
+      // A mover reads the fence while the server has no place to tell of.
+      request.keys[0] === fence ? Effect.succeed(response) : after(response.version, response)
     )
+  }
 
   const backend = Backend.of({
     capabilities,
     read: yield* ReadBatcher.make({ cache, send, maxCalls: maxReadCalls, maxQueueMillis: supported.maxQueueMillis }),
     readCache: cache,
-    commit: committer(connection, (requests, sent) => seen.checkCommits(sendCommits(requests, sent))),
-    changes: (request) => changesOf(connection, request),
+    commit: committer(connection, sendCommits),
+    changes: (request) => changesOf(connection, request, after),
+    place: () => ({ name: store.seen!.place }),
     raiseEpoch: (above) => ask({ tag: "Store.raiseEpoch" }, (sent) => client("Store.raiseEpoch", { above }, sent)),
     outcome: (id) => ask({ tag: "Store.outcome" }, (sent) => client("Store.outcome", { id }, sent))
   })
@@ -139,6 +151,21 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
 })
 
 type Connection = Connected<RpcGroup.Rpcs<typeof StoreRpcs>>
+
+/** A stream brings no time. The estimate of the client is behind by less than this, in milliseconds. */
+const clockErrorMillis = 1000
+
+/** Returns a result once the client knows the store in the epoch of its version. */
+type After = <A>(version: Version, result: A) => Effect.Effect<A, StoreError>
+
+/** Counts as a lost response, so the read is sent again. */
+const serverBehind = new RpcClientError({
+  reason: new RpcClientDefect({ message: "the server is behind the last one", cause: undefined })
+})
+
+/** If servers read locally, the next one may be behind the last one. The client then tries the others. */
+const notBehind = <E>(read: Effect.Effect<ReadResponse, E>, seen: Version, leave: Effect.Effect<void>) =>
+  Effect.tap(read, ({ version }) => (version < seen ? Effect.andThen(leave, Effect.fail(serverBehind)) : Effect.void))
 
 /** The engine sends a batch again for some seconds after `CommitUnknown`. Each of these calls has so many milliseconds. */
 const resendMillis = 1000
@@ -171,17 +198,18 @@ const committer = <E>(
     })
 }
 
-const changesOf = ({ client, listen }: Connection, request: ChangesRequest) => {
+const changesOf = ({ client, listen }: Connection, request: ChangesRequest, after: After) => {
   // A stream of values resumes from a `Progress`, even if its caller needs none. A gap would cost it data.
   const progress = request.values ? request.progress || undefined : request.progress
   const send = (from: ChangesRequest["from"], sent: Sent) =>
     Stream.map(client("Store.changes", { request: { ...request, from, progress } }, sent), changeCodec.decode<Change>)
   const resume = (_: unknown, last: Change) => (last._tag === "Gap" ? last.to : last.version)
-  return listen({ tag: "Store.changes" }, request.from, send, { resume, isPatient: false })
+  const changes = listen({ tag: "Store.changes" }, request.from, send, { resume, isPatient: false })
+  return Stream.mapArrayEffect(changes, (some) => after(resume(undefined, some.at(-1)!), some))
 }
 
 /** The calls from whose responses the client learns the store's time, each sent once. The caller runs them at once. */
-const callsOf = (client: Connection["client"], cache: ReadCache, clock: StoreClock) => ({
+const callsOf = (client: Connection["client"], cache: ReadCache, clock: StoreClock, store: SeenStore) => ({
   sendOpen: (sent: Sent) => {
     const mark = clock.mark()
     return Effect.map(client("Store.open", offer, sent), ({ nowMillis, ...opened }) => {
@@ -197,6 +225,7 @@ const callsOf = (client: Connection["client"], cache: ReadCache, clock: StoreClo
         return Effect.map(Stream.runCollect(parts), (chunks) => joinChunks(chunks.map(readCodec.decode<ReadChunk>)))
       }
       clock.observe(response.nowMillis, mark)
+      store.note(response.version, response.nowMillis)
       return Effect.succeed(readCodec.decode<ReadResponse>(response))
     })
   },
@@ -205,6 +234,7 @@ const callsOf = (client: Connection["client"], cache: ReadCache, clock: StoreClo
     const mark = clock.mark()
     return Effect.map(client("Store.commit", payload, sent), (response): ReadonlyArray<Reply> => {
       clock.observe(response.nowMillis, mark)
+      store.note(response.version, response.nowMillis)
       const replies = response.replies.map(replyCodec.decode<Reply>)
       // The response does not tell whether an id was known. So the writes of others' requests may never have been stored.
       const isRelayed = requests.some((request) => request.isRelayed)

@@ -6,6 +6,7 @@ import * as Schema from "effect/Schema"
 import * as SchemaIssue from "effect/SchemaIssue"
 import * as Stream from "effect/Stream"
 import type * as Rpc from "effect/rpc/Rpc"
+import * as RpcClient from "effect/rpc/RpcClient"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { OutageLog } from "@weft/domain/internal/client"
 import { invalidInput, unavailable } from "@weft/domain/internal/errors"
@@ -19,6 +20,8 @@ import { outdated, type Signature } from "../protocol/signatures.ts"
 import { type Call, connect, type Connected, type Options, type Sent } from "./connection.ts"
 import type { Resume } from "./resume.ts"
 import { Signatures } from "./Signatures.ts"
+import { SeenStores } from "./SeenStores.ts"
+import type { Identified } from "../protocol/storeIdentity.ts"
 
 /** What a client knows of the operation with a tag. */
 export interface Route {
@@ -93,18 +96,14 @@ export const make = Effect.fnUntraced(function* (
   routes: ReadonlyMap<string, Route>,
   options: Pick<Options, "maxTimeoutMillis" | "retry" | "timeout">
 ) {
-  /** `undefined` while the client asks, and for a store that has none. */
-  const identities = new Map<string | undefined, string | undefined>()
-  /** The question for the identity of a store travels ahead of the first call to it, and costs no round trip. */
+  const stores = new SeenStores({
+    send: (store, sent) =>
+      sendCopy(send, `${sessionsTag(store)}.identity`, {}, sent) as Effect.Effect<Identified, unknown>,
+    fork: (effect) => connection.fork(effect)
+  })
   const identityOf = (tag: string): string | undefined => {
     const store = routes.get(tag)?.store
-    if (store === undefined || identities.has(store)) return identities.get(store)
-    identities.set(store, undefined)
-    const learned = Effect.matchCause(sendCopy(send, `${sessionsTag(store)}.identity`, {}, { headers: undefined }), {
-      onSuccess: (identity) => identities.set(store, typeof identity === "string" ? identity : undefined),
-      onFailure: (cause) => defectOf(cause) !== undefined || identities.delete(store)
-    })
-    return void connection.fork(learned)
+    return store === undefined ? undefined : stores.headerFor(store)
   }
   const waiting = new Set([...routes].flatMap(([tag, { mode }]) => (waits(mode) ? [tag] : [])))
   const signatures = new Signatures(routes.values())
@@ -114,7 +113,9 @@ export const make = Effect.fnUntraced(function* (
     identityOf,
     signatureOf: (tag) => (tag.endsWith(".compare") ? undefined : signatures.textFor(routes.get(tag)?.tag ?? "")),
     sendsTraces: true
-  })
+  }).pipe(Effect.updateService(RpcClient.Protocol, (protocol) => stores.watching(protocol)))
+  connection.onDisconnect.add(stores.forgetServer)
+  yield* Effect.addFinalizer(() => Effect.sync(() => connection.onDisconnect.delete(stores.forgetServer)))
   // Here the group is known only by its tags. `Collections.remote` has the types.
   const send = connection.client as unknown as Send
   const errorOf = explaining(group, routes, connection, signatures)

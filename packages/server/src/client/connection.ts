@@ -49,7 +49,7 @@ export interface Options {
   readonly failoverMillis?: number | undefined
   /** Those of each call that has none of its own. */
   readonly headers?: Headers | undefined
-  /** Returns the identity of the store that a call is for, if the client knows it (`protocol/storeIdentity.ts`). */
+  /** Returns what the client has seen of the store that a call is for (`protocol/storeIdentity.ts`). */
   readonly identityOf?: ((tag: string) => string | undefined) | undefined
   /** Returns the signature that a call must take along now (`protocol/signatures.ts`). */
   readonly signatureOf?: ((tag: string) => string | undefined) | undefined

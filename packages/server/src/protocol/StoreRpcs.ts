@@ -18,6 +18,7 @@ import { limitMessages, maxFrameBytes } from "./messageSize.ts"
 import type { ReadChunk, ReadResponse } from "./readChunks.ts"
 import { wire } from "./Wire.ts"
 import type { OnWire } from "./wireValues.ts"
+import { Identified } from "./storeIdentity.ts"
 
 /** The format of the messages, for servers and clients. Any other of `effect/rpc` works, too, if both use it. */
 export const layerSerialization: Layer.Layer<RpcSerialization.RpcSerialization> = Layer.effect(
@@ -172,12 +173,12 @@ const AnyChange = wire<OnWire<Change>>(
 )
 
 const StoreCapabilities = wire<
-  Omit<Capabilities, "clock"> & { readonly protocol: number; readonly nowMillis: number; readonly epoch: number }
+  Omit<Capabilities, "clock"> & { readonly protocol: number; readonly nowMillis: number; readonly store: Identified }
 >(
   Schema.Struct({
     protocol: Schema.Number,
-    // The limits hold at least up to this epoch.
-    epoch: Schema.Number,
+    // The limits hold at least up to the epoch of its version.
+    store: Identified,
     nowMillis,
     name: Schema.String,
     durability: Schema.Literals(["memory", "disk", "quorum"]),
@@ -187,7 +188,7 @@ const StoreCapabilities = wire<
     limits: Schema.Record(Schema.String, Schema.Number),
     reads: Schema.optional(Schema.Literals(["latest", "local"])),
     maxQueueMillis: Schema.optional(Schema.Number),
-    identity: Schema.optional(Schema.String),
+    isEphemeral: Schema.optional(Schema.Boolean),
     warning: Schema.optional(Schema.String),
     hasInbox: Schema.optional(Schema.Boolean),
     user: Schema.optional(Schema.String)

@@ -28,6 +28,9 @@ export type FenceName = typeof Fence.Type
 export const SessionHeader = Schema.fromJsonString(Session)
 export const FencesHeader = Schema.fromJsonString(Schema.Array(Fence))
 
+/** `Store.key`, for a client that loads no engine. */
+export const defaultStoreKey = "@weft/Store/default"
+
 /** The member whose calls open, renew and close the sessions in a store. No record has a member of this name. */
 export const sessionsTag = (store: string): string => `sessions of ${store}`
 

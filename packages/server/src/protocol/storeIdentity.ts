@@ -1,22 +1,29 @@
 /**
- * A store in memory ends with its server, and a Raft cluster with its disks. The next one at the same address is empty.
- * A client would take it for the old one, and write there. So each call names the store that its client has met first.
+ * The next server at an address may have another store, or an older copy. So each call says what its client has seen
+ * (`client/SeenStore.ts`), and the server compares that with what it has (`serve/store/StoreCheck.ts`).
  */
-import type { Capabilities } from "@weft/domain/Backend"
-import { denied } from "@weft/domain/internal/errors"
-import type { StoreError } from "@weft/domain/StoreError"
+import * as Schema from "effect/Schema"
+import type { Seen } from "@weft/domain/core/StoreIdentity"
 
 export const identityHeader = "weft-store"
 
-/** Returns the error for a call that names another store than this one. */
-export const otherStoreError = (
-  headers: Readonly<Record<string, string | undefined>>,
-  { identity }: Capabilities
-): StoreError | undefined =>
-  headers[identityHeader] === undefined || headers[identityHeader] === identity
-    ? undefined
-    : denied(
-        "The store that this process has opened is not the one that this server has. If it was in the memory of a server that has ended, the data is lost. If it is a Raft cluster, these nodes have begun another one. " +
-          "Nothing was read or written here. Open the store again",
-        { code: "OtherStore" }
-      )
+export const headerOf = ({ atMillis, identity, place, version }: Seen): string =>
+  `${version} ${Math.floor(atMillis)} ${place}${identity === place ? "" : ` ${identity}`}`
+
+export const seenIn = (headers: Readonly<Record<string, string | undefined>>): Seen | undefined => {
+  if (headers[identityHeader] === undefined) return undefined
+  const [version, atMillis, place = "", identity = place] = headers[identityHeader].split(" ", 4)
+  return { identity, place, version: Number(version) || 0, atMillis: Number(atMillis) || 0 }
+}
+
+/** What a server has now, and what has happened to that which the client had seen. */
+export const Identified = Schema.Struct({
+  seen: Schema.Struct({
+    identity: Schema.String,
+    place: Schema.String,
+    version: Schema.Finite,
+    atMillis: Schema.Finite
+  }),
+  verdict: Schema.Literals(["same", "wentBack", "emptied"])
+})
+export type Identified = typeof Identified.Type

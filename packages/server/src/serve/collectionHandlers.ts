@@ -96,7 +96,7 @@ class MemberCall implements ServerCall {
   }
 
   get sessions() {
-    return sessionsIn(this.#member.store!)
+    return sessionsIn(this.#member.store!, this.#request.headers)
   }
 
   openLive(opening: Opening) {

@@ -5,7 +5,7 @@ import type { Headers } from "effect/http/Headers"
 import type { StoreKey } from "@weft/domain/extension"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
-import { otherStoreError } from "../protocol/storeIdentity.ts"
+import { StoreCheck } from "./store/StoreCheck.ts"
 
 /** Returns an error while the server has lost `Store` (`storeWatch.ts`). */
 export const LostStore = Context.Reference<() => StoreError | undefined>("@weft/server/LostStore", {
@@ -22,8 +22,7 @@ export const atStore = <A, E, R>(
   store === undefined
     ? call
     : Effect.withFiber((fiber): Effect.Effect<A, E | StoreError, R> => {
-        const error =
-          otherStoreError(headers, Context.getUnsafe(fiber.context, store).capabilities) ??
-          (needsAnswer && store.key === Store.key ? fiber.getRef(LostStore)() : undefined)
-        return error === undefined ? call : Effect.fail(error)
+        const error = needsAnswer && store.key === Store.key ? fiber.getRef(LostStore)() : undefined
+        if (error !== undefined) return Effect.fail(error)
+        return StoreCheck.of(Context.getUnsafe(fiber.context, store).engine.backend).admit(headers, "endUser", call)
       })

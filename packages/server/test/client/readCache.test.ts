@@ -19,6 +19,7 @@ import * as RemoteBackend from "../../src/client/RemoteBackend.ts"
 import { chunkBytes } from "../../src/protocol/readChunks.ts"
 import { listen, protocol, proxy, storeServer } from "../support/connection.ts"
 import { run } from "../support/served.ts"
+import { originKey } from "@weft/domain/core/StoreIdentity"
 
 let sequence = 0
 
@@ -38,9 +39,11 @@ const serve = Effect.fnUntraced(function* (
   const calls: Array<ReadRequest> = []
   const served = Backend.of({
     ...store,
-    capabilities: { ...store.capabilities, identity: undefined },
+    place: undefined,
     read: (request) =>
       Effect.tap(store.read(request), () => {
+        // The server reads which store it has.
+        if (request.keys[0] === originKey) return Effect.void
         calls.push(request)
         return afterRead(request)
       })

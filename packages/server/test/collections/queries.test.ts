@@ -157,12 +157,12 @@ let reads = 0
 const twoServers = Effect.gen(function* () {
   const member = Effect.gen(function* () {
     const memory = MemoryBackend.make()
-    const capabilities = { ...memory.capabilities, reads: "local", identity: "the one store" } as const
+    const capabilities = { ...memory.capabilities, reads: "local" } as const
     const read: typeof memory.read = (request) => {
       reads++
       return memory.read(request)
     }
-    const backend = Layer.succeed(Backend, { ...memory, capabilities, read })
+    const backend = Layer.succeed(Backend, { ...memory, capabilities, read, place: () => ({ name: "one" }) })
     const store = yield* Layer.build(Store.layer(backend))
     const port = yield* Effect.provideContext(serveAs(), store)
     return { port, set: (name: string, points: number) => Effect.provideContext(scores.set(name, points), store) }

@@ -19,6 +19,7 @@ import { LogIndex } from "../shared/LogIndex.ts"
 import type { Rows } from "./Head.ts"
 import type { Head, LogRow, Shard } from "./headCodec.ts"
 import { afterAllKeys, type CellChange, Unflushed } from "./Unflushed.ts"
+import type { Loss } from "@weft/domain/core/StoreIdentity"
 
 /** A range that a commit needs and that is not in memory. */
 export class RangeMissing extends Error {
@@ -41,7 +42,7 @@ export interface Options {
 const isSameShards = (a: ReadonlyArray<Shard>, b: ReadonlyArray<Shard>): boolean =>
   a === b || (a.length === b.length && a.every(({ object }, i) => object === b[i]!.object))
 
-const noHead: Head = { seq: 0, version: Version.none, flushedTo: 0, first: 0, tag: "", shards: [] }
+const noHead: Head = { place: "", seq: 0, version: Version.none, flushedTo: 0, first: 0, tag: "", shards: [] }
 
 export class LocalState implements Apply.View {
   readonly limits: Limits.Limits
@@ -59,6 +60,8 @@ export class LocalState implements Apply.View {
   foreignRows = 0
   /** Set if commits that this process has seen were lost. Their highest version. */
   lostVersion: Version.Version | undefined
+  /** The last loss. It stays when the new epoch has begun. */
+  loss: Loss | undefined
   readonly unflushed: Unflushed = new Unflushed()
   readonly index: LogIndex = new LogIndex()
   private readonly options: Options
@@ -173,6 +176,7 @@ export class LocalState implements Apply.View {
 
   /** Takes over new rows. Returns `false` if they don't continue the known ones. Then everything must be read again. */
   applyRows({ from, head, rows }: Rows, isSafe: boolean): boolean {
+    if (head.place !== this.head.place) return false
     if (head.seq < this.seq) return head.seq >= from
     const next = rows.filter(({ seq }) => seq > this.seq)
     let { seq, tag } = this.head
@@ -194,7 +198,11 @@ export class LocalState implements Apply.View {
     const first = rows[0]!
     const known = rows.find(({ seq }) => seq === this.seq)
     const isContinued = this.seq < first.seq ? head.version >= this.version : known?.tag === this.head.tag
-    if (this.loadCount > 0 && !isContinued) this.lostVersion = Math.max(this.lostVersion ?? Version.none, this.version)
+    if (this.loadCount > 0 && !(isContinued && head.place === this.head.place)) {
+      this.lostVersion = Math.max(this.lostVersion ?? Version.none, this.version)
+      // Two processes may create the store at once, and the first row has no commits.
+      if (this.seq > 1) this.loss = { kind: first.seq === 1 && first.version > this.version ? "emptied" : "wentBack" }
+    }
     if (this.lostVersion !== undefined && Version.epochOf(head.version) > Version.epochOf(this.lostVersion))
       this.lostVersion = undefined
     this.loadCount++

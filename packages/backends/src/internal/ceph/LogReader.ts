@@ -73,6 +73,10 @@ export class LogReader {
   /** Whether another process has heard the last notification, or may have. */
   private hasListeners = true
   private isClosed = false
+  /** Set while the head is that of another store. */
+  private refusal: unknown
+  /** Called when the head has another name than before. Rejects unless the store was restored there. */
+  requireOwnStore: () => Promise<void> = () => Promise.resolve()
 
   constructor(cluster: Cluster, head: HeadObject, localState: LocalState, storeLabel: string) {
     this.cluster = cluster
@@ -106,6 +110,7 @@ export class LogReader {
   /** Waits until the store has another version than `from`, or is closed. Forgets the caller if `signal` is aborted. */
   waitForChange(from: Version.Version, signal: AbortSignal): Promise<void> {
     signal.throwIfAborted()
+    if (this.refusal !== undefined) throw this.refusal
     if (this.isClosed || this.localState.version !== from) return Promise.resolve()
     if (!this.isWatching) {
       this.isWatching = true
@@ -217,6 +222,7 @@ export class LogReader {
       const rows = await this.head.readAfter(seq, flags)
       if (localState.loadCount === loadCount) {
         if (rows !== undefined && localState.applyRows(rows, flags === locking.wait)) {
+          this.refusal = undefined
           if (localState.version !== version) this.wake()
           return
         }
@@ -233,13 +239,25 @@ export class LogReader {
       if (rows === undefined) {
         const version = localState.loadCount === 0 ? Version.none : Version.nextEpoch(localState.version, Date.now())
         const shards = [{ start: "", object: `cells-${randomBytes(9).toString("base64url")}` }]
-        await this.append(undefined, { seq: 1, version, flushedTo: 0, first: 1, tag: randomTag(), shards })
+        // Under the old name, the other processes of an emptied store go on, too.
+        const place = localState.head.place || randomBytes(12).toString("base64url")
+        await this.append(undefined, { place, seq: 1, version, flushedTo: 0, first: 1, tag: randomTag(), shards })
         continue
       }
+      if (localState.loadCount > 0 && rows.head.place !== localState.head.place)
+        await this.requireOwnStore().catch(this.refuse)
+      this.refusal = undefined
       localState.loadLog(rows)
       if (localState.lostVersion === undefined) return this.wake()
       await this.raiseEpoch()
     }
+  }
+
+  /** A poll has no caller to tell, so the streams that wait must wake for the error. */
+  private readonly refuse = (error: unknown): never => {
+    this.refusal = error
+    this.wake()
+    throw error
   }
 
   /** Begins a new epoch after that of `above`, unless another process commits first. */

@@ -14,6 +14,8 @@ export interface Shard {
 }
 
 export interface Head {
+  /** The random name that the store has got at its creation. */
+  readonly place: string
   /** Sequence number of the last log row. */
   readonly seq: number
   readonly version: Version
@@ -57,9 +59,9 @@ export const randomTag = (): string => {
 /** The first byte of a head. Weft refuses formats that it does not know. */
 const formatByte = 1
 
-export const encodeHead = ({ first, flushedTo, seq, shards, tag, version }: Head): Uint8Array => {
+export const encodeHead = ({ first, flushedTo, place, seq, shards, tag, version }: Head): Uint8Array => {
   const size = shards.reduce((sum, { object, start }) => sum + 3 + object.length + start.length, 35 + tagBytes)
-  const bytes = Buffer.allocUnsafe(size)
+  const bytes = Buffer.allocUnsafe(size + place.length)
   let at = bytes.writeUInt8(formatByte)
   for (const number of [seq, version, flushedTo, first]) at = bytes.writeDoubleBE(number, at)
   at += bytes.write(tag, at, "latin1")
@@ -70,6 +72,7 @@ export const encodeHead = ({ first, flushedTo, seq, shards, tag, version }: Head
     at = bytes.writeUInt16BE(start.length, at)
     at += bytes.write(start, at, "latin1")
   }
+  bytes.write(place, at, "latin1")
   return bytes
 }
 
@@ -93,7 +96,7 @@ export const decodeHead = (entry: Uint8Array): Head => {
     at += 2
     return { object, start: text(bytes.readUInt16BE(at - 2)) }
   })
-  return { seq, version, flushedTo, first, tag, shards }
+  return { seq, version, flushedTo, first, tag, shards, place: text(bytes.length - at) }
 }
 
 const rowHeaderBytes = 2 * tagBytes + 8

@@ -25,6 +25,7 @@ import { CellTable } from "./CellTable.ts"
 import { commitsAfter, type Step } from "./loggedCommits.ts"
 import { ReadCacheUndo } from "./ReadCacheUndo.ts"
 import { UnflushedCells } from "./UnflushedCells.ts"
+import { placeNameOf } from "./openFile.ts"
 
 /** Log rows that one query reads. */
 const rowsPerQuery = 256
@@ -54,6 +55,7 @@ export interface Options {
 export class FileStore implements Apply.View {
   readonly limits: Limits.Limits
   readonly database: Database
+  readonly placeName: string
   version: Version.Version = Version.none
   /** The last batch in the read cache. */
   seq = 0
@@ -67,13 +69,14 @@ export class FileStore implements Apply.View {
   private readonly writer = new LogWriter()
   recent: RecentCommits
   private outcomes: Outcomes
-  private readonly index = new LogIndex()
+  readonly index = new LogIndex()
   private hasWritten = false
   /** Whether the read cache may be ahead of the file. */
   private isStale = false
 
   constructor(database: Database, options: Options) {
     this.database = database
+    this.placeName = placeNameOf(database.db)
     this.options = options
     this.limits = options.limits
     this.table = new CellTable(database, options.cacheBytes)

@@ -278,6 +278,12 @@ const checkFormat = (db: DatabaseSync, file: string): void => {
   }
 }
 
+/** The name of the place is a view, which needs no page of its own. */
+export const namePlace = (db: DatabaseSync, name: string): void =>
+  db.exec(`DROP VIEW IF EXISTS place; CREATE VIEW place AS SELECT '${name.replaceAll("'", "''")}' AS name`)
+
+export const placeNameOf = (db: DatabaseSync): string => String(db.prepare("SELECT name FROM place").get()!["name"])
+
 const create = (db: DatabaseSync, version: Version): void => {
   db.exec(`
     CREATE TABLE blocks (start BLOB NOT NULL UNIQUE, sum INTEGER NOT NULL, body BLOB NOT NULL);
@@ -285,6 +291,7 @@ const create = (db: DatabaseSync, version: Version): void => {
     PRAGMA application_id = ${applicationId};
     PRAGMA user_version = ${fileFormat};
   `)
+  namePlace(db, crypto.randomUUID())
   const block = encodeBlock({ start: "", end: afterAllKeys, entries: [] })
   db.prepare("INSERT INTO blocks (start, sum, body) VALUES (x'', ?, ?)").run(crc32(block), block)
   const empty = Buffer.from([1, 0, 0, 0, 0, 0, 0, 0, 0])

@@ -10,15 +10,14 @@ import type { DatabaseSync } from "node:sqlite"
 import type { CommitRequest } from "@weft/domain/core/commits/Commit"
 import * as Version from "@weft/domain/core/commits/Version"
 
-/** More commits than can be lost at once. */
-const maxLostCommits = 2 ** 24
-
 /**
  * The version from which a store goes on after it may have lost commits: the next epoch. After the last epoch, it skips
  * the versions of lost commits instead. Then the log must begin anew, so that change streams get their `Gap` from it.
  */
 export const versionAfterLoss = (version: Version.Version): Version.Version =>
-  Version.epochOf(version) === Version.maxEpoch ? version + maxLostCommits : Version.nextEpoch(version, Date.now())
+  Version.epochOf(version) === Version.maxEpoch
+    ? version + Version.maxLostCommits
+    : Version.nextEpoch(version, Date.now())
 
 /** Returns `undefined` if all commits are synced. `isLost` says whether the unsynced ones count as lost. */
 export const stateOf = (db: DatabaseSync): { readonly isLost: boolean } | undefined => {

@@ -182,8 +182,9 @@ begin
   -- As Version.nextEpoch. A new store takes its number from the clock, too: the server may have lost an earlier one.
   first_version := (extract(epoch from clock_timestamp()) * 1000)::bigint % ${cycleMillis} * ${numbersPerMilli}
     + (least((greatest(above, head.version) >> ${epochShift}) + 1, ${maxEpoch}) << ${epochShift});
+  -- The last epoch skips the lost versions instead. The clock makes two starts of one copy differ.
   if head.version >> ${epochShift} = ${maxEpoch} then
-    first_version := greatest(first_version, head.version + ${maxLostCommits});
+    first_version := head.version + ${maxLostCommits} + first_version % ${maxLostCommits};
   end if;
   -- Only the mark is gone. A crash or the sleep of a hosted database does that, and loses nothing. But so does the start
   -- of a base backup. So it begins an epoch, unless that happens so often that the epochs would run out.

@@ -14,6 +14,7 @@ import type { ChunkRestore, StateMachine } from "@weft/raft"
 import { Reader, Writer } from "../shared/msgpack.ts"
 import { readRequests, writeRequests } from "./requestCodec.ts"
 import { encode, makeMachine, SnapshotRestore, type Settings } from "./snapshotCodec.ts"
+import { withEpoch } from "@weft/domain/core/StoreIdentity"
 
 /**
  * The first element of each command. A new kind also needs a new code version (`supports` of the node), so that older
@@ -54,6 +55,8 @@ export interface PendingBatch {
 }
 
 export class StoreMachine implements StateMachine, Recent {
+  /** As in `Place`, for the epochs whose beginning this replica has applied. */
+  epochBounds: ReadonlyArray<Version.Version> = [Version.none]
   /**
    * Empty until this replica has applied the creation of the store. Do not use its `watch`: a machine with listeners
    * forgets commits later, so its replies could differ.
@@ -141,7 +144,9 @@ export class StoreMachine implements StateMachine, Recent {
   }
 
   private raiseEpoch(first: Version.Version): void {
-    if (Version.epochOf(this.version) < Version.epochOf(first)) this.machine.raiseEpoch(first)
+    if (Version.epochOf(this.version) >= Version.epochOf(first)) return
+    this.epochBounds = withEpoch(this.epochBounds, this.version, first)
+    this.machine.raiseEpoch(first)
   }
 
   private notifyListeners(): void {

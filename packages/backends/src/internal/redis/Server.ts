@@ -188,7 +188,8 @@ export class Server {
     const server = this.id
     const mark = clock.mark()
     const onFailure = (error: unknown) => this.onFailure(pending, error)
-    const resend = (code: number) => this.prepareResend(code, server, pending).then(() => this.retry(pending), onFailure)
+    const resend = (code: number) =>
+      this.prepareResend(code, server, pending).then((isOpened) => this.retry(pending, isOpened), onFailure)
     const { above } = pending.call
     if (above !== undefined && epochOf(this.known.version) <= epochOf(above)) return void resend(status.closed)
     const onReply = (bytes: Buffer) => {
@@ -225,11 +226,12 @@ export class Server {
     pending.backoffMillis = Math.min(pending.backoffMillis * 2, maxRetryMillis)
   }
 
-  private retry(pending: PendingCall): void {
+  /** An opening is no failure, so the call that follows it needs no patience. */
+  private retry(pending: PendingCall, isOpened = false): void {
     if (pending.isInterrupted) return
     const { patienceMillis, storeLabel } = this.options
     const nowMillis = performance.now()
-    if (nowMillis < pending.startMillis + patienceMillis) return this.attempt(pending, nowMillis)
+    if (isOpened || nowMillis < pending.startMillis + patienceMillis) return this.attempt(pending, nowMillis)
     const [failure, error] = pending.lastFailure ?? ["refused", "it did not answer"]
     pending.fail(new CallFailed(pending.mayHaveRun, toStoreError(storeLabel, failure, error)))
   }
@@ -253,14 +255,14 @@ export class Server {
     this.readStatus(await this.ask(this.statusCall, 0))
   }
 
-  /** Handles the status of a call that was meant for `server` and did nothing. Afterwards it can be sent again. */
-  private async prepareResend(code: number, server: string, pending: PendingCall): Promise<void> {
+  /** Handles the status of a call that was meant for `server` and did nothing. Returns whether it has opened the store. */
+  private async prepareResend(code: number, server: string, pending: PendingCall): Promise<boolean> {
     // The same server answers, but after so long a pause that another one may have replaced it.
     if (code === status.late && this.id === server) await sleepFor(settleMillis, pending)
-    if (code !== status.closed) return
+    if (code !== status.closed) return code === status.done
     const { id } = this
     this.opened ??= this.openStep(this.known.opening(pending.call.above)).finally(() => (this.opened = undefined))
-    await this.prepareResend(await this.opened, id, pending)
+    return this.prepareResend(await this.opened, id, pending)
   }
 
   /** Returns the status of the last step. Rejects with a `StoreError` if this process must not use the store. */

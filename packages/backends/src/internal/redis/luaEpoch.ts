@@ -20,7 +20,8 @@ if isNewHistory then
   local top = max(meta and ${meta.version} or -1, ${argument.seenVersion})
   -- As Version.nextEpoch. A new store takes its number from the clock, too: the server may have lost an earlier one.
   local first = math.fmod(now, ${cycleMillis}) * ${numbersPerMilli} + min(floor(top / ${epoch}) + 1, ${maxEpoch}) * ${epoch}
-  if top >= ${maxEpoch} * ${epoch} then first = max(first, top + ${maxLostCommits}) end
+  -- The last epoch skips the lost versions instead. The clock makes two starts of one copy differ.
+  if top >= ${maxEpoch} * ${epoch} then first = top + ${maxLostCommits} + math.fmod(first, ${maxLostCommits}) end
   -- A server gets a new random name at each start, and begins no two histories with one version in one microsecond.
   ${meta.server}, ${meta.history} = server, sub(redis.sha1hex(mpack({ server, time, first })), 1, ${nameDigits})
   if meta then

@@ -3,6 +3,7 @@
  * I/O.
  */
 import * as Version from "@weft/domain/core/commits/Version"
+import { withEpoch } from "@weft/domain/core/StoreIdentity"
 
 interface LogEntry {
   readonly seq: number
@@ -26,6 +27,8 @@ export class LogIndex {
   private callsSinceTrim = trimPeriodBatches
   /** The version of the first row that was seen of the newest epoch. */
   epochStart = Version.none
+  /** As in `Place`, as far as the rows show them. */
+  epochBounds: ReadonlyArray<Version.Version> = []
 
   /** The oldest row. */
   get first(): LogEntry {
@@ -33,6 +36,10 @@ export class LogIndex {
   }
 
   push(entry: LogEntry): void {
+    const last = this.entries.at(-1)?.version
+    if (last === undefined) this.epochBounds = [entry.seq === 1 ? entry.version : Version.none]
+    else if (Version.epochOf(entry.version) !== Version.epochOf(last))
+      this.epochBounds = withEpoch(this.epochBounds, last, entry.version)
     if (Version.epochOf(entry.version) !== Version.epochOf(this.epochStart)) this.epochStart = entry.version
     this.entries.push(entry)
     this.bytes += entry.bytes

@@ -6,7 +6,7 @@
  * | header | `WEFT BACKUP\n`, then the number of the format (4) |
  * | frame, many times | the length of its body (4), the same with all bits flipped (4), the body, a checksum (32) |
  * | body of records | 1, then for each record: the lengths of its key (4) and its value (4), the key, the value |
- * | body of the last frame | 2, the version of the store (float64), the wall time in milliseconds since 1970 (float64) |
+ * | body of the last frame | 2, the version of the store (float64), the wall time in milliseconds since 1970 (float64), the identity of the store |
  *
  * A record sets a key. If the length of its value is `ffffffff`, it deletes the key. The last record of a key counts.
  *
@@ -115,7 +115,7 @@ const bodiesOf = (frame: Frame): ReadonlyArray<Uint8Array> => {
   body[0] = bodyKinds.end
   viewOf(body).setFloat64(1, frame.version)
   viewOf(body).setFloat64(9, frame.takenMillis)
-  return [body, new TextEncoder().encode(frame.identity)]
+  return [concat([body, new TextEncoder().encode(frame.identity)])]
 }
 
 /** Encodes frames. Emits nothing before the first one has come. */

@@ -194,7 +194,12 @@ const lastFrames = (backend: Backend["Service"], buffer: ChangeBuffer): Stream.S
     )
   return Stream.flatMap(scan(backend, [InboxCells.all], buffer.version), ({ entries, isFirst, isLast, version }) => {
     const rows: Frame = { _tag: "Records", records: entries.map(({ cell, key }) => makeRecord(key, cell.value)) }
-    const end = Effect.zipWith(storeNow(backend), findStore(backend), (takenMillis, found): Frame => ({ _tag: "End", version, takenMillis, identity: identityOf(found) }))
+    const end = Effect.zipWith(storeNow(backend), findStore(backend), (takenMillis, found): Frame => ({
+      _tag: "End",
+      version,
+      takenMillis,
+      identity: identityOf(found)
+    }))
     return (isFirst ? changesUpTo(version) : Stream.empty).pipe(
       Stream.concat(Stream.succeed(rows)),
       Stream.concat(isLast ? Stream.fromEffect(end) : Stream.empty)

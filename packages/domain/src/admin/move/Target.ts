@@ -137,7 +137,11 @@ export class Target {
     return this.#commit([{ key: restoreMarker, value: undefined }])
   }
 
-  #mark({ move, mover }: Cells.Ids, isComplete: boolean, ...more: ReadonlyArray<BackupRecord>): Effect.Effect<void, StoreError> {
+  #mark(
+    { move, mover }: Cells.Ids,
+    isComplete: boolean,
+    ...more: ReadonlyArray<BackupRecord>
+  ): Effect.Effect<void, StoreError> {
     const marked = this.#commit([{ key: restoreMarker, value: jsonValue({ move, mover, isComplete }) }, ...more])
     return Effect.map(marked, () => void (this.#markerVersion = this.#version))
   }

@@ -11,6 +11,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import type { CallId } from "../../protocol/callId.ts"
 import type { Grant, LockRequest } from "./fields.ts"
 import type { Answer, Question } from "./modeAnswers.ts"
+import type { Identified } from "../../protocol/storeIdentity.ts"
 
 type Handled<A> = Effect.Effect<A, StoreError, any>
 
@@ -73,7 +74,7 @@ export interface Locks {
 }
 
 export interface Sessions {
-  readonly identity: Handled<string | null>
+  readonly identity: Handled<Identified>
   readonly open: (name: string, leaseMillis: number | undefined) => Handled<ClientSessions.Opened>
   readonly renew: (name: string, version: number) => Handled<ClientSessions.State>
   readonly close: (name: string) => Handled<void>

@@ -4,6 +4,7 @@ import { type Member, rpc, type ServerCall } from "../Kind.ts"
 import { Name, RecordKind, sessionsTag } from "../../protocol/sessionHeaders.ts"
 import { omittable } from "../../protocol/Wire.ts"
 import { RequestId } from "./fields.ts"
+import { Identified } from "../../protocol/storeIdentity.ts"
 
 /** These calls and releases are idempotent, check rights by themselves, and are not refused under overload. */
 export const upkeep = { runs: "standalone", right: "own", isUpkeep: true } as const
@@ -13,7 +14,7 @@ const State = Schema.Literals(["open", "gone", "outdated"])
 
 const sessionTable = () => ({
   /** See `protocol/storeIdentity.ts`. */
-  identity: rpc("read", {}, Schema.NullOr(Schema.String), (_, { sessions }) => sessions.identity, upkeep),
+  identity: rpc("read", {}, Identified, (_, { sessions }) => sessions.identity, upkeep),
   open: rpc(
     "read",
     { session: Name, leaseMillis: omittable(Schema.Number) },

@@ -22,6 +22,7 @@ import type { Sessions } from "../../collections/locks/handlerTypes.ts"
 import * as Header from "../../protocol/sessionHeaders.ts"
 import { digest } from "../calls/secrets.ts"
 import { FenceLost } from "../../protocol/protocolError.ts"
+import { StoreCheck } from "../store/StoreCheck.ts"
 
 /** The stores that a server's members are in, by the keys of their services. */
 export type Stores = ReadonlyMap<string, StoreKey<any>>
@@ -70,8 +71,10 @@ const closeIfForbidden = Effect.fnUntraced(function* (store: StoreKey<any>, id: 
 })
 
 /** The sessions of the calling user in a store. A user who has lost all rights loses its sessions, too. */
-export const sessionsIn = (store: StoreKey<any>): Sessions => ({
-  identity: Effect.map(store, ({ capabilities }) => capabilities.identity ?? null),
+export const sessionsIn = (store: StoreKey<any>, headers: Headers): Sessions => ({
+  identity: Effect.flatMap(Effect.all([store, currentCaller]), ([{ engine }, caller]) =>
+    StoreCheck.of(engine.backend).identify(headers, caller._tag === "EndUser" ? "endUser" : "typed")
+  ),
   open: (name, leaseMillis) =>
     withId(name, (id) =>
       ClientSessions.open(store, id, leaseMillis, Effect.andThen(requireAnyRight, belowMaxSessions(store, id)))

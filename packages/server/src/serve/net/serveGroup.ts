@@ -57,6 +57,7 @@ export const serveGroup = Effect.fnUntraced(function* <R extends Rpc.Any>(
   options: {
     /** `effect/rpc` copies the context of a connection for each kind of call, and keeps the copy. So they are not in there. */
     readonly handlers: Context.Context<Rpc.ToHandler<R> | Rpc.Middleware<R> | Rpc.ServicesServer<R>>
+    readonly wrapProtocol: (protocol: RpcServer.Protocol["Service"]) => RpcServer.Protocol["Service"]
     readonly disableTracing: boolean
     readonly around: <A, E>(connection: Effect.Effect<A, E>) => Effect.Effect<A, unknown>
   }
@@ -77,7 +78,10 @@ export const serveGroup = Effect.fnUntraced(function* <R extends Rpc.Any>(
       Layer.succeed(SocketServer, part)
     ])
     // `RpcServer.layer` does not take `onRequest`.
-    const running = Layer.effectDiscard(Effect.forkScoped(RpcServer.make(group, { ...options, onRequest })))
+    const made = RpcServer.make(group, { ...options, onRequest })
+    const running = Layer.effectDiscard(
+      Effect.forkScoped(Effect.updateService(made, RpcServer.Protocol, options.wrapProtocol))
+    )
     const layer = Layer.fresh(Layer.provide(running, [protocol, Layer.succeedContext(options.handlers)]))
     yield* Layer.buildWithScope(layer, yield* Scope.fork(calls))
     // The handler of `layerProtocolSocketServer` needs no services.

@@ -11,15 +11,14 @@ import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { Backend } from "@weft/domain/Backend"
 import type { CacheRequest, CacheUpdate } from "@weft/domain/BackendKit"
 import type { ChangesRequest, CommitRequest, ReadRequest } from "@weft/domain/core/commits/Commit"
-import { epochOf, type Version } from "@weft/domain/core/commits/Version"
-import { fence } from "@weft/domain/core/MoveCells"
+import type { Version } from "@weft/domain/core/commits/Version"
 import { cacheUpdateOf, storeMillis } from "@weft/domain/internal"
 import { denied, invalidInput } from "@weft/domain/internal/errors"
 import { make as storeError, type StoreError } from "@weft/domain/StoreError"
 import { inMessages, repliesInOneMessage } from "../../protocol/messageSize.ts"
 import { agree } from "../../protocol/protocols.ts"
 import { fitsOneChunk, type ReadResponse } from "../../protocol/readChunks.ts"
-import { otherStoreError } from "../../protocol/storeIdentity.ts"
+import type { Identified } from "../../protocol/storeIdentity.ts"
 import { StoreRpcs } from "../../protocol/StoreRpcs.ts"
 import { isChanges, isCommit, isId, isRead, isVersion } from "../../protocol/wellFormed.ts"
 import { changeCodec, readCodec, replyCodec, requestCodec } from "../../protocol/wireValues.ts"
@@ -31,6 +30,7 @@ import { layerForwarding } from "./layerForwarding.ts"
 import { changesWithRareProgress } from "./rareProgress.ts"
 import { recentKeysOf } from "../../auth/ServedStore.ts"
 import { withJoinedCommits } from "./withJoinedCommits.ts"
+import { StoreCheck } from "./StoreCheck.ts"
 
 /** The store as the client of this connection may use it. There is no default, because that would have all rights. */
 export class ConnectionStore extends Context.Service<ConnectionStore, Backend["Service"]>()(
@@ -48,25 +48,29 @@ type Handlers = Layer.Layer<Rpc.ToHandler<RpcGroup.Rpcs<typeof StoreRpcs>>, neve
 /** The handlers of a store. Each connection must provide its `ConnectionStore`. */
 export const layerStoreHandlers: Handlers = StoreRpcs.toLayer(
   Effect.map(Effect.all([Backend, HeldResponses.make]), ([shared, held]) => {
+    const check = StoreCheck.of(shared)
     const withStore = <A>(
       { headers }: { readonly headers: Headers },
       isWellFormed: boolean,
       use: (own: Store, fiber: AnyFiber) => Effect.Effect<A, StoreError>
     ): Effect.Effect<A, StoreError> => {
-      const error = isWellFormed ? otherStoreError(headers, shared.capabilities) : malformed
-      return error === undefined ? Effect.withFiber((fiber) => use(ownStore(fiber), fiber)) : Effect.fail(error)
+      if (!isWellFormed) return Effect.fail(malformed)
+      return check.admit(
+        headers,
+        "raw",
+        Effect.withFiber((fiber) => use(ownStore(fiber), fiber))
+      )
     }
-    let epoch = 0
     return StoreRpcs.of({
-      "Store.open": ({ oldest, protocol: newest }) => open(shared, epoch, oldest ?? newest, newest),
+      "Store.open": ({ oldest, protocol: newest }, { headers }) =>
+        open(shared, withoutDefects("Store.open", check.identify(headers, "raw")), oldest ?? newest, newest),
       "Store.read": ({ request, cache }, call) =>
         withoutDefects(
           "Store.read",
           withStore(call, isRead(request) && hasKeysAsChannels(cache), (own, fiber) => {
             const { bytes } = fiber.getRef(ChunkPace)
             const response = Effect.map(read(own, fiber, request, cache), (whole) => {
-              // The server has followed each move up to the epoch of its response. Only a mover's read passes a fence.
-              if (request.keys[0] !== fence) epoch = epochOf(whole.version)
+              check.note(whole.version)
               return fitsOneChunk(whole, bytes()) ? readCodec.encode(whole) : held.hold(call.client, whole)
             })
             return answerWhenRead(response, true)
@@ -89,7 +93,7 @@ export const layerStoreHandlers: Handlers = StoreRpcs.toLayer(
         const requests = sent.map((request) => requestCodec.decode<CommitRequest>(request))
         return withoutDefects(
           "Store.commit",
-          withStore(call, areCommits(requests, cache), (own, fiber) => commit(own, fiber, requests, cache)),
+          withStore(call, areCommits(requests, cache), (own, fiber) => commit(own, fiber, requests, cache, check)),
           requests.find(({ id }) => id !== undefined)?.id
         )
       },
@@ -106,7 +110,7 @@ export const layerStoreHandlers: Handlers = StoreRpcs.toLayer(
       "Store.changes": ({ request }, call) =>
         streamWithoutDefects(
           "Store.changes",
-          encodedChanges(withStore(call, isChanges(request), Effect.succeed), request)
+          encodedChanges(withStore(call, isChanges(request), Effect.succeed), request, check)
         )
     })
   })
@@ -120,12 +124,14 @@ export const layerHandlers: Handlers = Layer.provide(
 ).pipe(Layer.provide(layerForwarding()))
 
 /** `oldest` and `newest` are the client's protocols. */
-const open = (shared: Store, epoch: number, oldest: number, newest: number) =>
+const open = (shared: Store, identify: Effect.Effect<Identified, StoreError>, oldest: number, newest: number) =>
   Effect.withFiber((fiber) =>
-    Effect.mapBoth(agree({ oldest, newest }), {
-      onFailure: storeError,
-      onSuccess: (protocol) => ({ ...capabilitiesOf(shared, fiber), protocol, epoch, nowMillis: timeOf(shared, fiber) })
-    })
+    Effect.zipWith(Effect.mapError(agree({ oldest, newest }), storeError), identify, (protocol, store) => ({
+      ...capabilitiesOf(shared, fiber),
+      protocol,
+      store,
+      nowMillis: timeOf(shared, fiber)
+    }))
   )
 
 /** The wrappers of a connection have copied the capabilities, and the store may have moved since. */
@@ -134,9 +140,12 @@ const capabilitiesOf = (shared: Store, fiber: AnyFiber): Store["capabilities"] =
   return { ...ownStore(fiber).capabilities, durability, hasInbox, limits, name, reads, warning }
 }
 
-const encodedChanges = (store: Effect.Effect<Store, StoreError>, request: ChangesRequest) => {
+const encodedChanges = (store: Effect.Effect<Store, StoreError>, request: ChangesRequest, check: StoreCheck) => {
   const changes = Stream.unwrap(Effect.map(store, (own) => changesWithRareProgress(own, request)))
-  return Stream.map(inMessages(partsWhenRead(changes)), (change) => changeCodec.encode(change))
+  return Stream.map(inMessages(partsWhenRead(changes)), (change) => {
+    check.note(change._tag === "Gap" ? change.to : change.version)
+    return changeCodec.encode(change)
+  })
 }
 
 /** What a client needs to bring its read cache to `version`. Its own commits come after `missedUpTo`. */
@@ -182,13 +191,15 @@ const commit = (
   store: Store,
   fiber: AnyFiber,
   requests: ReadonlyArray<CommitRequest>,
-  cache: CacheRequest | undefined
+  cache: CacheRequest | undefined,
+  check: StoreCheck
 ) =>
   Effect.map(store.commit(requests.map(relayed)), (replies) => {
     const version = replies.reduce(
       (last, reply) => (reply._tag === "Refused" ? last : Math.max(last, reply.version)),
       -1
     )
+    check.note(version)
     const sent = repliesInOneMessage(replies).map((reply) => replyCodec.encode(reply))
     // A request that writes nothing has the version of an earlier commit, which may be another client's.
     const missedUpTo = replies.reduce(

@@ -8,7 +8,7 @@ import { type CellWrite, writeCells } from "../blockWrites.ts"
 import { Database } from "../Database.ts"
 import { decodeBatch, LogWriter } from "../../shared/logCodec.ts"
 import * as Maintenance from "./maintenance.ts"
-import { locate, refuseBadPath } from "../openFile.ts"
+import { locate, namePlace, placeNameOf, refuseBadPath } from "../openFile.ts"
 import { corruptedEnd, removeAbandoned } from "./unfinishedCopies.ts"
 import { versionAfterLoss } from "../unsyncedCommits.ts"
 
@@ -78,6 +78,7 @@ const copyReadable = (corrupted: Database, copy: Database): ReadonlyArray<string
   const seq = copy.lastSeq() + 1
   copy.appendLog({ seq, version: versionAfterLoss(version), flushedTo: seq, body: new LogWriter().encode([]) })
   copy.trimLog(seq)
+  read(() => namePlace(copy.db, placeNameOf(corrupted.db)))
   copy.commit()
   return corruptions
 }

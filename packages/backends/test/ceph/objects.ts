@@ -1,0 +1,35 @@
+/** Reads and replaces the objects of a store in Ceph, as another tool would. */
+import { assert } from "@effect/vitest"
+import { Effect } from "effect"
+import type * as CephBackend from "../../src/CephBackend.ts"
+import { Cluster, locking, type QueryResult } from "../../src/internal/ceph/Cluster.ts"
+import { HeadObject } from "../../src/internal/ceph/Head.ts"
+import { decodeHead } from "../../src/internal/ceph/headCodec.ts"
+import { headName } from "../../src/internal/ceph/omapKeys.ts"
+
+/** A connection to the objects of a store. */
+export const objects = ({ client = "admin", key, monitors, name, pool, replySeconds = 30 }: CephBackend.Options) =>
+  Effect.acquireRelease(
+    Effect.promise(() =>
+      Cluster.connect({ storeLabel: "a test", client, key, monitors, pool, namespace: `weft/${name}`, replySeconds })
+    ),
+    (cluster) => Effect.promise(() => cluster.close())
+  )
+
+export type Entries = QueryResult["entries"]
+
+export const copyOfHead = Effect.fnUntraced(function* (raw: Cluster) {
+  const found = yield* Effect.promise(() => raw.read(HeadObject.object, [{ after: "", max: 1000 }], locking.wait))
+  assert.ok(typeof found !== "number")
+  return found[0]!.entries
+})
+
+export const restoreHead = (raw: Cluster, put: Entries) =>
+  Effect.promise(async () => {
+    // In one write, because a process that finds no head would create one.
+    const found = await raw.read(HeadObject.object, [{ after: "", max: 1000 }], locking.wait)
+    const names = typeof found === "number" ? [] : found[0]!.entries.map(([name]) => name)
+    const remove = names.filter((name) => !put.some(([kept]) => kept === name))
+    const nextGuard = decodeHead(put.find(([name]) => name === headName)![1]).tag
+    await raw.write(HeadObject.object, { create: true, expect: [], put, remove, nextGuard })
+  })

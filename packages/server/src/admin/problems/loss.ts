@@ -1,0 +1,18 @@
+/** Tells that a process has found the store emptied, or in an older state. */
+import * as Effect from "effect/Effect"
+import { lastLoss } from "@weft/domain/internal"
+import { lossInWords } from "@weft/domain/internal/client"
+import { Store } from "@weft/domain/Store"
+import { minutes } from "../words.ts"
+import type { Look } from "./Look.ts"
+import { dayMillis } from "./Past.ts"
+import { about } from "./questions.ts"
+
+/** No success can end this problem, so it stays for a day. */
+export const lossProblems = Effect.fnUntraced(function* ({ nowMillis }: Look) {
+  const loss = yield* lastLoss((yield* Store).engine.backend)
+  if (loss === undefined || nowMillis - loss.atMillis > dayMillis) return []
+  const { meaning, what } = lossInWords[loss.kind]
+  const detail = `A process noticed that ${minutes(Math.max(0, nowMillis - loss.atMillis))} ago. ${meaning}`
+  return about({ subject: "store" }, { kind: "failing", level: "warning", message: what, detail })
+})

@@ -1,0 +1,37 @@
+/** What a client has seen of one store of its servers. Each call takes that along (`protocol/storeIdentity.ts`). */
+import * as Effect from "effect/Effect"
+import { epochOf, type Version } from "@weft/domain/core/commits/Version"
+import type { Seen } from "@weft/domain/core/StoreIdentity"
+import { lossWarning } from "@weft/domain/internal/client"
+import { headerOf, type Identified } from "../protocol/storeIdentity.ts"
+
+export class SeenStore {
+  /** `undefined` until a server has said what it has. */
+  seen: Seen | undefined
+
+  get header(): string | undefined {
+    return this.seen && headerOf(this.seen)
+  }
+
+  /** Whether the client must ask what the server has, because a version is of a later epoch. */
+  isOutdatedBy(version: Version): boolean {
+    return this.seen !== undefined && epochOf(version) > epochOf(this.seen.version)
+  }
+
+  /** Call it with the version of each response. `nowMillis` must not be before the store had that version. */
+  note(version: Version, nowMillis: number): void {
+    const { seen } = this
+    if (seen === undefined || version <= seen.version || this.isOutdatedBy(version)) return
+    this.seen = { identity: seen.identity, place: seen.place, version, atMillis: Math.max(seen.atMillis, nowMillis) }
+  }
+
+  /** Takes over the response to that question, and logs a loss. Ask only once at a time. */
+  accept({ seen, verdict }: Identified): Effect.Effect<void> {
+    const before = this.seen
+    this.seen = seen
+    if (verdict !== "same") return Effect.logWarning(lossWarning({ kind: verdict }))
+    // A server with local reads may be behind.
+    if (before !== undefined && before.version > seen.version) this.seen = { ...before, atMillis: seen.atMillis }
+    return Effect.void
+  }
+}

@@ -1,0 +1,80 @@
+/** What a typed client has seen of the stores of its record. */
+import * as Effect from "effect/Effect"
+import type * as RpcClient from "effect/rpc/RpcClient"
+import { defectOf } from "../protocol/protocolError.ts"
+import { defaultStoreKey } from "../protocol/sessionHeaders.ts"
+import { type Identified, identityHeader } from "../protocol/storeIdentity.ts"
+import { type Notice, noticeIn } from "../protocol/versionNotices.ts"
+import type { Sent } from "./connection.ts"
+import { SeenStore } from "./SeenStore.ts"
+
+interface Options {
+  /** Sends the question for the identity of a store, once. */
+  readonly send: (store: string, sent: Sent) => Effect.Effect<Identified, unknown>
+  readonly fork: (effect: Effect.Effect<void>) => unknown
+}
+
+export class SeenStores {
+  private readonly options: Options
+  private readonly stores = new Map<string, SeenStore>()
+  /** The stores that the present server has identified, and those for which a question is in flight. */
+  private readonly identified = new Set<string>()
+  private readonly asked = new Set<string>()
+  /** The last version of `Store` that the present server has sent. */
+  private noticed: Notice | undefined
+
+  constructor(options: Options) {
+    this.options = options
+  }
+
+  /** Returns the header of a call. The question travels ahead of the first call on a connection, and costs no round trip. */
+  headerFor(store: string): string | undefined {
+    if (!this.identified.has(store)) this.ask(store)
+    return this.stores.get(store)!.header
+  }
+
+  /** Returns a protocol that tells this object of versions and of lost connections. */
+  watching(protocol: RpcClient.Protocol["Service"]): RpcClient.Protocol["Service"] {
+    return {
+      ...protocol,
+      run: (clientId, receive) =>
+        protocol.run(clientId, (message) => {
+          const notice = noticeIn(message)
+          if (notice !== undefined) this.notice(notice)
+          if (message._tag === "ClientProtocolError") this.forgetServer()
+          return receive(message)
+        })
+    }
+  }
+
+  readonly forgetServer = (): void => {
+    this.identified.clear()
+    this.noticed = undefined
+  }
+
+  private notice(notice: Notice): void {
+    this.noticed = notice
+    if (!this.identified.has(defaultStoreKey)) return
+    const own = this.stores.get(defaultStoreKey)!
+    if (own.isOutdatedBy(notice[0])) this.ask(defaultStoreKey)
+    else own.note(...notice)
+  }
+
+  private ask(store: string): void {
+    if (this.asked.has(store)) return
+    const own = this.stores.get(store) ?? new SeenStore()
+    this.stores.set(store, own)
+    this.asked.add(store)
+    const headers = own.header === undefined ? undefined : { [identityHeader]: own.header }
+    const learned = Effect.flatMap(Effect.exit(this.options.send(store, { headers })), (exit) => {
+      this.asked.delete(store)
+      // A server without that call answers with a defect.
+      if (exit._tag === "Success" || defectOf(exit.cause) !== undefined) this.identified.add(store)
+      if (exit._tag === "Failure") return Effect.void
+      const logged = own.accept(exit.value)
+      if (store === defaultStoreKey && this.noticed !== undefined) own.note(...this.noticed)
+      return logged
+    })
+    this.options.fork(learned)
+  }
+}

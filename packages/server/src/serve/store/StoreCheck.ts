@@ -1,0 +1,131 @@
+/**
+ * Compares what a client has seen with the store of this server (`protocol/storeIdentity.ts`). It reads the store once in
+ * each epoch, and for a client that has seen more than the server.
+ */
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import type { Backend } from "@weft/domain/Backend"
+import { epochOf, format, type Version } from "@weft/domain/core/commits/Version"
+import { compare, type Found, type Place, type Seen, seenOf, type Verdict } from "@weft/domain/core/StoreIdentity"
+import { findStore, placeOf, reportLoss, storeMillis } from "@weft/domain/internal"
+import { otherStore } from "@weft/domain/internal/client"
+import { sharedByCopies } from "@weft/domain/internal/copies"
+import type { StoreError } from "@weft/domain/StoreError"
+import { type Identified, seenIn } from "../../protocol/storeIdentity.ts"
+
+type Store = Backend["Service"]
+type Headers = Parameters<typeof seenIn>[0]
+
+/**
+ * - `raw`: it runs transactions itself. An older copy gives out its versions again, so it must wait for a new epoch.
+ * - `typed`: it keeps no cells, and goes on with an older copy.
+ * - `endUser`: the same, but anyone can be one. So its word raises no alarm.
+ */
+type Client = "raw" | "typed" | "endUser"
+
+const checks = sharedByCopies("storeChecks", () => new WeakMap<object, StoreCheck>())
+
+export class StoreCheck {
+  private readonly store: Store
+  private found: Found | undefined
+  private latest: Version = -1
+  /** The places that this server has had. If its store is now another one, that was emptied. */
+  private readonly places = new Set<string>()
+  /** Set when a client has seen more than the store has. Others may soon commit past that. */
+  private checkpoint: Place["checkpoint"]
+  private firstEpoch: number | undefined
+  private hasReported = false
+
+  /** The wrappers of a backend share the check of the first one. */
+  static of(store: Store): StoreCheck {
+    const key = store.place ?? store.read
+    if (!checks.has(key)) checks.set(key, new StoreCheck(store))
+    return checks.get(key)!
+  }
+
+  private constructor(store: Store) {
+    this.store = store
+    this.places.add(placeOf(store).name)
+  }
+
+  /** Call it with each version that a client gets. */
+  note(version: Version): void {
+    if (version > this.latest) this.latest = version
+  }
+
+  /** Returns the newest version that this server knows. */
+  readonly version = (): Version => {
+    this.note(this.store.sync?.version ?? this.store.readCache?.version() ?? -1)
+    return this.latest
+  }
+
+  /** Runs a call, or fails with `OtherStore`. */
+  admit<A, E, R>(headers: Headers, client: Client, call: Effect.Effect<A, E, R>): Effect.Effect<A, E | StoreError, R> {
+    const seen = seenIn(headers)
+    if (seen === undefined) return call
+    const isFine = client === "raw" ? this.quickVerdict(seen) === "same" : this.places.has(seen.place)
+    return isFine ? call : Effect.andThen(this.identify(headers, client), call)
+  }
+
+  /** Tells a client what the server has, or fails with `OtherStore`. */
+  identify(headers: Headers, client: Client): Effect.Effect<Identified, StoreError> {
+    return Effect.gen({ self: this }, function* () {
+      const seen = seenIn(headers)
+      const nowMillis = Math.floor(storeMillis(this.store.capabilities, yield* Clock.Clock))
+      this.version()
+      const isKnown = this.quickVerdict(seen) === "same"
+      const found = this.withNews(isKnown ? this.found! : yield* this.find)
+      const verdict = this.verdictOf(seen, found)
+      if (verdict === "other") return yield* otherStore("this server")
+      if (seen === undefined || verdict === "same") return { seen: seenOf(found, nowMillis), verdict }
+      const epoch = epochOf(found.version)
+      if (client === "raw" && seen.version > found.version && seen.atMillis >= (found.place.checkpoint?.atMillis ?? 0))
+        this.checkpoint ??= { version: found.version, atMillis: nowMillis }
+      // What has begun an epoch while this server ran is reported already.
+      if (epoch === this.firstEpoch && !this.hasReported && client !== "endUser") {
+        this.hasReported = true
+        yield* reportLoss(this.store, { kind: verdict }, found.version)
+      }
+      if (client === "raw" && epoch <= epochOf(seen.version)) return yield* olderCopy(seen)
+      return { seen: seenOf(this.withNews(found), nowMillis), verdict }
+    })
+  }
+
+  private get find(): Effect.Effect<Found, StoreError> {
+    return Effect.map(findStore(this.store), (found) => {
+      this.note(found.version)
+      this.places.add(found.place.name)
+      this.firstEpoch ??= epochOf(found.version)
+      return (this.found = found)
+    })
+  }
+
+  /** Returns `undefined` if the server has not read the store in its present epoch. */
+  private quickVerdict(seen: Seen | undefined): Verdict | undefined {
+    const { found, latest } = this
+    if (found === undefined || epochOf(found.version) !== epochOf(latest)) return undefined
+    return this.verdictOf(seen, this.withNews(found))
+  }
+
+  private withNews({ origin, place, version }: Found): Found {
+    const { checkpoint, latest } = this
+    return {
+      origin,
+      place: checkpoint === undefined ? place : { ...place, checkpoint },
+      version: epochOf(latest) === epochOf(version) ? latest : version
+    }
+  }
+
+  private verdictOf(seen: Seen | undefined, found: Found): Verdict {
+    if (seen === undefined) return "same"
+    // With local reads, a server may only be behind. Its client then tries the others.
+    const isBehind = seen.version > found.version && this.store.capabilities.reads === "local"
+    return compare(isBehind ? { ...seen, version: found.version } : seen, found, this.places.has(seen.place))
+  }
+}
+
+const olderCopy = (seen: Seen): StoreError =>
+  otherStore(
+    "this server",
+    `has gone back to an older state, without version ${format(seen.version)}, which this process has seen. The process goes on after \`weft member raise-epoch\``
+  )

@@ -1,0 +1,135 @@
+/** Each kind of store under the law of `law.ts`, and addresses that lead to two servers. */
+import { it } from "@effect/vitest"
+import { Effect, Layer, Stream } from "effect"
+import { expect } from "vitest"
+import { Backend, Store } from "@weft/domain"
+import * as Backup from "@weft/domain/Backup"
+import { epochOf, make as makeVersion, maxEpoch } from "@weft/domain/core/commits/Version"
+import { identityOf, maxPastEpochs } from "@weft/domain/core/StoreIdentity"
+import { findStore } from "@weft/domain/internal"
+import * as Move from "@weft/domain/Move"
+import { networkTo, serverOf, untilRow } from "../../packages/backends/test/postgres/operations/support.ts"
+import { withPostgres } from "../../packages/backends/test/services/onPostgres.ts"
+import { withRedis } from "../../packages/backends/test/services/onRedis.ts"
+import { identityLaw, invoices, problems, processOn } from "./law.ts"
+import * as Sites from "./sites.ts"
+
+const found = Effect.flatMap(Store, ({ engine }) => findStore(engine.backend))
+const epoch = Effect.map(found, ({ version }) => epochOf(version))
+const identity = Effect.map(found, identityOf)
+const refusal = { reason: { code: "OtherStore" } }
+
+for (const kind of ["memory", "file", "raft"] as const) identityLaw(kind, Sites[kind])
+
+it.live("the identity survives a move, which is no loss", () =>
+  Effect.gen(function* () {
+    const [{ open: from }, { open: to }] = [yield* Sites.file, yield* Sites.file]
+    const { run, warnings } = yield* Effect.provideService(processOn(from), Move.Places, () => Layer.orDie(to))
+    const before = yield* run(Effect.andThen(invoices.add(1), identity))
+    yield* Move.run({ from, to, name: "next" })
+    expect(yield* (yield* processOn(to)).run(identity)).toBe(before)
+    expect([yield* run(invoices.get), warnings]).toEqual([1, []])
+  })
+)
+
+it.live.each(["memory", "file"] as const)("%s: a restore over data keeps the identity, and is a loss", (kind) =>
+  Effect.gen(function* () {
+    const [production, staging] = yield* Effect.replicateEffect(
+      Effect.flatMap(Sites[kind], ({ open }) => processOn(open)),
+      2
+    )
+    const { run, warnings } = staging!
+    const before = yield* run(Effect.andThen(invoices.add(1), identity))
+    const backup = yield* production!.run(Stream.runCollect(Backup.stream()))
+    yield* run(Backup.restore(Stream.fromIterable(backup), { replace: true }))
+    expect([yield* run(identity), yield* run(problems), warnings]).toEqual([before, ["gone back"], ["gone back"]])
+  })
+)
+
+const onServers = (kind: "postgres" | "redis") => {
+  identityLaw(kind, Sites[kind])
+
+  it.live("another store is left in its epoch, and the process goes on once its address is mended", () =>
+    Effect.gen(function* () {
+      const site = yield* Sites[kind]
+      const wrong = yield* site.fresh
+      const [other, own] = [yield* processOn(wrong.open), yield* processOn(site.open)]
+      yield* own.run(Effect.andThen(Backup.raiseEpoch(), invoices.add(1)))
+      yield* wrong.takeOver
+      expect(yield* Effect.flip(own.run(invoices.get))).toMatchObject(refusal)
+      yield* site.original.takeOver
+      expect([yield* own.run(invoices.get), own.warnings, yield* other.run(epoch)]).toEqual([1, [], 0])
+    })
+  )
+
+  it.live("new epochs are no loss, however many, and a store that a newcomer has created counts as emptied", () =>
+    Effect.gen(function* () {
+      const site = yield* Sites[kind]
+      const [idle, busy] = [yield* processOn(site.open), yield* processOn(site.open)]
+      for (const epochs of [1, maxPastEpochs, maxPastEpochs + 2]) {
+        yield* busy.run(Effect.replicateEffect(Backup.raiseEpoch(), epochs))
+        yield* idle.run(invoices.add(1))
+      }
+      expect((yield* idle.run(found)).place.epochBounds).toHaveLength(2 * maxPastEpochs + 1)
+      yield* site.empty
+      yield* (yield* processOn(site.open)).run(invoices.add(7))
+      expect([yield* idle.run(invoices.get), idle.warnings]).toEqual([7, ["emptied"]])
+    })
+  )
+
+  it.live("an address that leads to a store and its clone in turn costs a few epochs", () =>
+    Effect.gen(function* () {
+      const site = yield* Sites[kind]
+      const { run } = yield* processOn(site.open)
+      const clone = yield* site.copy
+      const add = run(Effect.andThen(invoices.get, invoices.add(1)))
+      for (const next of [site.original, clone, site.original, clone]) yield* Effect.andThen(next.takeOver, add)
+      const before = yield* run(epoch)
+      expect(yield* Effect.flip(Effect.andThen(site.original.takeOver, add))).toMatchObject(refusal)
+      yield* Effect.andThen(clone.takeOver, add)
+      expect(yield* run(epoch)).toBe(before)
+    })
+  )
+
+  it.live("a store in its last epoch opens after a failover, and gives out no version twice", () =>
+    Effect.gen(function* () {
+      const site = yield* Sites[kind]
+      const raise = Effect.flatMap(Backend, ({ raiseEpoch }) => raiseEpoch!(makeVersion(maxEpoch - 1, 0)))
+      yield* Effect.provide(raise, site.open)
+      const old = yield* processOn(site.open)
+      yield* old.run(invoices.add(1))
+      const copy = yield* site.copy
+      const lost = yield* old.run(Effect.andThen(invoices.add(1), found))
+      yield* copy.takeOver
+      const { run } = yield* processOn(site.open)
+      expect(yield* run(invoices.addAndGet(10))).toBe(11)
+      expect((yield* run(found)).version).not.toBe(lost.version)
+      expect(yield* Effect.flip(old.run(invoices.get))).toMatchObject({ reason: { limit: "maxEpoch" } })
+    })
+  )
+}
+
+withRedis("Redis", () => onServers("redis"))
+
+withPostgres("PostgreSQL", () => {
+  onServers("postgres")
+
+  it.live("a process that reaches a clone ends all its connections to the original", () =>
+    Effect.gen(function* () {
+      const original = yield* serverOf()
+      const network = yield* networkTo(original)
+      const { run, warnings } = yield* processOn(Sites.postgresAt(network.port))
+      yield* Effect.forkScoped(run(Stream.runDrain(Store.changes())))
+      yield* untilRow(original, "select from pg_stat_activity where application_name = 'weft listener'")
+      const clone = yield* Sites.cloneOfPostgres(original)
+      yield* run(invoices.add(1))
+      network.target = clone
+      // Calls at the same time make the pool grow.
+      const { backend } = (yield* run(Store)).engine
+      const burst = Effect.replicateEffect(backend.commit([]), 6, { concurrency: 6 })
+      yield* Effect.repeat(Effect.andThen(burst, run(invoices.add(1))), { until: () => warnings.length > 0 })
+      yield* untilRow(original, "select from pg_stat_activity where usename = 'weft' having count(*) = 0")
+      expect([yield* run(epoch), warnings]).toEqual([1, ["gone back"]])
+    })
+  )
+})
