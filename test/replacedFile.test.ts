@@ -1,4 +1,5 @@
-/** A server comes back with a new file, for example because its volume is missing, while its clients go on. */
+/** A server comes back with an older copy of its file, while its clients go on. */
+import { copyFileSync } from "node:fs"
 import { it } from "@effect/vitest"
 import { Context, Effect, Layer, Option, References, Schema } from "effect"
 import { expect } from "vitest"
@@ -24,25 +25,31 @@ const clientOf = (port: number) =>
     Effect.provideContext(context)
   )
 
-it.live.each(["read", "write"] as const)("a client refuses the new file from its first %s until a new epoch", (first) =>
-  Effect.gen(function* () {
-    const here = yield* directory
-    const [old, next] = [yield* serve(`${here}/old`), yield* serve(`${here}/next`)]
-    let { port } = old
-    const between = yield* proxy(() => port)
-    const [client, other] = [yield* clientOf(between.port), yield* clientOf(next.port)]
-    yield* client(Effect.replicateEffect(numbers.set(1, 1), 10))
-    yield* other(numbers.set(1, 2))
-    port = next.port
-    between.cut()
-    const refusal = { reason: { _tag: "Denied", code: "OtherStore" } }
-    expect(yield* Effect.flip(client(calls[first]))).toMatchObject(refusal)
-    // The new file passes the versions of the old one.
-    yield* other(Effect.replicateEffect(numbers.set(2, 2), 30))
-    for (const call of Object.values(calls)) expect(yield* Effect.flip(client(call))).toMatchObject(refusal)
-    yield* next.backend.raiseEpoch!((yield* next.backend.read({ keys: [], ranges: [] })).version)
-    expect(yield* client(numbers.get(1))).toEqual(Option.some(2))
-  }).pipe(Effect.provideService(References.MinimumLogLevel, "None"))
+it.live.each(["before", "after"])(
+  "a client refuses a copy that was opened %s its last commit, until a new epoch",
+  (when) =>
+    Effect.gen(function* () {
+      const here = yield* directory
+      yield* Effect.scoped(FileBackend.make({ path: `${here}/old` }))
+      copyFileSync(`${here}/old`, `${here}/next`)
+      const early = when === "before" ? yield* serve(`${here}/next`) : undefined
+      let { port } = yield* serve(`${here}/old`)
+      const between = yield* proxy(() => port)
+      const client = yield* clientOf(between.port)
+      yield* client(Effect.replicateEffect(numbers.set(1, 1), 10))
+      // The server compares times in whole milliseconds.
+      yield* Effect.sleep(5)
+      const next = early ?? (yield* serve(`${here}/next`))
+      port = next.port
+      between.cut()
+      const refusal = { reason: { _tag: "Denied", code: "OtherStore" } }
+      if (when === "before") expect(yield* Effect.flip(client(calls.read))).toMatchObject(refusal)
+      // The copy passes the lost versions.
+      yield* (yield* clientOf(next.port))(Effect.replicateEffect(numbers.set(1, 2), 30))
+      for (const call of Object.values(calls)) expect(yield* Effect.flip(client(call))).toMatchObject(refusal)
+      yield* next.backend.raiseEpoch!((yield* next.backend.read({ keys: [], ranges: [] })).version)
+      expect(yield* client(numbers.get(1))).toEqual(Option.some(2))
+    }).pipe(Effect.provideService(References.MinimumLogLevel, "None"))
 )
 
 it.live("after a move to a store with local reads, a client does not refuse a server that is behind", () =>

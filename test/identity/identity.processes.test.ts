@@ -2,16 +2,16 @@
 import { it } from "@effect/vitest"
 import { Effect, Layer, Stream } from "effect"
 import { expect } from "vitest"
-import { Backend, Store } from "@weft/domain"
+import { Backend, Partitions, Store } from "@weft/domain"
 import * as Backup from "@weft/domain/Backup"
 import { epochOf, make as makeVersion, maxEpoch } from "@weft/domain/core/commits/Version"
 import { identityOf, maxPastEpochs } from "@weft/domain/core/StoreIdentity"
 import { findStore } from "@weft/domain/internal"
 import * as Move from "@weft/domain/Move"
-import { networkTo, serverOf, untilRow } from "../../packages/backends/test/postgres/operations/support.ts"
+import { ask, networkTo, scoped, serverOf, untilRow } from "../../packages/backends/test/postgres/operations/support.ts"
 import { withPostgres } from "../../packages/backends/test/services/onPostgres.ts"
 import { withRedis } from "../../packages/backends/test/services/onRedis.ts"
-import { identityLaw, invoices, problems, processOn } from "./law.ts"
+import { identityLaw, invoices, problems, processOn, start } from "./law.ts"
 import * as Sites from "./sites.ts"
 
 const found = Effect.flatMap(Store, ({ engine }) => findStore(engine.backend))
@@ -109,10 +109,46 @@ const onServers = (kind: "postgres" | "redis") => {
   )
 }
 
-withRedis("Redis", () => onServers("redis"))
+withRedis("Redis", () => {
+  onServers("redis")
+
+  it.live("a partition refuses another store and an emptied one, and goes on with an older copy", () =>
+    Effect.gen(function* () {
+      const [first, site] = [yield* Sites.memory, yield* Sites.redis]
+      const backend = (index: number) => Layer.orDie(index === 0 ? first.open : site.open)
+      class Shards extends Partitions.Service<Shards>()("Shards", { count: 2, backend }) {}
+      const wrong = yield* site.fresh
+      yield* processOn(wrong.open)
+      const { run, warnings } = yield* start(Shards.layer)
+      const add = run(Effect.provide(Effect.andThen(invoices.get, invoices.addAndGet(1)), Shards.at(1)))
+      const copy = yield* site.copy
+      yield* add
+      expect(yield* Effect.flip(Effect.andThen(wrong.takeOver, add))).toMatchObject(refusal)
+      expect([yield* Effect.andThen(copy.takeOver, add), warnings]).toEqual([1, ["gone back"]])
+      yield* Effect.andThen(site.empty, site.original.takeOver)
+      expect((yield* Effect.flip(add)).message).toContain("is no partition")
+    })
+  )
+})
 
 withPostgres("PostgreSQL", () => {
   onServers("postgres")
+
+  it.live("a clone of a stopped server is noticed, although it is in the same epoch and has more commits", () =>
+    Effect.gen(function* () {
+      const original = yield* serverOf()
+      const network = yield* networkTo(original)
+      const { run, warnings } = yield* processOn(Sites.postgresAt(network.port))
+      yield* Effect.promise(() => original.stop())
+      const clone = yield* scoped(() => original.copy())
+      yield* Effect.promise(() => Promise.all([original.start(), clone.start()]))
+      yield* (yield* processOn(Sites.postgresAt(clone.port))).run(Effect.replicateEffect(invoices.add(10), 5))
+      yield* run(invoices.add(1))
+      network.target = clone
+      yield* ask(original, "select pg_terminate_backend(pid, 60000) from pg_stat_activity where usename = 'weft'")
+      expect([yield* run(invoices.get), warnings]).toEqual([50, ["gone back"]])
+    })
+  )
 
   it.live("a process that reaches a clone ends all its connections to the original", () =>
     Effect.gen(function* () {

@@ -62,7 +62,7 @@ export const invoices = DCounter.make("invoices")
 const remote = Collections.remote({ invoices }).invoices
 
 /** Builds a Layer as a process of its own, and collects what that logs about losses. */
-const start = Effect.fnUntraced(function* <A>(layer: Layer.Layer<A, unknown>) {
+export const start = Effect.fnUntraced(function* <A>(layer: Layer.Layer<A, unknown>) {
   const warnings: Array<string> = []
   const logger = Logger.make(({ message }) => warnings.push(...lossesIn(String(message))))
   const context = yield* Layer.build(Layer.fresh(Layer.provideMerge(layer, Logger.layer([logger]))))

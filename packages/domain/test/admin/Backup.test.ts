@@ -13,6 +13,7 @@ import { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import { withoutSyncMethods } from "../../testing/CollectionSuite.ts"
 import { chooseSeed, Prng } from "../../testing/Prng.ts"
+import { moves } from "../../src/core/SystemKeys.ts"
 
 const notes = DMap.make("notes", { key: Schema.Int, value: Schema.String })
 
@@ -29,11 +30,13 @@ const restore = (chunks: ReadonlyArray<Uint8Array>, options?: Backup.RestoreOpti
 
 const reasonOf = <A, R>(self: Effect.Effect<A, StoreError, R>) => Effect.map(Effect.flip(self), ({ reason }) => reason)
 
-/** Returns the version of the store and the bytes of all its cells. */
+/** Returns the version of the store and the bytes of its cells, except those that belong to the place. */
 const contents = Effect.flatMap(Store, ({ engine }) =>
   Effect.map(engine.backend.read({ keys: [], ranges: [{ start: "", end: "\xff" }] }), ({ ranges, version }) => ({
     version,
-    cells: ranges[0]!.map(({ cell, key }) => key + Buffer.from(cell.value.bytes).toString("latin1"))
+    cells: ranges[0]!
+      .filter(({ key }) => !key.startsWith(moves))
+      .map(({ cell, key }) => key + Buffer.from(cell.value.bytes).toString("latin1"))
   }))
 )
 

@@ -13,7 +13,6 @@
  * without writes needs at least one, in which the server confirms what it has read.
  */
 import * as Cause from "effect/Cause"
-import * as Clock from "effect/Clock"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -35,7 +34,7 @@ import {
 import type { Version } from "@weft/domain/core/commits/Version"
 import { commitUnknown, limitExceeded, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import { backendLogs, makeBackendLog, storeMillis } from "@weft/domain/internal/client"
+import { backendLogs, makeBackendLog } from "@weft/domain/internal/client"
 import { type Call, connect, type Connected, type Sent } from "./connection.ts"
 import { SeenStore } from "./SeenStore.ts"
 import { notAnswered } from "./retry.ts"
@@ -113,7 +112,6 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
   }
 
   // A new epoch may follow a loss, or a move to a place with other limits. An engine reads in each epoch before it writes.
-  const ownClock = yield* Clock.Clock
   const reopening = Semaphore.makeUnsafe(1)
   const reopen = Effect.flatMap(Effect.suspend(open), (opened) => {
     capabilities.limits = opened.limits
@@ -121,7 +119,7 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
     return store.accept(opened.store)
   })
   const after: After = (version, result) => {
-    store.note(version, storeMillis(capabilities, ownClock) + clockErrorMillis)
+    if (!clock.isInDoubt()) store.note(version, clock.nowMillis())
     if (!store.isOutdatedBy(version)) return Effect.succeed(result)
     const once = Effect.suspend(() => (store.isOutdatedBy(version) ? reopen : Effect.void))
     return Effect.as(reopening.withPermit(once), result)
@@ -151,9 +149,6 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
 })
 
 type Connection = Connected<RpcGroup.Rpcs<typeof StoreRpcs>>
-
-/** A stream brings no time. The estimate of the client is behind by less than this, in milliseconds. */
-const clockErrorMillis = 1000
 
 /** Returns a result once the client knows the store in the epoch of its version. */
 type After = <A>(version: Version, result: A) => Effect.Effect<A, StoreError>

@@ -29,7 +29,7 @@ import { quoted } from "./schemaSql.ts"
 import { type Response, type Server, withRealClock } from "./Server.ts"
 import { originOf } from "@weft/domain/core/StoreIdentity"
 import { KnownStore, type Opened, type Opening } from "../shared/KnownStore.ts"
-import type { OpenedRow } from "./openSql.ts"
+import { type OpenedRow, serverNameSql } from "./openSql.ts"
 
 export interface Options {
   readonly server: Server
@@ -232,17 +232,19 @@ export class PostgresStore {
     return [this.namespace, String(this.seen), this.known.place.name]
   }
 
-  /** The first two parameters of each routine are the namespace and the version that was seen. */
+  /**
+   * The first two parameters of each routine are the namespace and the version that was seen. That version counts only on
+   * the server that has reported it, so the store must be opened on any other.
+   */
   statement(name: Routine, params: ReadonlyArray<unknown>): Statement {
     let sql = this.statements.get(name)
     if (sql === undefined) {
-      const seconds = `$${params.length + 1}::text::float8`
-      const isSinceStart = `${seconds} >= date_part('epoch', pg_postmaster_start_time())`
-      const seen = `case when ${isSinceStart} then $2::bigint else ${this.schema}.seen_before_start($1, $2, ${seconds}) end`
+      const elsewhere = name === "open_store" ? "$2::bigint" : "-1"
+      const seen = `case when $${params.length + 1}::text = ${serverNameSql} then $2::bigint else ${elsewhere} end`
       sql = routines[name](`${this.schema}.${name}`, params.map((_, i) => (i === 1 ? seen : `$${i + 1}`)).join(", "))
       this.statements.set(name, sql)
     }
-    return [sql, [...params, String(this.known.atMillis / 1000)]]
+    return [sql, [...params, this.known.server]]
   }
 
   /** Sends a call, and learns the server's time from its response. */
@@ -468,7 +470,7 @@ const openedOf = (row: OpenedRow): Opened => ({
   nowMillis: row.seconds * 1000,
   createdMillis: row.created_seconds * 1000,
   isNew: row.is_new,
-  hasDiverged: row.has_diverged
+  hasMadeSeen: row.has_made_seen
 })
 
 /** The cache names the same list until its channels change. */

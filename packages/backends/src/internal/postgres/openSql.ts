@@ -26,7 +26,7 @@ export const isWhole = "head.is_marked and head.has_log and head.has_cells"
 export const isIntact = `(${isWhole} and head.place = seen_place and seen between head.epoch_start and head.version) is true`
 
 /** Tells a server from all others, and from itself before its last start. */
-export const serverNameSql = "extract(epoch from pg_postmaster_start_time())::text"
+export const serverNameSql = "encode(timestamptz_send(pg_postmaster_start_time()), 'hex')"
 
 /** A snapshot from before the lock would hide the last commits. */
 export const requireReadCommitted = `if current_setting('transaction_isolation') <> 'read committed' then
@@ -85,20 +85,6 @@ const startEpoch = (schema: string): string => `if head.has_log then
       restarts_until = case when is_restart then greatest(restarts_until, now()) + interval '1 week' else restarts_until end
     where id = head.id;`
 
-const seenBeforeStart = (schema: string): string => `
--- For a process that has seen a version at a time before the server has started. The server may be an old copy, where
--- others have since made other commits under the same versions. Returns "seen" if the store has the commit that the
--- process has seen. Otherwise it returns the last version of that epoch, which the store lacks.
-create or replace function ${schema}.seen_before_start(namespace text, seen bigint, seen_seconds float8)
-returns bigint language sql ${readSettings} as $$
-  select case when exists (
-    select from ${schema}.stores s where s.name = namespace and seen > s.log_start and coalesce((
-      select date_part('epoch', written) > seen_seconds from ${schema}.log
-      where store = s.id and version >= seen order by version limit 1
-    ), true)
-  ) then seen | ${maxNumber} else seen end
-$$;`
-
 const isAbove = `head.version >> ${epochShift} > above >> ${epochShift}`
 
 /** A store in another place than the caller expects is left alone. */
@@ -113,7 +99,7 @@ export interface OpenedRow {
   readonly server_name: string
   readonly created_seconds: number
   readonly is_new: boolean
-  readonly has_diverged: boolean
+  readonly has_made_seen: boolean
   readonly seconds: number
 }
 
@@ -122,7 +108,7 @@ const openStore = (schema: string): string => `
 create or replace function ${schema}.open_store(
   namespace text, seen bigint, seen_place text, above bigint, restart_epochs bigint,
   out store_version float8, out store_place text, out epoch_bounds float8[], out origin bytea, out server_name text,
-  out created_seconds float8, out is_new boolean, out has_diverged boolean
+  out created_seconds float8, out is_new boolean, out has_made_seen boolean
 ) language plpgsql ${readSettings} as $$
 declare
   head ${schema}.heads;
@@ -139,8 +125,11 @@ begin
   origin := ${findCell(schema, "value", `decode('${Buffer.from(originKey, "latin1").toString("hex")}', 'hex')`)};
   server_name := ${serverNameSql};
   created_seconds := date_part('epoch', head.created);
-  -- See seen_before_start.
-  has_diverged := seen & ${maxNumber} = ${maxNumber};
+  -- The copy of a stopped server stays in its epoch, so it gives out the same versions as its original.
+  has_made_seen := (seen > head.log_start and head.is_marked and (
+    select written > pg_postmaster_start_time() from ${schema}.log
+    where store = head.id and version >= seen order by version limit 1
+  )) is true;
 end $$;
 `
 
@@ -156,7 +145,6 @@ exception when insufficient_privilege or feature_not_supported or object_not_in_
   -- Some hosted services don't show their write-ahead log.
   return place;
 end $$;
-${seenBeforeStart(schema)}
 
 -- Takes the lock of a store until the transaction ends. Creates the store if there is none, and returns whether it has.
 -- Begins an epoch if the store may have lost commits, or is not yet in an epoch after that of the version "above".

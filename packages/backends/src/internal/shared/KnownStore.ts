@@ -30,8 +30,8 @@ export interface Opened extends StoreIdentity.Found {
   readonly createdMillis: number
   /** Whether this very call has created the store. */
   readonly isNew: boolean
-  /** Whether the store has another commit under the version that the process has seen. */
-  readonly hasDiverged?: boolean
+  /** Whether this server has itself made the commit with the version that the process has seen, if it can tell. */
+  readonly hasMadeSeen?: boolean
 }
 
 /**
@@ -90,7 +90,8 @@ export class KnownStore {
     const isSuccessor = isAsked || found.isNew || found.createdMillis >= seen.atMillis
     const verdict = StoreIdentity.compare(seen, found, isSuccessor)
     if (verdict === "other") return this.refuse(found)
-    const kind = verdict === "same" && found.hasDiverged === true ? "wentBack" : verdict
+    const hasDiverged = found.hasMadeSeen === true && found.server !== this.server
+    const kind = verdict === "same" && hasDiverged ? "wentBack" : verdict
     const loss = kind === "same" ? asked.loss : { kind }
     const needsEpoch = loss !== undefined && epochOf(found.version) <= epochOf(seen.version)
     if (needsEpoch && epochOf(seen.version) === maxEpoch) return epochsUsedUp(this.label)

@@ -8,7 +8,7 @@ import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range, Write } from "../../core/commits/Commit.ts"
 import { makeDelete, makeRecord, makeSet } from "../../core/commits/shortLived.ts"
-import { epochOf, type Version } from "../../core/commits/Version.ts"
+import { epochOf, make as makeVersion, maxNumber, type Version } from "../../core/commits/Version.ts"
 import * as Cells from "../../core/MoveCells.ts"
 import { restoreMarker } from "../../core/SystemKeys.ts"
 import { jsonValue } from "../../core/values/JsonValue.ts"
@@ -108,9 +108,11 @@ export class Target {
     ]
     return Effect.andThen(
       forEachPage(this.backend, staged, ({ records }) => this.write(records.flatMap(unstage))),
-      Effect.flatMap(findStore(source.backend), (found) => {
+      Effect.flatMap(findStore(source.backend, [Cells.fence]), (found) => {
         const epoch = epochOf(this.#version) + 1
-        const origin: Origin = { identity: identityOf(found), epoch, upTo: this.#version, hasReplaced: false }
+        // No version of the old place is higher, even in the epoch that the handover begins there.
+        const upTo = makeVersion(epoch - 1, maxNumber)
+        const origin: Origin = { identity: identityOf(found), epoch, upTo, hasReplaced: false }
         return this.#mark(source.fence!, true, { key: originKey, value: jsonValue(origin) })
       })
     )

@@ -5,6 +5,7 @@ import { lossWarning } from "../../backend/identityMessages.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { storeNow } from "../../backend/storeTime.ts"
 import type { Version } from "../../core/commits/Version.ts"
+import type { Key } from "../../core/keys/Key.ts"
 import { type Found, type Loss, lossKey, originKey, originOf, type Place } from "../../core/StoreIdentity.ts"
 import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
 import { DirectWriter } from "./DirectWriter.ts"
@@ -16,10 +17,11 @@ const nameless: Place = { name: "" }
 
 export const placeOf = (backend: Service): Place => backend.place?.() ?? nameless
 
-export const findStore = (backend: Service): Effect.Effect<Found, StoreError> =>
-  Effect.map(backend.read({ keys: [originKey], ranges: [] }), ({ cells, version }) => ({
+/** `first` has keys to read before its own. With the fence among them, the read follows no move, and waits for none. */
+export const findStore = (backend: Service, first: ReadonlyArray<Key> = []): Effect.Effect<Found, StoreError> =>
+  Effect.map(backend.read({ keys: [...first, originKey], ranges: [] }), ({ cells, version }) => ({
     place: placeOf(backend),
-    origin: originOf(cells[0]),
+    origin: originOf(cells.at(-1)),
     version
   }))
 

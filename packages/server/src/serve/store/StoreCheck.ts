@@ -6,6 +6,7 @@ import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import type { Backend } from "@weft/domain/Backend"
 import { epochOf, format, type Version } from "@weft/domain/core/commits/Version"
+import { fence } from "@weft/domain/core/MoveCells"
 import { compare, type Found, type Place, type Seen, seenOf, type Verdict } from "@weft/domain/core/StoreIdentity"
 import { findStore, placeOf, reportLoss, storeMillis } from "@weft/domain/internal"
 import { otherStore } from "@weft/domain/internal/client"
@@ -63,7 +64,8 @@ export class StoreCheck {
   admit<A, E, R>(headers: Headers, client: Client, call: Effect.Effect<A, E, R>): Effect.Effect<A, E | StoreError, R> {
     const seen = seenIn(headers)
     if (seen === undefined) return call
-    const isFine = client === "raw" ? this.quickVerdict(seen) === "same" : this.places.has(seen.place)
+    const bearsLoss = client !== "raw" || epochOf(seen.version) < epochOf(this.latest)
+    const isFine = (bearsLoss && this.places.has(seen.place)) || this.quickVerdict(seen) === "same"
     return isFine ? call : Effect.andThen(this.identify(headers, client), call)
   }
 
@@ -74,7 +76,7 @@ export class StoreCheck {
       const nowMillis = Math.floor(storeMillis(this.store.capabilities, yield* Clock.Clock))
       this.version()
       const isKnown = this.quickVerdict(seen) === "same"
-      const found = this.withNews(isKnown ? this.found! : yield* this.find)
+      const found = this.withNews(isKnown ? this.found! : yield* this.find(seen === undefined && client === "raw"))
       const verdict = this.verdictOf(seen, found)
       if (verdict === "other") return yield* otherStore("this server")
       if (seen === undefined || verdict === "same") return { seen: seenOf(found, nowMillis), verdict }
@@ -91,8 +93,11 @@ export class StoreCheck {
     })
   }
 
-  private get find(): Effect.Effect<Found, StoreError> {
-    return Effect.map(findStore(this.store), (found) => {
+  /** A mover may have come to finish a handover, so it must not wait for one. */
+  private find(mayBeMover: boolean): Effect.Effect<Found, StoreError> {
+    const { followsMoves, user } = this.store.capabilities
+    const first = mayBeMover && followsMoves === true && user === undefined ? [fence] : []
+    return Effect.map(findStore(this.store, first), (found) => {
       this.note(found.version)
       this.places.add(found.place.name)
       this.firstEpoch ??= epochOf(found.version)
