@@ -8,6 +8,7 @@ import { Effect, Layer, Option, Schedule, Schema, Stream } from "effect"
 import { expect, it } from "vitest"
 import * as Backends from "@weft/backends/Backends"
 import { Backend, DMap, Migrations, Store } from "@weft/domain"
+import { moves } from "@weft/domain/core/SystemKeys"
 import * as RemoteStore from "@weft/server/RemoteStore"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { onRedis } from "../packages/backends/test/services/onRedis.ts"
@@ -37,10 +38,10 @@ const on = <A, E>(store: string, self: Effect.Effect<A, E, Store | Backend>) => 
   return Effect.provide(self, Layer.merge(Store.layer(backend), backend))
 }
 
-/** The bytes of all keys and values. */
+/** The bytes of all keys and values, except those that belong to the place. */
 const allCells = Effect.map(
   Effect.flatMap(Backend, (backend) => backend.read({ keys: [], ranges: [{ start: "", end: "\xff" }] })),
-  ({ ranges }) => ranges[0]!.map(({ cell, key }) => [key, Buffer.from(cell.value.bytes).toString("hex")])
+  ({ ranges }) => ranges[0]!.filter(({ key }) => !key.startsWith(moves)).map(({ cell, key }) => [key, Buffer.from(cell.value.bytes).toString("hex")])
 )
 
 const Name = Schema.Struct({ first: Schema.String, last: Schema.String })

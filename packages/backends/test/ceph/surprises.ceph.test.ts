@@ -14,7 +14,7 @@ import * as CephBackend from "../../src/CephBackend.ts"
 import * as Limits from "@weft/domain/core/commits/Limits"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { CephStore } from "../../src/internal/ceph/CephStore.ts"
-import { Cluster, locking, type QueryResult } from "../../src/internal/ceph/Cluster.ts"
+import { locking } from "../../src/internal/ceph/Cluster.ts"
 import { HeadObject } from "../../src/internal/ceph/Head.ts"
 import { decodeHead, randomTag } from "../../src/internal/ceph/headCodec.ts"
 import { headName } from "../../src/internal/ceph/omapKeys.ts"
@@ -97,8 +97,7 @@ onCeph("surprises of Ceph", ({ cluster, fresh }) => {
         const copy = yield* Effect.repeat(setAndCopy, { until: isFlushed })
         for (let i = 0; i < 20; i++) yield* client.set("a", `${i}`)
         yield* restoreHead(raw, copy)
-        const newcomer = yield* open(options)
-        const error = yield* Effect.flip(Effect.timeout(newcomer.get("b"), "1 minute"))
+        const error = yield* Effect.flip(Effect.timeout(open(options), "1 minute"))
         assert.include(error.message, "newer than its log")
       })
     )

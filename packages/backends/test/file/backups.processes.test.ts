@@ -8,6 +8,7 @@ import { Effect, Fiber, Layer, Option, Stream } from "effect"
 import { Backend } from "@weft/domain/Backend"
 import * as Backup from "@weft/domain/Backup"
 import * as Version from "@weft/domain/core/commits/Version"
+import { isSystemKey } from "@weft/domain/core/SystemKeys"
 import { Store } from "@weft/domain/Store"
 import * as FileBackend from "../../src/FileBackend.ts"
 import { fill, inDirectory, using } from "./inDirectory.ts"
@@ -28,7 +29,7 @@ const restore = (file: string, backup: ReadonlyArray<Uint8Array>, last: Effect.E
     ).pipe(Effect.andThen(last))
   )
 
-const keysIn = (file: string) => Effect.map(using(file, contents), Object.keys)
+const keysIn = (file: string) => Effect.map(using(file, contents), (all) => Object.keys(all).filter((key) => !isSystemKey(key)))
 
 const filesBeside = (file: string) => fs.readdirSync(path.dirname(file))
 

@@ -380,8 +380,11 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
       const other = yield* probe.open(copy.url)
       yield* other.store.commit([{ ...batchOf(client, [set("other", "1")])[0]!, base: lost - 1 }])
       yield* other.set("other", "2")
+      // With a clock that was set back, nothing shows that the copy has made these commits itself.
+      yield* Effect.promise(() => copy.ask("update weft.log set written = 'epoch'"))
       network.target = copy
       yield* Effect.promise(() => original.stop())
+      yield* client.version
       probe.keepOpen()
       const stale = batchOf(client, [{ ...set("balance", "51"), reads: [{ key: "balance", version: lost }] }])
       assert.strictEqual((yield* client.store.commit(stale))[0]!._tag, "Conflict")

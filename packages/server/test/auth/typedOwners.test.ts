@@ -33,6 +33,7 @@ import { lastCallsOf } from "../../src/serve/calls/storedCalls.ts"
 import * as ServerQuery from "../../src/ServerQuery.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
 import { run } from "../support/served.ts"
+import * as Headers from "effect/http/Headers"
 
 const tokens = { admin: Redacted.make("administrator"), ada: Redacted.make("a"), bob: Redacted.make("b") }
 const secrets = DMap.make("hidden name", { key: Schema.String, value: Schema.String })

@@ -44,7 +44,6 @@ import {
   client,
   invalidRequest,
   meta,
-  nameDigits,
   nextList,
   noRequest,
   rangeElements,
