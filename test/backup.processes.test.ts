@@ -41,7 +41,10 @@ const on = <A, E>(store: string, self: Effect.Effect<A, E, Store | Backend>) => 
 /** The bytes of all keys and values, except those that belong to the place. */
 const allCells = Effect.map(
   Effect.flatMap(Backend, (backend) => backend.read({ keys: [], ranges: [{ start: "", end: "\xff" }] })),
-  ({ ranges }) => ranges[0]!.filter(({ key }) => !key.startsWith(moves)).map(({ cell, key }) => [key, Buffer.from(cell.value.bytes).toString("hex")])
+  ({ ranges }) =>
+    ranges[0]!
+      .filter(({ key }) => !key.startsWith(moves))
+      .map(({ cell, key }) => [key, Buffer.from(cell.value.bytes).toString("hex")])
 )
 
 const Name = Schema.Struct({ first: Schema.String, last: Schema.String })

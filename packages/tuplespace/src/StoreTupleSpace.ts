@@ -31,8 +31,11 @@ import { decodePart } from "@weft/domain/core/keys/KeyDecode"
 import {
   eviction,
   isInTransaction,
+  onlyOutside,
   outsideTransactions,
+  takeInstead,
   patiently,
+  readWithFence,
   recoverAbandoned,
   storeIn
 } from "@weft/domain/internal"
@@ -227,7 +230,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
   private search<A>(tx: TxView, run: () => A): A {
     const fence = this.base.registration.fenceIn(tx.store)
     if (fence.refusal !== undefined) throw fence.refusal
-    return tx.readWithFence(fence, () => blockingTakes.catchPredicateErrors(this.name, run))
+    return readWithFence(tx, fence, () => blockingTakes.catchPredicateErrors(this.name, run))
   }
 
   readonly readAll = <const P>(template: P): Effect.Effect<ReadonlyArray<Match<T, P>>, StoreError, Id> =>
@@ -301,14 +304,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     )
 
   readonly takeLeased = <const P>(template: P): Effect.Effect<Leased<Match<T, P>>, StoreError, Id | Scope.Scope> =>
-    Effect.flatMap(Effect.context<never>(), (context) => {
-      if (isInTransaction(context)) {
-        return Effect.die(
-          new Error(
-            "A leased take can't run inside a transaction, because its steps are separate transactions. Use `take` there: the tuple goes back if the transaction fails"
-          )
-        )
-      }
+    Effect.flatMap(onlyOutside("A leased take", takeInstead), () => {
       const lease = Effect.flatMap(this.prepare(template), ({ compiled, watcher }) =>
         blockingTakes.takeLeased(this.takeContext(compiled, watcher))
       )

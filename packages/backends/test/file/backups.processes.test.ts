@@ -29,7 +29,8 @@ const restore = (file: string, backup: ReadonlyArray<Uint8Array>, last: Effect.E
     ).pipe(Effect.andThen(last))
   )
 
-const keysIn = (file: string) => Effect.map(using(file, contents), (all) => Object.keys(all).filter((key) => !isSystemKey(key)))
+const keysIn = (file: string) =>
+  Effect.map(using(file, contents), (all) => Object.keys(all).filter((key) => !isSystemKey(key)))
 
 const filesBeside = (file: string) => fs.readdirSync(path.dirname(file))
 

@@ -44,7 +44,6 @@ import { protocols } from "../protocol/protocols.ts"
 import { joinChunks, maxReadCalls, type ReadChunk, type ReadResponse } from "../protocol/readChunks.ts"
 import { changeCodec, readCodec, replyCodec, requestCodec } from "../protocol/wireValues.ts"
 import { StoreRpcs } from "../protocol/StoreRpcs.ts"
-import { fence } from "@weft/domain/core/MoveCells"
 
 const offer = { protocol: protocols.newest, oldest: protocols.oldest }
 
@@ -116,6 +115,7 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
   const reopen = Effect.flatMap(Effect.suspend(open), (opened) => {
     capabilities.limits = opened.limits
     capabilities.reads = opened.reads
+    capabilities.movedTo = opened.movedTo
     return store.accept(opened.store)
   })
   const after: After = (version, result) => {
@@ -129,10 +129,7 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
       capabilities.reads === "local"
         ? notBehind(sendRead(request, asked, sent), store.seen!.version, leave)
         : sendRead(request, asked, sent)
-    return Effect.flatMap(ask({ tag: "Store.read" }, copy), (response) =>
-      // A mover reads the fence while the server has no place to tell of.
-      request.keys[0] === fence ? Effect.succeed(response) : after(response.version, response)
-    )
+    return Effect.flatMap(ask({ tag: "Store.read" }, copy), (response) => after(response.version, response))
   }
 
   const backend = Backend.of({

@@ -191,7 +191,9 @@ const StoreCapabilities = wire<
     isEphemeral: Schema.optional(Schema.Boolean),
     warning: Schema.optional(Schema.String),
     hasInbox: Schema.optional(Schema.Boolean),
-    user: Schema.optional(Schema.String)
+    user: Schema.optional(Schema.String),
+    movedTo: Schema.optional(Schema.String),
+    isDiskless: Schema.optional(Schema.Boolean)
   })
 )
 

@@ -6,6 +6,7 @@ import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import type { Backend } from "@weft/domain/Backend"
 import { epochOf, format, type Version } from "@weft/domain/core/commits/Version"
+import type { Key } from "@weft/domain/core/keys/Key"
 import { fence } from "@weft/domain/core/MoveCells"
 import { compare, type Found, type Place, type Seen, seenOf, type Verdict } from "@weft/domain/core/StoreIdentity"
 import { findStore, placeOf, reportLoss, storeMillis } from "@weft/domain/internal"
@@ -76,7 +77,7 @@ export class StoreCheck {
       const nowMillis = Math.floor(storeMillis(this.store.capabilities, yield* Clock.Clock))
       this.version()
       const isKnown = this.quickVerdict(seen) === "same"
-      const found = this.withNews(isKnown ? this.found! : yield* this.find(seen === undefined && client === "raw"))
+      const found = this.withNews(isKnown ? this.found! : yield* this.findFor(seen, client))
       const verdict = this.verdictOf(seen, found)
       if (verdict === "other") return yield* otherStore("this server")
       if (seen === undefined || verdict === "same") return { seen: seenOf(found, nowMillis), verdict }
@@ -93,10 +94,16 @@ export class StoreCheck {
     })
   }
 
-  /** A mover may have come to finish a handover, so it must not wait for one. */
-  private find(mayBeMover: boolean): Effect.Effect<Found, StoreError> {
+  /** A raw client may be the mover that has to finish a handover. So it waits for none, unless it comes from a later place. */
+  private findFor(seen: Seen | undefined, client: Client): Effect.Effect<Found, StoreError> {
     const { followsMoves, user } = this.store.capabilities
-    const first = mayBeMover && followsMoves === true && user === undefined ? [fence] : []
+    if (client !== "raw" || followsMoves !== true || user !== undefined) return this.find()
+    return Effect.flatMap(this.find([fence]), (found) =>
+      this.verdictOf(seen, found) === "same" ? Effect.succeed(found) : this.find()
+    )
+  }
+
+  private find(first?: ReadonlyArray<Key>): Effect.Effect<Found, StoreError> {
     return Effect.map(findStore(this.store, first), (found) => {
       this.note(found.version)
       this.places.add(found.place.name)

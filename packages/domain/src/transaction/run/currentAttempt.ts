@@ -6,7 +6,7 @@ import type * as Fiber from "effect/Fiber"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { Transaction } from "../Transaction.ts"
 import type { Attempt } from "./Attempt.ts"
-import { NamespaceMismatch } from "./defects.ts"
+import { NamespaceMismatch } from "./NamespaceMismatch.ts"
 import type { Engine } from "../engine/Engine.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import { otherVersion, weftVersion } from "../../backend/copies.ts"
@@ -14,7 +14,7 @@ import { otherVersion, weftVersion } from "../../backend/copies.ts"
 type AnyFiber = Fiber.Fiber<unknown, unknown>
 
 const attemptIn = (context: Context.Context<never>): Attempt | undefined => {
-  // The cast is right: only `enterAttempt` and `branch` provide this service, and both provide an `Attempt`.
+  // The cast is right: only the guard and `branch` provide this service, and both provide an `Attempt`.
   const attempt = Context.getOrUndefined(context, Transaction) as Attempt | undefined
   // `sql.afterCommit` runs its effect with the context of its caller, which still has the attempt that has ended. That
   // effect is outside any transaction, so the attempt is ignored.
@@ -49,7 +49,7 @@ export const inOtherEngine = <A, E, R>(
   label: string,
   store: StoreKey<any>,
   used: Engine,
-  { engine }: Attempt
+  engine: Engine
 ): Effect.Effect<A, E, R> =>
   engine.standsIn?.own === used
     ? // The cast is right, because `explain.ts` has made a store.

@@ -5,19 +5,34 @@
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { AsyncReader } from "../engine/AsyncReader.ts"
+import type { StoreClient } from "../engine/StoreClient.ts"
+import type { Waiters } from "../engine/Waiters.ts"
 import type { Attempt } from "./Attempt.ts"
-import type { Engine } from "../engine/Engine.ts"
-import type { AttemptWaiter, ChangeFeed } from "../engine/ChangeFeed.ts"
+import type { AttemptWaiter, ChangeFeed, ChangeFeeds } from "../engine/ChangeFeed.ts"
 import { SyncReader } from "../engine/SyncReader.ts"
 import { sleepUntil } from "../engine/timers.ts"
+import { racesOf } from "../../interop/races.ts"
+import { NothingToWaitFor } from "./defects.ts"
+
+/** The engine, as a wait uses it. */
+interface Engine extends StoreClient {
+  readonly reader: SyncReader | AsyncReader
+  readonly waiters: Waiters
+  readonly changeFeeds: ChangeFeeds | undefined
+  watchChanges(): void
+}
 
 /**
  * Whether nothing can ever end a wait of this attempt, because it has read nothing and has set no time to wake
  * (`TxView.wakeAt`).
  */
-export const waitsForNothing = ({ journal, version, wakeMillis }: Attempt): boolean =>
+const waitsForNothing = ({ journal, version, wakeMillis }: Attempt): boolean =>
   wakeMillis === Number.POSITIVE_INFINITY &&
   (version < 0 || (journal.ranges === undefined && !journal.entries.some((entry) => entry.read)))
+
+/** Returns the defect of an attempt that has asked to wait, if that wait could hang. */
+export const refusalOfWait = (attempt: Attempt): Error | undefined =>
+  waitsForNothing(attempt) ? new NothingToWaitFor(attempt.label) : racesOf(attempt)?.refusalOfWait
 
 /** Waits until something read has changed. All commits that the attempt has read from must have an outcome. */
 export const waitForChange = (engine: Engine, attempt: Attempt): Effect.Effect<void, StoreError> => {
@@ -82,7 +97,7 @@ const waitForReportedCommit = (
     if (isTouched) return Effect.void
     // The feed has forgotten some commits since the snapshot. So the store checks the read set once. If nothing has
     // changed, that moves the snapshot forward, and the wait begins again.
-    return Effect.flatMap(reader.fetcher.check(attempt), (version) =>
+    return Effect.flatMap(reader.check(attempt), (version) =>
       version === undefined ? Effect.void : waitForReportedCommit(engine, reader, attempt)
     )
   })
