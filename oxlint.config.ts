@@ -160,7 +160,7 @@ const serveArrows: Readonly<Record<string, ReadonlyArray<string>>> = {
   net: ["limits"],
   store: ["errors", "limits"],
   calls: ["errors", "limits"],
-  locks: ["calls"],
+  locks: ["calls", "store"],
   live: ["errors", "limits", "net", "calls"]
 }
 

@@ -61,7 +61,7 @@ import { ConnectionStore, layerStoreHandlers } from "./serve/store/storeHandlers
 import { withJoinedCommits } from "./serve/store/withJoinedCommits.ts"
 import { storeMillis } from "@weft/domain/internal"
 import { withVersionNotices } from "./protocol/versionNotices.ts"
-import { StoreCheck } from "./serve/StoreCheck.ts"
+import { StoreCheck } from "./serve/store/StoreCheck.ts"
 
 export type { Credentials } from "./serve/net/credentials.ts"
 export { defaultPort }

@@ -1,6 +1,6 @@
 /**
  * The next server at an address may have another store, or an older copy. So each call says what its client has seen
- * (`client/SeenStore.ts`), and the server compares that with what it has (`serve/StoreCheck.ts`).
+ * (`client/SeenStore.ts`), and the server compares that with what it has (`serve/store/StoreCheck.ts`).
  */
 import * as Schema from "effect/Schema"
 import type { Seen } from "@weft/domain/core/StoreIdentity"

@@ -5,7 +5,7 @@ import type { Headers } from "effect/http/Headers"
 import type { StoreKey } from "@weft/domain/extension"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
-import { StoreCheck } from "./StoreCheck.ts"
+import { StoreCheck } from "./store/StoreCheck.ts"
 
 /** Returns an error while the server has lost `Store` (`storeWatch.ts`). */
 export const LostStore = Context.Reference<() => StoreError | undefined>("@weft/server/LostStore", {

@@ -7,6 +7,7 @@ import * as DCounter from "@weft/domain/DCounter"
 import * as Lock from "@weft/domain/Lock"
 import * as Collections from "../../src/Collections.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
+import { noticeIn } from "../../src/protocol/versionNotices.ts"
 
 export const locks = {
   desk: Lock.make("desk"),
@@ -45,7 +46,7 @@ export class Traffic {
       },
       run: (clientId, receive) =>
         protocol.run(clientId, (response) => {
-          if (response._tag === "Exit") {
+          if (response._tag === "Exit" && noticeIn(response) === undefined) {
             this.log.push(`<${this.open.get(response.requestId)}`)
             this.open.delete(response.requestId)
           } else if (response._tag === "ClientProtocolError") this.open.clear()

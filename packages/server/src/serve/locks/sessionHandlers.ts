@@ -22,7 +22,7 @@ import type { Sessions } from "../../collections/locks/handlerTypes.ts"
 import * as Header from "../../protocol/sessionHeaders.ts"
 import { digest } from "../calls/secrets.ts"
 import { FenceLost } from "../../protocol/protocolError.ts"
-import { StoreCheck } from "../StoreCheck.ts"
+import { StoreCheck } from "../store/StoreCheck.ts"
 
 /** The stores that a server's members are in, by the keys of their services. */
 export type Stores = ReadonlyMap<string, StoreKey<any>>

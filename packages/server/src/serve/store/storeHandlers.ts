@@ -30,7 +30,7 @@ import { layerForwarding } from "./layerForwarding.ts"
 import { changesWithRareProgress } from "./rareProgress.ts"
 import { recentKeysOf } from "../../auth/ServedStore.ts"
 import { withJoinedCommits } from "./withJoinedCommits.ts"
-import { StoreCheck } from "../StoreCheck.ts"
+import { StoreCheck } from "./StoreCheck.ts"
 
 /** The store as the client of this connection may use it. There is no default, because that would have all rights. */
 export class ConnectionStore extends Context.Service<ConnectionStore, Backend["Service"]>()(

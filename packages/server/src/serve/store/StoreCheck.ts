@@ -13,7 +13,7 @@ import { findStore, placeOf, reportLoss, storeMillis } from "@weft/domain/intern
 import { otherStore } from "@weft/domain/internal/client"
 import { sharedByCopies } from "@weft/domain/internal/copies"
 import type { StoreError } from "@weft/domain/StoreError"
-import { type Identified, seenIn } from "../protocol/storeIdentity.ts"
+import { type Identified, seenIn } from "../../protocol/storeIdentity.ts"
 
 type Store = Backend["Service"]
 type Headers = Parameters<typeof seenIn>[0]
