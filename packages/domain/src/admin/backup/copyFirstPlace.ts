@@ -15,6 +15,8 @@ import { restoreMarker } from "../../core/SystemKeys.ts"
 import { firstPlaceOf } from "../../transaction/moves/Forwarding.ts"
 import type { Frame } from "./backupFormat.ts"
 import { allKeys, copyStore, pageReader } from "./copyStore.ts"
+import { identityOf } from "../../core/StoreIdentity.ts"
+import { findStore } from "../../transaction/moves/identityCells.ts"
 
 const keys = [Cells.fence, restoreMarker]
 
@@ -43,8 +45,9 @@ export const copyFirstPlace = (backend: Backend["Service"]): Stream.Stream<Frame
           return [[frame], end === allKeys.end ? Option.none() : Option.some(end)] as const
         })
       )
+      const identity = identityOf(yield* findStore(place, keys))
       // The lost place has begun in the next epoch. A restore must go beyond that, or it would repeat its fencing tokens.
-      const last: Frame = { _tag: "End", version: nextEpoch(version), takenMillis: yield* storeNow(place) }
+      const last: Frame = { _tag: "End", identity, version: nextEpoch(version), takenMillis: yield* storeNow(place) }
       return Stream.concat(pages, Stream.succeed(last))
     })
   )

@@ -8,7 +8,7 @@ import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range, Write } from "../../core/commits/Commit.ts"
 import { makeDelete, makeRecord, makeSet } from "../../core/commits/shortLived.ts"
-import { epochOf, type Version } from "../../core/commits/Version.ts"
+import { epochOf, make as makeVersion, maxNumber, type Version } from "../../core/commits/Version.ts"
 import * as Cells from "../../core/MoveCells.ts"
 import { restoreMarker } from "../../core/SystemKeys.ts"
 import { jsonValue } from "../../core/values/JsonValue.ts"
@@ -17,6 +17,8 @@ import type { BackupRecord } from "../backup/backupFormat.ts"
 import { forEachPage } from "../backup/copyStore.ts"
 import { deletedRanges, firstCells, inSteps, staged } from "../backup/Restorer.ts"
 import { overtaken, type Source } from "./Source.ts"
+import { identityOf, type Origin, originKey } from "../../core/StoreIdentity.ts"
+import { findStore } from "../../transaction/moves/identityCells.ts"
 
 const writeOf = ({ key, value }: BackupRecord): Write => (value === undefined ? makeDelete(key) : makeSet(key, value))
 
@@ -101,15 +103,21 @@ export class Target {
     return Effect.andThen(this.checkSizes(records), steps)
   }
 
-  /** Puts the cleanup actions of sessions in their place, and records that the target has everything. */
-  complete(ids: Cells.Ids): Effect.Effect<void, StoreError> {
+  /** Puts the cleanup actions of sessions in their place, and records that the target has everything, and which store. */
+  complete(source: Source): Effect.Effect<void, StoreError> {
     const unstage = ({ key, value }: BackupRecord) => [
       { key, value: undefined },
       { key: key.slice(restoreMarker.length), value }
     ]
     return Effect.andThen(
       forEachPage(this.backend, staged, ({ records }) => this.write(records.flatMap(unstage))),
-      this.#mark(ids, true)
+      Effect.flatMap(findStore(source.backend, [Cells.fence]), (found) => {
+        const epoch = epochOf(this.#version) + 1
+        // No version of the old place is higher, even in the epoch that the handover begins there.
+        const upTo = makeVersion(epoch - 1, maxNumber)
+        const origin: Origin = { identity: identityOf(found), epoch, upTo, hasReplaced: false }
+        return this.#mark(source.fence!, true, { key: originKey, value: jsonValue(origin) })
+      })
     )
   }
 
@@ -134,8 +142,12 @@ export class Target {
     return this.#commit([{ key: restoreMarker, value: undefined }])
   }
 
-  #mark({ move, mover }: Cells.Ids, isComplete: boolean): Effect.Effect<void, StoreError> {
-    const marked = this.#commit([{ key: restoreMarker, value: jsonValue({ move, mover, isComplete }) }])
+  #mark(
+    { move, mover }: Cells.Ids,
+    isComplete: boolean,
+    ...more: ReadonlyArray<BackupRecord>
+  ): Effect.Effect<void, StoreError> {
+    const marked = this.#commit([{ key: restoreMarker, value: jsonValue({ move, mover, isComplete }) }, ...more])
     return Effect.map(marked, () => void (this.#markerVersion = this.#version))
   }
 
