@@ -86,7 +86,7 @@ const rules: ReadonlyArray<Rule> = [
     line: /\b(currentTime(Millis|Nanos)|Date\.now\b|DateTime\.now|new Date\(\))/,
     unless: /\bown clock\b/,
     message:
-      "the clock of a process may be wrong: use tx.nowMillis or storeNow (backend/storeTime.ts), monotonicMillis for a duration, or say in a comment why its `own clock` is right"
+      "the clock of a process may be wrong: use tx.nowMillis or storeNow (backend/time/storeTime.ts), monotonicMillis for a duration, or say in a comment why its `own clock` is right"
   },
   {
     files: /./,

@@ -7,7 +7,7 @@
 
 // Operations: read and write cells, wait for a change, and name the store that they run on.
 export * as Operation from "./transaction/run/Operation.ts"
-export { type Item, retry, type TxView } from "./transaction/run/TxView.ts"
+export { type Item, retry, type TxView } from "./transaction/kernel/TxView.ts"
 export type { StoreKey, StoreShape } from "./transaction/engine/StoreKey.ts"
 export { versionedOf } from "./transaction/run/withVersion.ts"
 
@@ -16,14 +16,14 @@ export { codecOf, Collection, isExpiredNow } from "./collections/base/Collection
 export { Codec } from "./schema/Codec.ts"
 
 // Work that must stay within the limits of a store, or within a capacity.
-export { limitsOf } from "./transaction/run/refusals.ts"
-export { inSmallSteps } from "./transaction/StepLimit.ts"
+export { limitsOf } from "./transaction/kernel/refusals.ts"
+export { inSmallSteps } from "./store/StepLimit.ts"
 export { ShardedCapacity } from "./collections/base/ShardedCapacity.ts"
 
 // Takes of many fibers in one commit, and cleanup that must happen although its caller is interrupted.
-export { GroupTake, shapeOf, type Source } from "./transaction/run/GroupTake.ts"
-export { outsideLocks, releaseInBackground } from "./transaction/run/eventually.ts"
+export { GroupTake, shapeOf, type Source } from "./collections/queue/GroupTake.ts"
+export { outsideLocks, releaseInBackground } from "./sessions/eventually.ts"
 
 // Options that are durations or whole numbers.
-export { inMillis, millisOf } from "./transaction/run/durations.ts"
-export { wholeOption } from "./transaction/run/numbers.ts"
+export { inMillis, millisOf } from "./backend/input/durations.ts"
+export { wholeOption } from "./backend/input/numbers.ts"

@@ -43,7 +43,7 @@ export {
   Store,
   type StoreOptions,
   type StoreStatics
-} from "./transaction/Store.ts"
+} from "./store/Store.ts"
 export {
   Closed,
   CommitUnknown,
@@ -60,11 +60,11 @@ export {
   Undecodable,
   UnsupportedEffect
 } from "./backend/StoreError.ts"
-export * as Namespaces from "./transaction/Namespaces.ts"
+export * as Namespaces from "./store/Namespaces.ts"
 export * as Partitions from "./partitions/Partitions.ts"
-export { Transaction } from "./transaction/Transaction.ts"
+export { Transaction } from "./transaction/kernel/Transaction.ts"
 export * as Tx from "./transaction/Tx.ts"
 export type { Fn, NamespaceMismatch, Needs, RetryError, StoreOf, TimeoutError } from "./transaction/Tx.ts"
-export { RetriesExhausted, TransactionTimeout } from "./transaction/TxError.ts"
-export * as View from "./transaction/View.ts"
-export type { Viewed } from "./transaction/View.ts"
+export { RetriesExhausted, TransactionTimeout } from "./transaction/contention/TxError.ts"
+export * as View from "./live/View.ts"
+export type { Viewed } from "./live/View.ts"

@@ -7,7 +7,7 @@ import * as MemoryBackend from "../src/backend/MemoryBackend.ts"
 import * as StoreError from "../src/backend/StoreError.ts"
 import type { CommitRequest } from "../src/core/commits/Commit.ts"
 import { priorityPrefix } from "../src/core/commits/Footprint.ts"
-import { Store, type StoreOptions } from "../src/transaction/Store.ts"
+import { Store, type StoreOptions } from "../src/store/Store.ts"
 import { withStoreClock } from "./internal/withStoreClock.ts"
 
 type Service = Backend["Service"]

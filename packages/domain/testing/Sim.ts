@@ -12,7 +12,7 @@ import type * as Fiber from "effect/Fiber"
 import * as Random from "effect/Random"
 import * as Scheduler from "effect/Scheduler"
 import { SimulatedTurns, Turns } from "../src/sessions/Turns.ts"
-import { fromRandom, SessionNames } from "../src/transaction/engine/SessionNames.ts"
+import { fromRandom, SessionNames } from "../src/transaction/client/SessionNames.ts"
 import { Prng } from "./Prng.ts"
 
 export interface Options {

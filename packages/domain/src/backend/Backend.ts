@@ -24,14 +24,14 @@ import type {
   RecentKeys,
   Reply
 } from "../core/commits/Commit.ts"
-import type { Channel } from "../core/keys/Channels.ts"
-import type { Key } from "../core/keys/Key.ts"
 import type { Limits } from "../core/commits/Limits.ts"
 import type { Version } from "../core/commits/Version.ts"
-import type { StoreClock } from "./StoreClock.ts"
-import type { StoreError } from "./StoreError.ts"
-import { backendVersions } from "./copies.ts"
+import type { Channel } from "../core/keys/Channels.ts"
+import type { Key } from "../core/keys/Key.ts"
 import type { Place } from "../core/StoreIdentity.ts"
+import { backendVersions } from "./copies.ts"
+import type { StoreError } from "./StoreError.ts"
+import type { StoreClock } from "./time/StoreClock.ts"
 
 /** What a store supports and guarantees. */
 export interface Capabilities {

@@ -8,16 +8,16 @@
  */
 import type * as Effect from "effect/Effect"
 import type { StoreError } from "../backend/StoreError.ts"
-import type { Coordination, NamedStatus } from "./CoordinationTypes.ts"
 import { electionTree, mutexTree } from "../core/locks/CoordinationCells.ts"
-import { makeSemaphore } from "./internal/semaphore.ts"
-import { maxWaiters as defaultMaxWaiters } from "../locks/internal/lockErrors.ts"
 import { type Tool, withLockDescription } from "../locks/internal/LockDescription.ts"
-import { StoreBarrier, StoreElection, StoreLatch } from "./internal/StoreSynchronizers.ts"
-import { requests as requestsIn, StoreModeLock } from "./internal/StoreModeLock.ts"
-import type { StoreKey } from "../transaction/engine/StoreKey.ts"
-import { Store } from "../transaction/Store.ts"
+import { maxWaiters as defaultMaxWaiters } from "../locks/internal/lockErrors.ts"
 import * as StoreLock from "../locks/StoreLock.ts"
+import { Store } from "../store/Store.ts"
+import type { StoreKey } from "../transaction/engine/StoreKey.ts"
+import type { Coordination, NamedStatus } from "./CoordinationTypes.ts"
+import { makeSemaphore } from "./internal/semaphore.ts"
+import { requests as requestsIn, StoreModeLock } from "./internal/StoreModeLock.ts"
+import { StoreBarrier, StoreElection, StoreLatch } from "./internal/StoreSynchronizers.ts"
 
 export type {
   Barrier,

@@ -9,10 +9,10 @@
 import type * as Effect from "effect/Effect"
 import type * as Option from "effect/Option"
 import type * as Stream from "effect/Stream"
+import type { NoPromise } from "../backend/input/promises.ts"
+import type { StoreError } from "../backend/StoreError.ts"
 import type { Compatible } from "../core/locks/ModeRules.ts"
 import type { AnyLock, LockError, RequestOptions } from "../locks/LockTree.ts"
-import type { StoreError } from "../backend/StoreError.ts"
-import type { NoPromise } from "../transaction/run/promises.ts"
 
 export type { Compatible, Holds } from "../core/locks/ModeRules.ts"
 

@@ -10,7 +10,7 @@ import { type Key, prefixEnd, successor } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
 import { graceMillis } from "../core/ReminderCells.ts"
 import { jsonOf, jsonValue } from "../core/values/JsonValue.ts"
-import type { Item, TxView } from "../transaction/run/TxView.ts"
+import type { Item, TxView } from "../transaction/kernel/TxView.ts"
 
 /** Where a kind of collection has its cells. */
 interface Layout {

@@ -1,8 +1,8 @@
 /** Lets an operation tell its process that a value will expire. */
-import type { Chore, EvictionCause } from "../transaction/engine/DueWork.ts"
 import { engineIn } from "../transaction/engine/Engine.ts"
-import { asAttempt } from "../transaction/run/Attempt.ts"
-import type { TxView } from "../transaction/run/TxView.ts"
+import { asAttempt } from "../transaction/kernel/Attempt.ts"
+import type { TxView } from "../transaction/kernel/TxView.ts"
+import type { Chore, EvictionCause } from "./DueWork.ts"
 
 /** The chore that removes the expired values of a collection. */
 export interface ExpiringCollection extends Chore {

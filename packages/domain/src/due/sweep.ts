@@ -21,8 +21,8 @@ import { expiryOf } from "../core/values/ValueMetadata.ts"
 import { sweepJobs } from "../jobs/stored/retention.ts"
 import { KeyOf } from "../schema/Key.ts"
 import { type Description, readStored } from "../schema/SchemaRecords.ts"
-import { refuseDuringRestore } from "../transaction/restoreMarker.ts"
-import type { TxView } from "../transaction/run/TxView.ts"
+import { refuseDuringRestore } from "../store/restoreMarker.ts"
+import type { TxView } from "../transaction/kernel/TxView.ts"
 import { continuePass } from "./pass.ts"
 
 /** What can't be swept now is tried again after this time, in milliseconds. */

@@ -17,9 +17,9 @@ import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as KeyValueStore from "effect/persistence/KeyValueStore"
 import * as Schema from "effect/Schema"
-import { Store } from "../transaction/Store.ts"
-import * as DMap from "../collections/map/DMap.ts"
 import type { StoreError } from "../backend/StoreError.ts"
+import * as DMap from "../collections/map/DMap.ts"
+import { Store } from "../store/Store.ts"
 
 export interface Options {
   /** Name of the map that has the entries. Default `effect/key-values`. */

@@ -8,10 +8,10 @@
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
-import { admit, type Maxima, none, type Use } from "../core/locks/FenceRules.ts"
 import { invalidInput, limitExceeded } from "../backend/errors.ts"
+import { wholeOption } from "../backend/input/numbers.ts"
 import type { StoreError } from "../backend/StoreError.ts"
-import { wholeOption } from "../transaction/run/numbers.ts"
+import { admit, type Maxima, none, type Use } from "../core/locks/FenceRules.ts"
 
 export type { Maxima, Use } from "../core/locks/FenceRules.ts"
 

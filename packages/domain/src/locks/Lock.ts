@@ -2,9 +2,9 @@
  * Locks on paths: `Lock.write("/reports").withLock(work)` locks `/reports` and everything below it, across all
  * processes that use the store. `LocalLock.make` makes the same locks within one process.
  */
+import type { Store } from "../store/Store.ts"
 import type * as LockModel from "./LockTree.ts"
 import * as StoreLock from "./StoreLock.ts"
-import type { Store } from "../transaction/Store.ts"
 
 export type {
   AnyLock,

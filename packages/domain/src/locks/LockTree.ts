@@ -11,13 +11,13 @@ import type * as Effect from "effect/Effect"
 import type * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
+import type { NoPromise } from "../backend/input/promises.ts"
+import type { StoreError } from "../backend/StoreError.ts"
 import { KeyError, type Part } from "../core/keys/Key.ts"
 import * as KeyCodec from "../core/keys/KeyCodec.ts"
-import { pathSteps } from "../core/locks/pathSteps.ts"
 import { claimOf, type NodePath } from "../core/locks/LockRules.ts"
-import type { StoreError } from "../backend/StoreError.ts"
+import { pathSteps } from "../core/locks/pathSteps.ts"
 import { typeId } from "../core/typeId.ts"
-import type { NoPromise } from "../transaction/run/promises.ts"
 
 /** The lock is no longer held: its session ended, or it was released. Work that ran under it is interrupted. */
 export class LockLost extends Schema.TaggedError<LockLost>()("LockLost", { message: Schema.String }) {}

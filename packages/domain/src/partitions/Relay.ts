@@ -4,17 +4,17 @@
  */
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import { sharedByCopies } from "../backend/copies.ts"
 import { invalidInput, isOutage } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import * as Description from "../collections/base/Description.ts"
 import type { DJobs } from "../jobs/DJobs.ts"
-import { outsideLocks } from "../transaction/run/eventually.ts"
-import { Store } from "../transaction/Store.ts"
+import { outsideLocks } from "../sessions/eventually.ts"
+import { Store } from "../store/Store.ts"
+import { despiteOutages } from "../transaction/run/patiently.ts"
 import * as Tx from "../transaction/Tx.ts"
 import { Outbox } from "./Outbox.ts"
 import type { PartitionStores } from "./PartitionStores.ts"
-import { sharedByCopies } from "../backend/copies.ts"
-import { despiteOutages } from "../transaction/run/patiently.ts"
 
 /** Time between two looks of a worker into an outbox, and before a relay that was refused runs again. */
 const interval = "5 seconds"

@@ -6,16 +6,16 @@
  * on, a store without a marker is a mistake. Processes may do this at the same time, and may die at any step.
  */
 import * as Effect from "effect/Effect"
+import { hasData } from "../admin/backup/Restorer.ts"
 import { invalidInput } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
-import { hasData } from "../admin/backup/Restorer.ts"
-import { partitionChecks, refuseDuringRestore } from "../transaction/restoreMarker.ts"
 import { partitionMarker, restoreMarker } from "../core/SystemKeys.ts"
 import { jsonOf, jsonValue } from "../core/values/JsonValue.ts"
+import { partitionChecks, refuseDuringRestore } from "../store/restoreMarker.ts"
+import { Store } from "../store/Store.ts"
 import type { StoreShape } from "../transaction/engine/StoreKey.ts"
+import type { TxView } from "../transaction/kernel/TxView.ts"
 import * as Operation from "../transaction/run/Operation.ts"
-import type { TxView } from "../transaction/run/TxView.ts"
-import { Store } from "../transaction/Store.ts"
 
 export interface Marker {
   /** A random name that all partitions of one set have. */

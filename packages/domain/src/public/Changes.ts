@@ -5,7 +5,7 @@
  *
  * `listen` waits until a stream of changes, messages or events has begun.
  */
-export { listen } from "../transaction/listen.ts"
+export { listen } from "../live/listen.ts"
 export type {
   Added,
   Change,

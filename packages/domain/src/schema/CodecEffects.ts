@@ -6,16 +6,16 @@
 import * as Effect from "effect/Effect"
 import * as Equal from "effect/Equal"
 import type * as Result from "effect/Result"
-import { fromBytes, type Key } from "../core/keys/Key.ts"
-import type { Value } from "../core/values/Value.ts"
 import type { StoreError } from "../backend/StoreError.ts"
-import * as Operation from "../transaction/run/Operation.ts"
-import type { Opening } from "../transaction/run/OperationSpec.ts"
+import { fromBytes, type Key } from "../core/keys/Key.ts"
+import { typeId } from "../core/typeId.ts"
+import type { Value } from "../core/values/Value.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
-import type { TxView } from "../transaction/run/TxView.ts"
+import type { Opening } from "../transaction/kernel/OperationSpec.ts"
+import type { TxView } from "../transaction/kernel/TxView.ts"
+import * as Operation from "../transaction/run/Operation.ts"
 import { transactWith } from "../transaction/Tx.ts"
 import { type Codec, NeedsEffect, undecodableValue } from "./Codec.ts"
-import { typeId } from "../core/typeId.ts"
 
 /** What a codec returned when it ran as an effect. */
 class CodecResults {

@@ -20,8 +20,7 @@ import { contains, type Shape } from "../core/values/Shape.ts"
 import { Value } from "../core/values/Value.ts"
 import { schemaNumberOf, withSchemaNumber } from "../core/values/ValueCodec.ts"
 import { hasSameContent, withMetadataOf, withoutMetadata } from "../core/values/ValueMetadata.ts"
-import { addWriteFence } from "../transaction/engine/writeFences.ts"
-import type { TxView } from "../transaction/run/TxView.ts"
+import type { TxView } from "../transaction/kernel/TxView.ts"
 import { type Codec, undecodableValue } from "./Codec.ts"
 import { CodecEffects } from "./CodecEffects.ts"
 import type { Reading } from "./Comparison.ts"
@@ -35,6 +34,7 @@ import {
   wouldLoseFields
 } from "./newerValues.ts"
 import type { Registration } from "./SchemaRegistry.ts"
+import { addWriteFence } from "./writeFences.ts"
 
 /**
  * When migrations run, if not at each read of a value. `onWhole`: a migration converts an object of many cells

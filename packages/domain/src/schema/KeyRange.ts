@@ -1,8 +1,8 @@
 /** Selects ranges of keys in maps and sets, and converts them to ranges of stored keys. */
 import type * as DateTime from "effect/DateTime"
+import { wholeNumber } from "../backend/input/numbers.ts"
 import type * as Commit from "../core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../core/keys/Key.ts"
-import { wholeNumber } from "../transaction/run/numbers.ts"
 import type { KeyOf, Part, Stamp } from "./Key.ts"
 
 /** The beginning of a key: a string for strings, the first parts for tuples. Other keys have none. */

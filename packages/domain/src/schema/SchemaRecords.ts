@@ -6,7 +6,6 @@
  * collection, the `History`. Each *part* of a collection (`ValuePlaces`) has numbers and a history of its own.
  */
 import { corrupt } from "../backend/errors.ts"
-import { readUnlessRestoring } from "../transaction/restoreMarker.ts"
 import type { Key } from "../core/keys/Key.ts"
 import { checkLength, encode, encodePart } from "../core/keys/KeyCodec.ts"
 import { decode as decodeKey, format } from "../core/keys/KeyDecode.ts"
@@ -14,7 +13,8 @@ import * as SystemKeys from "../core/SystemKeys.ts"
 import { equal, type Shape } from "../core/values/Shape.ts"
 import { Value } from "../core/values/Value.ts"
 import * as Bytes from "../core/values/ValueCodec.ts"
-import type { Item, TxView } from "../transaction/run/TxView.ts"
+import { readUnlessRestoring } from "../store/restoreMarker.ts"
+import type { Item, TxView } from "../transaction/kernel/TxView.ts"
 
 /** What a schema's cell contains. */
 export interface Description {

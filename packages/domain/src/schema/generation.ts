@@ -6,15 +6,15 @@
  * what has happened since the generation in which it first opened it.
  */
 import { sharedByCopies } from "../backend/copies.ts"
+import { schemaMismatch } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import * as Version from "../core/commits/Version.ts"
 import type { Key } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
 import { fromCounter } from "../core/values/Value.ts"
-import type { TxView } from "../transaction/run/TxView.ts"
+import type { TxView } from "../transaction/kernel/TxView.ts"
 import { type Comparison, mismatchOf, type Verdict, withoutValues } from "./Comparison.ts"
 import type { FencedSchema, History } from "./SchemaRecords.ts"
-import { schemaMismatch } from "../backend/errors.ts"
 
 /** The first key of a collection. Each commit contains it, so it is as short as possible. */
 export const generationKey = (name: string): Key => encodePart(name)

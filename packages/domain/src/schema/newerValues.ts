@@ -3,6 +3,7 @@
  * it skips optional fields that it does not know, and a migration back may drop anything. Writing what it has seen would
  * silently lose the rest. So these reads are remembered, and `CollectionValues.encode` keeps the rest or refuses the write.
  */
+import { sharedByCopies } from "../backend/copies.ts"
 import { undecodable } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import type { Key } from "../core/keys/Key.ts"
@@ -10,10 +11,9 @@ import { format } from "../core/keys/KeyDecode.ts"
 import { fits, type Numbered, withoutNewFields } from "../core/values/Lineage.ts"
 import { equal, type Shape } from "../core/values/Shape.ts"
 import { Value } from "../core/values/Value.ts"
-import type { TxView } from "../transaction/run/TxView.ts"
+import type { TxView } from "../transaction/kernel/TxView.ts"
 import { Codec } from "./Codec.ts"
 import { restoreSchema } from "./restoreSchema.ts"
-import { sharedByCopies } from "../backend/copies.ts"
 
 /** The attempts that have read a value of which this process sees only a part. */
 export const partialReaders: WeakSet<object> = sharedByCopies("partialReaders", () => new WeakSet())

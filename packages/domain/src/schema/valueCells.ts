@@ -9,12 +9,12 @@ import type { Entry } from "../core/commits/Commit.ts"
 import { type Key, successor } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
 import { schemaNumberOf } from "../core/values/ValueCodec.ts"
-import type { Item } from "../transaction/run/TxView.ts"
+import { type KeySpan } from "../store/scan.ts"
+import { inSmallSteps } from "../store/StepLimit.ts"
 import { type StoreKey, storeIn } from "../transaction/engine/StoreKey.ts"
-import { type KeySpan } from "../transaction/scan.ts"
+import type { Item } from "../transaction/kernel/TxView.ts"
 import { generationKey } from "./generation.ts"
 import { keysBelow, type SchemaRecord } from "./SchemaRecords.ts"
-import { inSmallSteps } from "../transaction/StepLimit.ts"
 
 /** Most cells of one read. */
 const pageCells = 1024

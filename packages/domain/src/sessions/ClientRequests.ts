@@ -13,7 +13,7 @@ import { type Key, prefixEnd } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
 import { stampOf } from "../core/locks/LockCells.ts"
 import { cleanupOf, cleanupPrefix, cleanupValue, type Remove, type SessionRef } from "../core/sessions/SessionCells.ts"
-import type { TxView } from "../transaction/run/TxView.ts"
+import type { TxView } from "../transaction/kernel/TxView.ts"
 
 export interface RequestId {
   readonly series: string

@@ -8,7 +8,7 @@
  */
 import type * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
-import { monotonicMillis } from "../backend/StoreClock.ts"
+import { monotonicMillis } from "../backend/time/StoreClock.ts"
 import { type Heartbeats, outsideTurns, turnsOf } from "./Turns.ts"
 
 interface Options {

@@ -9,9 +9,9 @@ import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
-import { typeId } from "../core/typeId.ts"
-import { Owner } from "../transaction/reports/ProcessName.ts"
 import { timeoutsOf } from "../core/sessions/Timeouts.ts"
+import { typeId } from "../core/typeId.ts"
+import { Owner } from "../observe/ProcessName.ts"
 
 /**
  * The session has ended. It was closed, it sent no heartbeat for a lease, an administrator ended it, or the store began

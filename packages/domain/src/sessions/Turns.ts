@@ -19,8 +19,8 @@ import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import * as Scheduler from "effect/Scheduler"
 import { sharedByCopies } from "../backend/copies.ts"
+import { hasHostTimers } from "../backend/time/hostClock.ts"
 import { typeId } from "../core/typeId.ts"
-import { hasHostTimers } from "../backend/hostClock.ts"
 import { isInterrupted } from "../interop/fibers.ts"
 
 /** A turn is long after this time, in milliseconds. */

@@ -4,7 +4,6 @@
  * new action by this table, and `prefixes` must name all that `run` writes.
  */
 import * as Schema from "effect/Schema"
-import { fractionOf, JobStates } from "../jobs/stored/JobStates.ts"
 import { moveBack, requeue } from "../collections/queue/QueueCells.ts"
 import type { Key } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
@@ -12,7 +11,8 @@ import * as LockCells from "../core/locks/LockCells.ts"
 import * as Cells from "../core/sessions/SessionCells.ts"
 import { settleTake } from "../core/sessions/TupleRules.ts"
 import type { Value } from "../core/values/Value.ts"
-import type { TxView } from "../transaction/run/TxView.ts"
+import { fractionOf, JobStates } from "../jobs/stored/JobStates.ts"
+import type { TxView } from "../transaction/kernel/TxView.ts"
 import { requeueTuple } from "./tupleCleanup.ts"
 
 interface Kind<A> {

@@ -6,9 +6,9 @@ import { epochOf } from "../core/commits/Version.ts"
 import { prefixEnd, successor } from "../core/keys/Key.ts"
 import * as TokenRules from "../core/locks/TokenRules.ts"
 import * as Cells from "../core/sessions/SessionCells.ts"
+import { restrictedTo } from "../transaction/kernel/refusals.ts"
+import { retry, type TxView } from "../transaction/kernel/TxView.ts"
 import { runAction } from "./cleanup.ts"
-import { restrictedTo } from "../transaction/run/refusals.ts"
-import { retry, type TxView } from "../transaction/run/TxView.ts"
 
 /** Returns whether the session still exists. Adds it to the read set. */
 export const exists = (tx: TxView, sid: string): boolean => tx.get(Cells.existsKey(sid)) !== undefined

@@ -10,10 +10,10 @@ import * as Effect from "effect/Effect"
 import type { Key } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
 import * as Cells from "../core/sessions/SessionCells.ts"
-import { closeMillis } from "../transaction/engine/DueWork.ts"
+import { closeMillis } from "../due/DueWork.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
+import type { TxView } from "../transaction/kernel/TxView.ts"
 import * as Operation from "../transaction/run/Operation.ts"
-import type { TxView } from "../transaction/run/TxView.ts"
 import { remove } from "./afterSession.ts"
 
 export interface Suspect {

@@ -2,14 +2,14 @@
  * Requeues a tuple after the process that took it has died. This is not in the package of tuple
  * spaces, because any process may have to clean up after another one.
  */
-import { deliveriesOf, withDeliveries } from "../core/values/ValueMetadata.ts"
 import { buildingValue } from "../core/commits/TupleMasks.ts"
 import { prefixEnd } from "../core/keys/Key.ts"
 import type { RequeueTuple } from "../core/sessions/SessionCells.ts"
+import { isDeadLetter } from "../core/sessions/TupleRules.ts"
 import { Value } from "../core/values/Value.ts"
 import { encodeString } from "../core/values/ValueCodec.ts"
-import { isDeadLetter } from "../core/sessions/TupleRules.ts"
-import type { TxView } from "../transaction/run/TxView.ts"
+import { deliveriesOf, withDeliveries } from "../core/values/ValueMetadata.ts"
+import type { TxView } from "../transaction/kernel/TxView.ts"
 
 /** Value of an index entry. Only its key matters. */
 export const entryValue = new Value(encodeString("", 0))

@@ -2,7 +2,7 @@
  * Types that compute which services a transaction needs from outside. They also make the compiler refuse a collection
  * of another store.
  */
-import type { Transaction } from "./Transaction.ts"
+import type { Transaction } from "./kernel/Transaction.ts"
 
 /**
  * The services of a transaction's body, without the transaction and its store. The key of another store becomes

@@ -14,8 +14,8 @@
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Schedule from "effect/Schedule"
+import { ProgramPolicy } from "./client/Policy.ts"
 import { scheduleOf } from "./contention/policies.ts"
-import { ProgramPolicy } from "./engine/Policy.ts"
 import type { Conflict, Policy } from "./kernel/TransactOptions.ts"
 
 export type { Builder, Conflict, Policy } from "./kernel/TransactOptions.ts"

@@ -1,11 +1,11 @@
 /** The states of a run, and what its parts know of it. `WorkflowRun.ts` puts them together. */
 import type * as Cause from "effect/Cause"
 import type { WorkflowInstance } from "effect/workflow/WorkflowEngine"
+import type { Recognizer } from "../interop/compensations.ts"
 import type * as DJobs from "../jobs/DJobs.ts"
-import type { Store } from "../transaction/Store.ts"
+import type { Store } from "../store/Store.ts"
 import type { Branches } from "./Branches.ts"
 import type { DataWaits } from "./DataWaits.ts"
-import type { Recognizer } from "../interop/compensations.ts"
 import type { Ref } from "./entries.ts"
 import type { Executions } from "./Executions.ts"
 import type { History } from "./History.ts"

@@ -1,11 +1,11 @@
 /** Something that a branch has asked its run for, and has not got yet. */
 import type * as Effect from "effect/Effect"
 import type { StoreError } from "../backend/StoreError.ts"
-import type { Store } from "../transaction/Store.ts"
+import type { AnyFiber } from "../interop/fibers.ts"
+import type { Store } from "../store/Store.ts"
 import type { Transaction } from "../transaction/Tx.ts"
 import type { Branch, Compensation, Interruption, OuterStep } from "./Branch.ts"
 import type { Probe } from "./DataWaits.ts"
-import type { AnyFiber } from "../interop/fibers.ts"
 import type { Entry } from "./entries.ts"
 
 /** A part of a run's commit. */

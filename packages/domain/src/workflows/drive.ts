@@ -1,8 +1,8 @@
 /** Makes the moves of a run (`nextMove.ts`), and stores its journal before anything can depend on a change. */
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
-import type { Store } from "../transaction/Store.ts"
 import type { AnyFiber } from "../interop/fibers.ts"
+import type { Store } from "../store/Store.ts"
 import { isTimer, labelOf } from "./entries.ts"
 import { now, WorkflowFailed } from "./Executions.ts"
 import { type Move, nextMove, stepsToSettle, stopPath } from "./nextMove.ts"

@@ -5,7 +5,7 @@ import * as Option from "effect/Option"
 import * as Random from "effect/Random"
 import type * as Scope from "effect/Scope"
 import { encode } from "../core/keys/KeyCodec.ts"
-import { Store } from "../transaction/Store.ts"
+import { Store } from "../store/Store.ts"
 import * as Tx from "../transaction/Tx.ts"
 import { type Executions, now, together } from "./Executions.ts"
 

@@ -8,7 +8,7 @@ import { sharedByCopies } from "../backend/copies.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import * as DJobs from "../jobs/DJobs.ts"
 import { withoutInbox } from "../jobs/inbox/handles.ts"
-import type { Store } from "../transaction/Store.ts"
+import type { Store } from "../store/Store.ts"
 import type { Transaction } from "../transaction/Tx.ts"
 
 const value = Schema.fromJsonString(Schema.Unknown)

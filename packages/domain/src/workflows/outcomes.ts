@@ -6,12 +6,12 @@ import * as Predicate from "effect/Predicate"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import { sharedByCopies } from "../backend/copies.ts"
+import { isOutage } from "../backend/errors.ts"
 import { StoreError } from "../backend/StoreError.ts"
 import * as JsonCodec from "../schema/json/JsonCodec.ts"
-import { causesOf, isSqlOutage } from "../transaction/external/sqlOutages.ts"
-import { Store } from "../transaction/Store.ts"
+import { causesOf, isSqlOutage } from "../sql/sqlOutages.ts"
+import { Store } from "../store/Store.ts"
 import type { Outcome } from "./entries.ts"
-import { isOutage } from "../backend/errors.ts"
 
 /** The Schemas of an activity, a `DurableDeferred` or a workflow. */
 export interface Schemas {

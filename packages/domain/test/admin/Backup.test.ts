@@ -1,19 +1,19 @@
 /** Backups that are corrupt, too large or too slow, and restores that meet each other. `backupLaws.ts` has the rest. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Latch, Layer, Schema, Stream } from "effect"
+import * as Backup from "../../src/admin/backup/Backup.ts"
 import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
-import * as Backup from "../../src/admin/backup/Backup.ts"
+import * as DRef from "../../src/collections/DRef.ts"
 import * as DMap from "../../src/collections/map/DMap.ts"
 import * as DQueue from "../../src/collections/queue/DQueue.ts"
-import * as DRef from "../../src/collections/DRef.ts"
 import * as Version from "../../src/core/commits/Version.ts"
-import { Store } from "../../src/transaction/Store.ts"
+import { moves } from "../../src/core/SystemKeys.ts"
+import { Store } from "../../src/store/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import { withoutSyncMethods } from "../../testing/CollectionSuite.ts"
 import { chooseSeed, Prng } from "../../testing/Prng.ts"
-import { moves } from "../../src/core/SystemKeys.ts"
 
 const notes = DMap.make("notes", { key: Schema.Int, value: Schema.String })
 

@@ -10,12 +10,12 @@ import { TestClock } from "effect/testing"
 import { describe, expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
-import * as DJobs from "../../src/jobs/DJobs.ts"
 import * as DMap from "../../src/collections/map/DMap.ts"
 import * as DQueue from "../../src/collections/queue/DQueue.ts"
 import * as DTopic from "../../src/collections/topic/DTopic.ts"
+import * as DJobs from "../../src/jobs/DJobs.ts"
 import * as Sessions from "../../src/sessions/Sessions.ts"
-import { Store } from "../../src/transaction/Store.ts"
+import { Store } from "../../src/store/Store.ts"
 
 const inTestTime = <A, E>(effect: Effect.Effect<A, E, Scope.Scope>): Promise<A> =>
   Effect.runPromise(effect.pipe(Effect.scoped, Effect.provide(TestClock.layer())))

@@ -14,7 +14,7 @@ import * as DQueue from "../../src/collections/queue/DQueue.ts"
 import * as DTopic from "../../src/collections/topic/DTopic.ts"
 import { prefixEnd } from "../../src/core/keys/Key.ts"
 import { encode } from "../../src/core/keys/KeyCodec.ts"
-import { Store } from "../../src/transaction/Store.ts"
+import { Store } from "../../src/store/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import { withShortAnswers } from "../../testing/internal/ShortAnswers.ts"
 

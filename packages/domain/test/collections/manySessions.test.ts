@@ -5,7 +5,7 @@ import { assert, it } from "@effect/vitest"
 import { encodePart } from "../../src/core/keys/KeyCodec.ts"
 import * as sessionOps from "../../src/sessions/sessionOps.ts"
 import * as Sessions from "../../src/sessions/Sessions.ts"
-import { Store } from "../../src/transaction/Store.ts"
+import { Store } from "../../src/store/Store.ts"
 import { number, raw } from "../transaction/support.ts"
 
 it.effect("a process does not look at each living session for what a dead one has left", () =>

@@ -6,11 +6,11 @@ import { expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import * as DMap from "../../src/collections/map/DMap.ts"
-import { Store } from "../../src/transaction/Store.ts"
+import { Store } from "../../src/store/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import { exportText, importText } from "../../testing/collections/archiveLaws.ts"
-import * as FarStore from "../../testing/FarStore.ts"
 import { cellsOf } from "../../testing/collections/indexChangeLaws.ts"
+import * as FarStore from "../../testing/FarStore.ts"
 
 const options = { key: Schema.Int, value: Schema.Int }
 const all = { key: Schema.Null, of: () => [null], sum: (amount: number) => amount }

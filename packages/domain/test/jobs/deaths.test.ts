@@ -4,7 +4,7 @@ import { expect, it } from "vitest"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import * as DCounter from "../../src/collections/DCounter.ts"
 import * as DJobs from "../../src/jobs/DJobs.ts"
-import type { Store } from "../../src/transaction/Store.ts"
+import type { Store } from "../../src/store/Store.ts"
 import * as FarStore from "../../testing/FarStore.ts"
 import { Sim } from "../../testing/Sim.ts"
 

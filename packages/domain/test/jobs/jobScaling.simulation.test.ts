@@ -12,13 +12,13 @@ import { expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import * as StoreError from "../../src/backend/StoreError.ts"
-import { JobCells } from "../../src/jobs/stored/JobCells.ts"
-import { startMillis } from "../../src/jobs/stored/newJob.ts"
 import type { CommitRequest } from "../../src/core/commits/Commit.ts"
 import { Archive, DJobs, Migrations, Tx } from "../../src/index.ts"
-import type { TxView } from "../../src/transaction/run/TxView.ts"
-import { Sim } from "../../testing/Sim.ts"
+import { JobCells } from "../../src/jobs/stored/JobCells.ts"
+import { startMillis } from "../../src/jobs/stored/newJob.ts"
+import type { TxView } from "../../src/transaction/kernel/TxView.ts"
 import * as FarStore from "../../testing/FarStore.ts"
+import { Sim } from "../../testing/Sim.ts"
 
 const jobs = DJobs.make("jobs", { value: Schema.Int })
 const upTo = (count: number) => Array.from({ length: count }, (_, i) => i)

@@ -6,7 +6,7 @@ import { DJobs } from "../../src/index.ts"
 import { JobCells } from "../../src/jobs/stored/JobCells.ts"
 import { keysAfter } from "../../src/jobs/stored/JobKeys.ts"
 import { maxOutcomes } from "../../src/jobs/stored/outcomes.ts"
-import { OnWait } from "../../src/transaction/run/OnWait.ts"
+import { OnWait } from "../../src/transaction/waiting/OnWait.ts"
 import * as FarStore from "../../testing/FarStore.ts"
 
 describe.each([0, 100])("with keepCompleted %i", (keepCompleted) => {

@@ -1,12 +1,12 @@
 /** Which fencing tokens a verifier accepts, and that the tokens of locks are suitable. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
+import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import * as FenceRules from "../../src/core/locks/FenceRules.ts"
 import * as FenceVerifier from "../../src/locks/FenceVerifier.ts"
-import * as Lock from "../../src/locks/Lock.ts"
 import * as LocalLock from "../../src/locks/LocalLock.ts"
-import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
-import { Store } from "../../src/transaction/Store.ts"
+import * as Lock from "../../src/locks/Lock.ts"
+import { Store } from "../../src/store/Store.ts"
 
 const table: ReadonlyArray<readonly [string, ReadonlyArray<readonly [FenceRules.Use, number, boolean]>]> = [
   [

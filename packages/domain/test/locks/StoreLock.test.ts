@@ -2,15 +2,15 @@
 import { assert, it } from "@effect/vitest"
 import { Deferred, Effect, Fiber, Layer, Option } from "effect"
 import { Backend, type SyncLane } from "../../src/backend/Backend.ts"
-import type { Range } from "../../src/core/commits/Commit.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
-import { Store } from "../../src/transaction/Store.ts"
+import type { Range } from "../../src/core/commits/Commit.ts"
 import * as StoreLock from "../../src/locks/StoreLock.ts"
 import * as Sessions from "../../src/sessions/Sessions.ts"
+import { Store } from "../../src/store/Store.ts"
 import * as FaultyBackend from "../../testing/FaultyBackend.ts"
-import * as LockSuite from "../../testing/LockSuite.ts"
 import { provideStore } from "../../testing/internal/provideStore.ts"
 import { StoreCalls } from "../../testing/internal/StoreCalls.ts"
+import * as LockSuite from "../../testing/LockSuite.ts"
 import { until } from "../../testing/until.ts"
 
 const calls = new StoreCalls()

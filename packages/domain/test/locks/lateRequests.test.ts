@@ -10,10 +10,10 @@ import * as StoreError from "../../src/backend/StoreError.ts"
 import * as DQueue from "../../src/collections/queue/DQueue.ts"
 import * as Coordination from "../../src/coordination/Coordination.ts"
 import * as Lock from "../../src/locks/Lock.ts"
-import { Store } from "../../src/transaction/Store.ts"
+import { Store } from "../../src/store/Store.ts"
 import * as FaultyBackend from "../../testing/FaultyBackend.ts"
-import { later } from "../transaction/support.ts"
 import { Sim } from "../../testing/Sim.ts"
+import { later } from "../transaction/support.ts"
 
 const queue = DQueue.make("items", { value: Schema.Int })
 const semaphore = Coordination.semaphore("s", { permits: 1 })

@@ -2,10 +2,10 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Effect, Fiber, Layer, Schema } from "effect"
 import { Backend } from "../../src/backend/Backend.ts"
+import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import * as DRef from "../../src/collections/DRef.ts"
 import * as Lock from "../../src/locks/Lock.ts"
-import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
-import { Store } from "../../src/transaction/Store.ts"
+import { Store } from "../../src/store/Store.ts"
 import * as LockSuite from "../../testing/LockSuite.ts"
 
 const tree = Lock.make("desk")

@@ -13,7 +13,7 @@ import * as KeyDecode from "../../src/core/keys/KeyDecode.ts"
 import * as Cells from "../../src/core/locks/LockCells.ts"
 import * as SessionCells from "../../src/core/sessions/SessionCells.ts"
 import * as Lock from "../../src/locks/Lock.ts"
-import { Store } from "../../src/transaction/Store.ts"
+import { Store } from "../../src/store/Store.ts"
 import { model } from "../../testing/lockModel/lockModel.ts"
 import { type Action, type State, tree } from "../../testing/lockModel/state.ts"
 

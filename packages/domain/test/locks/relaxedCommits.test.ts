@@ -2,13 +2,13 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Layer, Schema } from "effect"
 import { Backend } from "../../src/backend/Backend.ts"
+import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import * as DRef from "../../src/collections/DRef.ts"
 import * as Coordination from "../../src/coordination/Coordination.ts"
 import type { CommitRequest } from "../../src/core/commits/Commit.ts"
-import * as DRef from "../../src/collections/DRef.ts"
-import * as Operation from "../../src/transaction/run/Operation.ts"
-import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
-import { Store } from "../../src/transaction/Store.ts"
 import * as StoreLock from "../../src/locks/StoreLock.ts"
+import { Store } from "../../src/store/Store.ts"
+import * as Operation from "../../src/transaction/run/Operation.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 
 /** Runs on a store that answers later; the requests with writes that it was sent since `begin`. */

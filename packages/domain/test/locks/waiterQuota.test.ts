@@ -4,7 +4,7 @@ import { TestClock } from "effect/testing"
 import { encode } from "../../src/core/keys/KeyCodec.ts"
 import { countQuotas, unusedMillis, withinQuota } from "../../src/locks/internal/WaiterQuota.ts"
 import * as Sessions from "../../src/sessions/Sessions.ts"
-import { Store } from "../../src/transaction/Store.ts"
+import { Store } from "../../src/store/Store.ts"
 
 it.effect("a process that waited for many locks once does not remember them", () =>
   Effect.gen(function* () {

@@ -1,13 +1,13 @@
 /** Partitions in memory that several simulated processes share. Each store is 1 ms away, and can be cut off. */
 import { Effect, Layer, References, type Scope, Semaphore } from "effect"
-import { Backend, Partitions, type StoreError, Unavailable } from "../../src/index.ts"
+import { allKeys } from "../../src/admin/backup/copyStore.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { make as storeError } from "../../src/backend/StoreError.ts"
 import type { CommitRequest } from "../../src/core/commits/Commit.ts"
-import { allKeys } from "../../src/admin/backup/copyStore.ts"
-import { DirectWriter } from "../../src/transaction/moves/DirectWriter.ts"
-import { Sim } from "../../testing/Sim.ts"
+import { Backend, Partitions, type StoreError, Unavailable } from "../../src/index.ts"
+import { DirectWriter } from "../../src/store/moves/DirectWriter.ts"
 import * as FarStore from "../../testing/FarStore.ts"
+import { Sim } from "../../testing/Sim.ts"
 
 export class Servers {
   /** The stores that fail at once, and those that never answer. */

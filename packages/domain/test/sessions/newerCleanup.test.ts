@@ -5,11 +5,11 @@ import { TestClock } from "effect/testing"
 import { encode, encodePart } from "../../src/core/keys/KeyCodec.ts"
 import * as Cells from "../../src/core/sessions/SessionCells.ts"
 import { jsonValue } from "../../src/core/values/JsonValue.ts"
-import * as Sessions from "../../src/sessions/Sessions.ts"
 import * as sessionOps from "../../src/sessions/sessionOps.ts"
+import * as Sessions from "../../src/sessions/Sessions.ts"
+import { Store } from "../../src/store/Store.ts"
 import type { Engine } from "../../src/transaction/engine/Engine.ts"
 import * as Operation from "../../src/transaction/run/Operation.ts"
-import { Store } from "../../src/transaction/Store.ts"
 
 /** Lets `millis` pass in steps, so that each timer can do its work. */
 const pass = (millis: number) =>

@@ -5,7 +5,7 @@
 import { Effect, Layer } from "effect"
 import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
-import { Store } from "../../src/transaction/Store.ts"
+import { Store } from "../../src/store/Store.ts"
 import * as SessionSuite from "../../testing/SessionSuite.ts"
 
 for (const isSync of [true, false]) {

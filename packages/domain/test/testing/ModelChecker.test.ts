@@ -1,10 +1,10 @@
 /** The model checker itself, on small models with known violations. */
 import { assert, describe, it } from "vitest"
-import { check, type Model, render } from "../../testing/internal/ModelChecker.ts"
-import { markStale, canonicalText, applyRequest, ModelStore, runOperation } from "../../testing/internal/ModelStore.ts"
 import { Value } from "../../src/core/values/Value.ts"
 import { encodeString } from "../../src/core/values/ValueCodec.ts"
-import { retry } from "../../src/transaction/run/TxView.ts"
+import { retry } from "../../src/transaction/kernel/TxView.ts"
+import { check, type Model, render } from "../../testing/internal/ModelChecker.ts"
+import { markStale, canonicalText, applyRequest, ModelStore, runOperation } from "../../testing/internal/ModelStore.ts"
 
 /** Two who each read a counter and write it back by one more, with or without looking again before they write. */
 interface Counting {

@@ -7,11 +7,11 @@ import type * as Scope from "effect/Scope"
 import { expect, it } from "vitest"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import * as DMap from "../../src/collections/map/DMap.ts"
-import type { Store } from "../../src/transaction/Store.ts"
+import type { Store } from "../../src/store/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
+import * as FarStore from "../../testing/FarStore.ts"
 import { chooseSeed, Prng } from "../../testing/Prng.ts"
 import { Sim } from "../../testing/Sim.ts"
-import * as FarStore from "../../testing/FarStore.ts"
 
 const seed = chooseSeed()
 const map = DMap.make("map", { key: Schema.Int, value: Schema.Int })

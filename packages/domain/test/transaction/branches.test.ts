@@ -7,11 +7,11 @@ import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import { describe, expect, it } from "vitest"
 import { fromCounter } from "../../src/core/values/Value.ts"
-import { retry } from "../../src/transaction/run/TxView.ts"
-import type { Store } from "../../src/transaction/Store.ts"
+import type { Store } from "../../src/store/Store.ts"
+import { retry } from "../../src/transaction/kernel/TxView.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
-import { setups, raw, text, toNumber } from "./support.ts"
 import { Sim } from "../../testing/Sim.ts"
+import { setups, raw, text, toNumber } from "./support.ts"
 
 class Boom extends Data.TaggedError("Boom")<{}> {}
 

@@ -1,7 +1,7 @@
 /** What counts as changed when a transaction checks its reads. */
 import { assert, it } from "@effect/vitest"
 import { fromCounter } from "../../src/core/values/Value.ts"
-import { changedReads } from "../../src/transaction/engine/reads/Fetcher.ts"
+import { changedReads } from "../../src/transaction/reads/Fetcher.ts"
 
 it("a sum of the right version that lacks an addition of another process has changed", () => {
   // This process has added 1 to 5 while another one did the same. Its commit got version 3.

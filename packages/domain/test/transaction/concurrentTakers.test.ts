@@ -2,9 +2,9 @@
 import * as Effect from "effect/Effect"
 import { expect, it } from "vitest"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
-import { Store } from "../../src/transaction/Store.ts"
-import * as ConcurrentTakers from "../../testing/internal/ConcurrentTakers.ts"
+import { Store } from "../../src/store/Store.ts"
 import * as FaultyBackend from "../../testing/FaultyBackend.ts"
+import * as ConcurrentTakers from "../../testing/internal/ConcurrentTakers.ts"
 import * as Sim from "../../testing/Sim.ts"
 
 /** Items taken in a simulated second. */

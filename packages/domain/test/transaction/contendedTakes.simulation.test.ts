@@ -9,7 +9,7 @@ import type * as StoreError from "../../src/backend/StoreError.ts"
 import type { CommitRequest } from "../../src/core/commits/Commit.ts"
 import { DPriorityQueue, DQueue } from "../../src/index.ts"
 import * as Sessions from "../../src/sessions/Sessions.ts"
-import { Store } from "../../src/transaction/Store.ts"
+import { Store } from "../../src/store/Store.ts"
 import * as FarStore from "../../testing/FarStore.ts"
 import * as Sim from "../../testing/Sim.ts"
 

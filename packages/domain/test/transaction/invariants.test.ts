@@ -5,7 +5,7 @@ import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import * as DRef from "../../src/collections/DRef.ts"
 import * as DQueue from "../../src/collections/queue/DQueue.ts"
-import { Store } from "../../src/transaction/Store.ts"
+import { Store } from "../../src/store/Store.ts"
 import { Sim } from "../../testing/Sim.ts"
 import { later } from "./support.ts"
 

@@ -10,9 +10,9 @@ import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import * as StoreError from "../../src/backend/StoreError.ts"
 import { priorityPrefix } from "../../src/core/commits/Footprint.ts"
-import { Store } from "../../src/transaction/Store.ts"
-import { later, raw } from "./support.ts"
+import { Store } from "../../src/store/Store.ts"
 import { Sim } from "../../testing/Sim.ts"
+import { later, raw } from "./support.ts"
 
 /** A store whose replies to requests for priority are lost. */
 const withoutReplies = (inner: Backend["Service"]): Backend["Service"] => ({

@@ -6,7 +6,7 @@ import * as Layer from "effect/Layer"
 import { expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
-import { Store } from "../../src/transaction/Store.ts"
+import { Store } from "../../src/store/Store.ts"
 import { later, number, raw } from "./support.ts"
 
 const count = 300

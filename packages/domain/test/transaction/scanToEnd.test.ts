@@ -5,7 +5,7 @@ import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import * as DMap from "../../src/collections/map/DMap.ts"
 import { prefixEnd } from "../../src/core/keys/Key.ts"
 import { encodePart } from "../../src/core/keys/KeyCodec.ts"
-import { scanToEnd } from "../../src/transaction/scan.ts"
+import { scanToEnd } from "../../src/store/scan.ts"
 import { openProcess } from "../../testing/FarStore.ts"
 
 const numbers = DMap.make("numbers", { key: Schema.Int, value: Schema.Int })

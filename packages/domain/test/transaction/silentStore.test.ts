@@ -12,13 +12,13 @@ import { expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { Closed, make as storeError, type StoreError } from "../../src/backend/StoreError.ts"
-import * as DJobs from "../../src/jobs/DJobs.ts"
 import * as DQueue from "../../src/collections/queue/DQueue.ts"
+import * as DJobs from "../../src/jobs/DJobs.ts"
 import * as Lock from "../../src/locks/Lock.ts"
 import * as Sessions from "../../src/sessions/Sessions.ts"
-import { Store } from "../../src/transaction/Store.ts"
-import { later } from "./support.ts"
+import { Store } from "../../src/store/Store.ts"
 import { Sim } from "../../testing/Sim.ts"
+import { later } from "./support.ts"
 
 const queue = DQueue.make("items", { value: Schema.Int })
 

@@ -3,12 +3,12 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
-import type { StoreKey } from "../../src/transaction/engine/StoreKey.ts"
-import type { TxView } from "../../src/transaction/run/TxView.ts"
-import * as Operation from "../../src/transaction/run/Operation.ts"
-import { Store } from "../../src/transaction/Store.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
 import { Value } from "../../src/core/values/Value.ts"
+import { Store } from "../../src/store/Store.ts"
+import type { StoreKey } from "../../src/transaction/engine/StoreKey.ts"
+import type { TxView } from "../../src/transaction/kernel/TxView.ts"
+import * as Operation from "../../src/transaction/run/Operation.ts"
 
 const encoder = new TextEncoder()
 const decoder = new TextDecoder()

@@ -12,12 +12,12 @@ import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import * as StoreError from "../../src/backend/StoreError.ts"
 import * as DCounter from "../../src/collections/DCounter.ts"
 import * as DMap from "../../src/collections/map/DMap.ts"
-import { Store } from "../../src/transaction/Store.ts"
+import { Store } from "../../src/store/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import { withoutSyncMethods } from "../../testing/CollectionSuite.ts"
 import * as Prng from "../../testing/Prng.ts"
-import { executions, race, scenario, signal, sleep, transactional } from "../../testing/workflows/support.ts"
 import { isFullScale } from "../../testing/scale.ts"
+import { executions, race, scenario, signal, sleep, transactional } from "../../testing/workflows/support.ts"
 
 const stock = DCounter.make("stock")
 const books = DMap.make("books", { key: Schema.String, value: Schema.String })

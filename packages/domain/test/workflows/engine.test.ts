@@ -9,9 +9,9 @@ import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import * as StoreError from "../../src/backend/StoreError.ts"
 import * as DCounter from "../../src/collections/DCounter.ts"
 import * as WeftPersistedQueue from "../../src/effect/WeftPersistedQueue.ts"
-import { Transact, type Transactor } from "../../src/workflows/WeftWorkflow.ts"
-import { Store } from "../../src/transaction/Store.ts"
+import { Store } from "../../src/store/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
+import { Transact, type Transactor } from "../../src/workflows/WeftWorkflow.ts"
 import { withoutSyncMethods } from "../../testing/CollectionSuite.ts"
 import {
   asTimePasses,

@@ -4,7 +4,7 @@ import { Cause, Effect, Exit, Fiber, Layer, Schedule, Schema, type Scope } from 
 import { Activity, Workflow } from "effect/workflow"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import * as DCounter from "../../src/collections/DCounter.ts"
-import { Store } from "../../src/transaction/Store.ts"
+import { Store } from "../../src/store/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import { withoutSyncMethods } from "../../testing/CollectionSuite.ts"
 import {

@@ -5,11 +5,11 @@ import { TestClock } from "effect/testing"
 import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import * as DSet from "../../src/collections/DSet.ts"
-import { Store } from "../../src/transaction/Store.ts"
+import { Store } from "../../src/store/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import { withoutSyncMethods } from "../../testing/CollectionSuite.ts"
-import { executions, scenario, sleep, transactional, waitUntil } from "../../testing/workflows/support.ts"
 import { isFullScale } from "../../testing/scale.ts"
+import { executions, scenario, sleep, transactional, waitUntil } from "../../testing/workflows/support.ts"
 
 const paid = DSet.make("paid", { value: Schema.String })
 

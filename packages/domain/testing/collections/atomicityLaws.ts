@@ -7,14 +7,14 @@ import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import { isDeepStrictEqual } from "node:util"
 import { TestClock } from "effect/testing"
-import { Store } from "../../src/transaction/Store.ts"
+import { Store } from "../../src/store/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import { atEveryMoment, type ForkInterrupted, waitTurns } from "../internal/Interruptions.ts"
 import * as Prng from "../Prng.ts"
+import { isFullScale } from "../scale.ts"
 import type { Law } from "./concurrentLaws.ts"
 import { toComparable, startMillis, type Subject } from "./subjects/Subject.ts"
 import { subjects } from "./subjects/subjects.ts"
-import { isFullScale } from "../scale.ts"
 
 const lawOf = <C extends { readonly name: string }, M>(subject: Subject<C, M>): Law => ({
   name: `interrupted at any moment: ${subject.name} changes as a whole or not at all`,

@@ -5,7 +5,7 @@ import * as Schema from "effect/Schema"
 import * as Migrations from "../../src/admin/migrate/Migrations.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
 import { DDoc, DJobs, DList, DMap, DQueue, DRef, DSet, DTopic } from "../../src/index.ts"
-import type { Store } from "../../src/transaction/Store.ts"
+import type { Store } from "../../src/store/Store.ts"
 import type { Law } from "./concurrentLaws.ts"
 import { fails, gives } from "./migrationLaws.ts"
 

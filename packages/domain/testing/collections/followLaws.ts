@@ -12,11 +12,11 @@ import type { StoreError } from "../../src/backend/StoreError.ts"
 import type * as Changes from "../../src/collections/base/Changes.ts"
 import * as DMap from "../../src/collections/map/DMap.ts"
 import type { Version } from "../../src/core/commits/Version.ts"
-import type { Store } from "../../src/transaction/Store.ts"
+import type { Store } from "../../src/store/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import * as Prng from "../Prng.ts"
-import type { Law } from "./concurrentLaws.ts"
 import { isFullScale } from "../scale.ts"
+import type { Law } from "./concurrentLaws.ts"
 
 const numbersBelow = (count: number): Array<number> => Array.from({ length: count }, (_, i) => i)
 

@@ -8,10 +8,10 @@ import * as DQueue from "../../src/collections/queue/DQueue.ts"
 import * as DTopic from "../../src/collections/topic/DTopic.ts"
 import * as Coordination from "../../src/coordination/Coordination.ts"
 import * as DJobs from "../../src/jobs/DJobs.ts"
+import * as View from "../../src/live/View.ts"
 import * as Lock from "../../src/locks/Lock.ts"
-import type { Store } from "../../src/transaction/Store.ts"
+import type { Store } from "../../src/store/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
-import * as View from "../../src/transaction/View.ts"
 import { staysIdle } from "../internal/staysIdle.ts"
 
 type Waiter = Effect.Effect<unknown, unknown, Store>

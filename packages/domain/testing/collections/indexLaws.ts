@@ -13,15 +13,15 @@ import * as SchemaGetter from "effect/SchemaGetter"
 import * as DMap from "../../src/collections/map/DMap.ts"
 import { prefixEnd } from "../../src/core/keys/Key.ts"
 import { encode } from "../../src/core/keys/KeyCodec.ts"
+import { Store } from "../../src/store/Store.ts"
 import * as Operation from "../../src/transaction/run/Operation.ts"
-import { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import * as Prng from "../Prng.ts"
+import { isFullScale } from "../scale.ts"
 import type { Law } from "./concurrentLaws.ts"
 import { indexChangeLaws } from "./indexChangeLaws.ts"
 import { pageLaws } from "./pageLaws.ts"
 import { totalLaws } from "./totalLaws.ts"
-import { isFullScale } from "../scale.ts"
 
 const User = Schema.Struct({ email: Schema.String, tags: Schema.Array(Schema.Int) })
 type User = typeof User.Type

@@ -10,8 +10,8 @@ import * as DCounter from "../../src/collections/DCounter.ts"
 import * as DMap from "../../src/collections/map/DMap.ts"
 import * as DTopic from "../../src/collections/topic/DTopic.ts"
 import * as DJobs from "../../src/jobs/DJobs.ts"
-import { listen } from "../../src/transaction/listen.ts"
-import { Store } from "../../src/transaction/Store.ts"
+import { listen } from "../../src/live/listen.ts"
+import { Store } from "../../src/store/Store.ts"
 import type { Law } from "./concurrentLaws.ts"
 
 const value = Schema.Int

@@ -9,11 +9,11 @@ import * as Stream from "effect/Stream"
 import { TestClock } from "effect/testing"
 import * as DMap from "../../src/collections/map/DMap.ts"
 import * as DQueue from "../../src/collections/queue/DQueue.ts"
-import { Store } from "../../src/transaction/Store.ts"
+import { Store } from "../../src/store/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import * as Prng from "../Prng.ts"
-import type { Law } from "./concurrentLaws.ts"
 import { isFullScale } from "../scale.ts"
+import type { Law } from "./concurrentLaws.ts"
 
 const commits = isFullScale ? 2_000 : 60
 

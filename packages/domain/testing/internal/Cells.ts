@@ -3,13 +3,13 @@
  * functions instead of a collection, because a collection has a layout and keys of its own.
  */
 import type * as Effect from "effect/Effect"
-import { encodePart } from "../../src/core/keys/KeyCodec.ts"
-import { type Key, prefixEnd } from "../../src/core/keys/Key.ts"
-import { Value } from "../../src/core/values/Value.ts"
-import * as Operation from "../../src/transaction/run/Operation.ts"
-import type { TxView } from "../../src/transaction/run/TxView.ts"
-import { Store } from "../../src/transaction/Store.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
+import { type Key, prefixEnd } from "../../src/core/keys/Key.ts"
+import { encodePart } from "../../src/core/keys/KeyCodec.ts"
+import { Value } from "../../src/core/values/Value.ts"
+import { Store } from "../../src/store/Store.ts"
+import type { TxView } from "../../src/transaction/kernel/TxView.ts"
+import * as Operation from "../../src/transaction/run/Operation.ts"
 
 const codec = Object.freeze({ codec: "test json" })
 const codecByte = 0x7e

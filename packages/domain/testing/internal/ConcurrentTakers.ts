@@ -4,10 +4,10 @@
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
+import type { StoreError } from "../../src/backend/StoreError.ts"
 import * as DMap from "../../src/collections/map/DMap.ts"
 import * as DQueue from "../../src/collections/queue/DQueue.ts"
-import { Store } from "../../src/transaction/Store.ts"
-import type { StoreError } from "../../src/backend/StoreError.ts"
+import { Store } from "../../src/store/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 
 const queue = DQueue.make("queue", { value: Schema.Int })

@@ -7,15 +7,15 @@
  */
 import { apply, type View } from "../../src/core/commits/Apply.ts"
 import type { Cell, CommitRequest, Entry, KeyChange, Range } from "../../src/core/commits/Commit.ts"
-import type { Key } from "../../src/core/keys/Key.ts"
 import * as Limits from "../../src/core/commits/Limits.ts"
 import type { Version } from "../../src/core/commits/Version.ts"
-import { Snapshot } from "../../src/transaction/engine/reads/Snapshot.ts"
-import type { Reader } from "../../src/transaction/kernel/EngineParts.ts"
-import { Attempt } from "../../src/transaction/run/Attempt.ts"
+import type { Key } from "../../src/core/keys/Key.ts"
 import type { Engine } from "../../src/transaction/engine/Engine.ts"
-import type { RunningTransaction } from "../../src/transaction/run/RunningTransaction.ts"
-import { retry, type TxView } from "../../src/transaction/run/TxView.ts"
+import { Attempt } from "../../src/transaction/kernel/Attempt.ts"
+import type { Reader } from "../../src/transaction/kernel/EngineParts.ts"
+import type { RunningTransaction } from "../../src/transaction/kernel/RunningTransaction.ts"
+import { Snapshot } from "../../src/transaction/kernel/Snapshot.ts"
+import { retry, type TxView } from "../../src/transaction/kernel/TxView.ts"
 
 const limits = Limits.make()
 

@@ -4,12 +4,12 @@
  * transactions (`serialOutcomes`).
  */
 import * as Effect from "effect/Effect"
-import type { Store } from "../../src/transaction/Store.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
-import type { Transaction } from "../../src/transaction/Transaction.ts"
+import type { Store } from "../../src/store/Store.ts"
+import type { Transaction } from "../../src/transaction/kernel/Transaction.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
-import * as Cells from "./Cells.ts"
 import { Aborted } from "../workloads/harness.ts"
+import * as Cells from "./Cells.ts"
 
 /**
  * One step of a body. The body logs what it sees. What it writes depends on what it has seen, so a wrong read has

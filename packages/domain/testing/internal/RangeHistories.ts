@@ -6,18 +6,18 @@
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Stream from "effect/Stream"
+import type { StoreError } from "../../src/backend/StoreError.ts"
 import type { CommitRecord, Range } from "../../src/core/commits/Commit.ts"
+import type { Version } from "../../src/core/commits/Version.ts"
 import type { Key } from "../../src/core/keys/Key.ts"
 import { fromCounter, toCounter, type Value } from "../../src/core/values/Value.ts"
-import type { Version } from "../../src/core/commits/Version.ts"
+import { Store } from "../../src/store/Store.ts"
+import type { TxView } from "../../src/transaction/kernel/TxView.ts"
 import * as Operation from "../../src/transaction/run/Operation.ts"
-import type { TxView } from "../../src/transaction/run/TxView.ts"
 import { versionedOf } from "../../src/transaction/run/withVersion.ts"
-import { Store } from "../../src/transaction/Store.ts"
-import type { StoreError } from "../../src/backend/StoreError.ts"
-import * as Cells from "./Cells.ts"
 import type { Faults } from "../FaultyBackend.ts"
 import type { Prng } from "../Prng.ts"
+import * as Cells from "./Cells.ts"
 
 /** The operations of a step, on a store or on a model. */
 type View = Pick<TxView, "add" | "delete" | "get" | "range" | "set">

@@ -9,7 +9,7 @@ import * as Layer from "effect/Layer"
 import * as Schema from "effect/Schema"
 import type { Backend } from "../../src/backend/Backend.ts"
 import * as DMap from "../../src/collections/map/DMap.ts"
-import { Store } from "../../src/transaction/Store.ts"
+import { Store } from "../../src/store/Store.ts"
 
 const counters = "/proc/self/io"
 

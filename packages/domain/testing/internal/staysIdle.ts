@@ -5,7 +5,7 @@ import * as Layer from "effect/Layer"
 import * as Stream from "effect/Stream"
 import { TestClock } from "effect/testing"
 import { Backend } from "../../src/backend/Backend.ts"
-import { Store } from "../../src/transaction/Store.ts"
+import { Store } from "../../src/store/Store.ts"
 
 /**
  * Each step lets 50 ms of simulated time pass, and waits for the responses to all calls that have begun. So a fiber that

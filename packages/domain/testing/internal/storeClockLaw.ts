@@ -8,7 +8,7 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type { Backend } from "../../src/backend/Backend.ts"
 import * as DJobs from "../../src/jobs/DJobs.ts"
-import { Store } from "../../src/transaction/Store.ts"
+import { Store } from "../../src/store/Store.ts"
 import { wrongClock } from "./wrongClock.ts"
 
 const hourMillis = 3_600_000

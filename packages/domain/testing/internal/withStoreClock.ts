@@ -2,7 +2,7 @@
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import { Backend } from "../../src/backend/Backend.ts"
-import { StoreClock } from "../../src/backend/StoreClock.ts"
+import { StoreClock } from "../../src/backend/time/StoreClock.ts"
 
 /** Returns one process's connection to the store. Each response has the time of the caller's `Clock`. */
 export const withStoreClock = Effect.fnUntraced(function* (backend: Backend["Service"]) {

@@ -8,7 +8,7 @@ import * as Schema from "effect/Schema"
 import { TestClock } from "effect/testing"
 import * as DJobs from "../../src/jobs/DJobs.ts"
 import * as Sessions from "../../src/sessions/Sessions.ts"
-import { Store } from "../../src/transaction/Store.ts"
+import { Store } from "../../src/store/Store.ts"
 import type { Law } from "../collections/concurrentLaws.ts"
 import { expectRefusal, expectStates, waitForState } from "./support.ts"
 

@@ -2,9 +2,9 @@
 import { strict as assert } from "node:assert"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
-import type * as DJobs from "../../src/jobs/DJobs.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
-import type { Store } from "../../src/transaction/Store.ts"
+import type * as DJobs from "../../src/jobs/DJobs.ts"
+import type { Store } from "../../src/store/Store.ts"
 import { waitUntil } from "./jobLaws.ts"
 
 type Jobs<A = any> = DJobs.DJobs<A, any, Store>

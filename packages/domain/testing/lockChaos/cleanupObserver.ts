@@ -4,12 +4,12 @@
  */
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
-import * as Cells from "../../src/core/sessions/SessionCells.ts"
-import { prefixEnd } from "../../src/core/keys/Key.ts"
-import * as Operation from "../../src/transaction/run/Operation.ts"
-import * as Sessions from "../../src/sessions/Sessions.ts"
-import { Store } from "../../src/transaction/Store.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
+import { prefixEnd } from "../../src/core/keys/Key.ts"
+import * as Cells from "../../src/core/sessions/SessionCells.ts"
+import * as Sessions from "../../src/sessions/Sessions.ts"
+import { Store } from "../../src/store/Store.ts"
+import * as Operation from "../../src/transaction/run/Operation.ts"
 
 /** Counts the cells of a session and its cleanup actions. 0: nothing is left. */
 export const countRemaining = (sid: string): Effect.Effect<number, StoreError, Store> =>

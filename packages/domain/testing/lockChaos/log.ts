@@ -4,6 +4,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
+import type { StoreError } from "../../src/backend/StoreError.ts"
 import * as DMap from "../../src/collections/map/DMap.ts"
 import { prefixEnd } from "../../src/core/keys/Key.ts"
 import { encode } from "../../src/core/keys/KeyCodec.ts"
@@ -12,10 +13,9 @@ import type { NodeMode } from "../../src/core/locks/LockRules.ts"
 import { Value } from "../../src/core/values/Value.ts"
 import { codecBytes, decodeString, encodeString } from "../../src/core/values/ValueCodec.ts"
 import type { HeldLock } from "../../src/locks/internal/HeldLock.ts"
-import * as Operation from "../../src/transaction/run/Operation.ts"
 import * as Lock from "../../src/locks/LockTree.ts"
-import { Store } from "../../src/transaction/Store.ts"
-import type { StoreError } from "../../src/backend/StoreError.ts"
+import { Store } from "../../src/store/Store.ts"
+import * as Operation from "../../src/transaction/run/Operation.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 
 /** How a request got the lock that it holds at an entry. */

@@ -3,18 +3,18 @@
  * says. It calls the same functions as a real client. Only the order of the calls is written here again, and a test
  * (`modelOrder.test.ts`) compares it with the order of the real client.
  */
+import type { Version } from "../../src/core/commits/Version.ts"
 import { encode, stampBytes } from "../../src/core/keys/KeyCodec.ts"
 import * as Cells from "../../src/core/locks/LockCells.ts"
 import * as Rules from "../../src/core/locks/LockRules.ts"
 import type { NodeMode } from "../../src/core/locks/LockRules.ts"
 import { existsKey, type Unlock } from "../../src/core/sessions/SessionCells.ts"
 import { fromCounter } from "../../src/core/values/Value.ts"
-import type { Version } from "../../src/core/commits/Version.ts"
-import { firstLost } from "../../src/transaction/run/LockFences.ts"
 import { cycleThrough } from "../../src/locks/internal/lockCycles.ts"
 import * as lockOps from "../../src/locks/internal/lockOps.ts"
+import { firstLost } from "../../src/sessions/LockFences.ts"
 import * as sessionOps from "../../src/sessions/sessionOps.ts"
-import type { TxView } from "../../src/transaction/run/TxView.ts"
+import type { TxView } from "../../src/transaction/kernel/TxView.ts"
 import { type ModelStore, type Pending, runOperation } from "../internal/ModelStore.ts"
 import {
   type Action,

@@ -16,7 +16,7 @@ import * as DCounter from "../../src/collections/DCounter.ts"
 import * as DRef from "../../src/collections/DRef.ts"
 import * as Lock from "../../src/locks/Lock.ts"
 import * as Sessions from "../../src/sessions/Sessions.ts"
-import { Store } from "../../src/transaction/Store.ts"
+import { Store } from "../../src/store/Store.ts"
 import { transact } from "../../src/transaction/Tx.ts"
 import { inSimulatedTime } from "../sessions/simulatedTime.ts"
 

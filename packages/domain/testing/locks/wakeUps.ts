@@ -3,7 +3,7 @@ import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import type { AnyLock } from "../../src/locks/LockTree.ts"
-import { Store } from "../../src/transaction/Store.ts"
+import { Store } from "../../src/store/Store.ts"
 
 /**
  * Lets `writers` fibers wait for one lock, then releases them one after the other. Returns how many fibers each release

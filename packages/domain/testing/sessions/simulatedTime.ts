@@ -4,8 +4,8 @@ import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import { TestClock } from "effect/testing"
 import { encode } from "../../src/core/keys/KeyCodec.ts"
+import { Store } from "../../src/store/Store.ts"
 import * as Operation from "../../src/transaction/run/Operation.ts"
-import { Store } from "../../src/transaction/Store.ts"
 
 /** Reads nothing, so it never conflicts, and never waits in simulated time for its next attempt. */
 const count = Operation.make(Store, "suite", (tx) => tx.add(encode([null, "suite", "steps"]), 1))

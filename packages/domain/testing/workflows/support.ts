@@ -16,10 +16,10 @@ import * as DurableDeferred from "effect/workflow/DurableDeferred"
 import * as Workflow from "effect/workflow/Workflow"
 import { WorkflowEngine, type WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import * as DCounter from "../../src/collections/DCounter.ts"
+import type { Store } from "../../src/store/Store.ts"
+import * as Tx from "../../src/transaction/Tx.ts"
 import { Executions } from "../../src/workflows/Executions.ts"
 import * as WeftWorkflow from "../../src/workflows/WeftWorkflow.ts"
-import type { Store } from "../../src/transaction/Store.ts"
-import * as Tx from "../../src/transaction/Tx.ts"
 import { until } from "../until.ts"
 
 type InWorkflow<A> = Effect.Effect<A, unknown, Store | WorkflowEngine | WorkflowInstance | Scope.Scope>

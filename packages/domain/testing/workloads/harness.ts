@@ -10,12 +10,12 @@ import * as Cause from "effect/Cause"
 import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import { StoreError } from "../../src/backend/StoreError.ts"
+import type { Store } from "../../src/store/Store.ts"
+import type { Transaction } from "../../src/transaction/kernel/Transaction.ts"
+import * as Tx from "../../src/transaction/Tx.ts"
 import type { Op, Recorder, Status } from "../History.ts"
 import type { Prng } from "../Prng.ts"
-import type { Store } from "../../src/transaction/Store.ts"
-import { StoreError } from "../../src/backend/StoreError.ts"
-import type { Transaction } from "../../src/transaction/Transaction.ts"
-import * as Tx from "../../src/transaction/Tx.ts"
 
 /** The failure of a body that gives up on purpose. */
 export class Aborted extends Data.TaggedError("Aborted")<{}> {}

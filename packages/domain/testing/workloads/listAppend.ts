@@ -4,10 +4,10 @@
  * read.
  */
 import * as Effect from "effect/Effect"
-import * as Cells from "../internal/Cells.ts"
-import type { Op } from "../History.ts"
-import type { Store } from "../../src/transaction/Store.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
+import type { Store } from "../../src/store/Store.ts"
+import type { Op } from "../History.ts"
+import * as Cells from "../internal/Cells.ts"
 import type { Context, Workload } from "./harness.ts"
 import { maybeAbort, pause, transact } from "./harness.ts"
 

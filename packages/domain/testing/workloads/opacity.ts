@@ -6,12 +6,12 @@
  */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
-import * as Cells from "../internal/Cells.ts"
-import { formatOp, type Op } from "../History.ts"
-import type { Store } from "../../src/transaction/Store.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
-import type { Transaction } from "../../src/transaction/Transaction.ts"
+import type { Store } from "../../src/store/Store.ts"
+import type { Transaction } from "../../src/transaction/kernel/Transaction.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
+import { formatOp, type Op } from "../History.ts"
+import * as Cells from "../internal/Cells.ts"
 import {
   Aborted,
   type Context,

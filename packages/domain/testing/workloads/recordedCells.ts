@@ -3,10 +3,10 @@
  * serializability. Each write gets a unique stamp, so the check knows which write a read has seen.
  */
 import * as Effect from "effect/Effect"
-import * as Cells from "../internal/Cells.ts"
-import type { Op } from "../History.ts"
-import type { Store } from "../../src/transaction/Store.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
+import type { Store } from "../../src/store/Store.ts"
+import type { Op } from "../History.ts"
+import * as Cells from "../internal/Cells.ts"
 import type { Context } from "./harness.ts"
 
 type Stamped = readonly [payload: number, stamp: number]

@@ -5,10 +5,10 @@
 import { schemaMismatch } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { equal } from "../../core/values/Shape.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
 import { incompatibilities } from "../../schema/Comparison.ts"
 import { lifted } from "../../schema/generation.ts"
 import * as Records from "../../schema/SchemaRecords.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 import type { Heading } from "./exportFormat.ts"
 import { ValueText } from "./ValueText.ts"
 

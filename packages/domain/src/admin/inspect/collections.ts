@@ -7,8 +7,8 @@ import * as Gates from "../../jobs/stored/gates.ts"
 import { JobCells } from "../../jobs/stored/JobCells.ts"
 import type { JobRef } from "../../jobs/types/JobTypes.ts"
 import { type Description, readSchemas, schemasPrefix } from "../../schema/SchemaRecords.ts"
+import { Store } from "../../store/Store.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
-import { Store } from "../../transaction/Store.ts"
 
 /** The stored kind of each collection, by its name. Empty if it is corrupted. Reads one cell for each Schema. */
 export const kinds: Effect.Effect<ReadonlyMap<string, string>, StoreError, Store> = Operation.make(

@@ -1,11 +1,11 @@
 /** Reads what all processes have reported. Only an administrator may. */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { storeNow } from "../../backend/storeTime.ts"
+import { storeNow } from "../../backend/time/storeTime.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import { type Stats, fromValue, type Report } from "../../core/reports/Stats.ts"
 import * as Cells from "../../core/reports/ReportCells.ts"
-import { Store } from "../../transaction/Store.ts"
+import { type Stats, fromValue, type Report } from "../../core/reports/Stats.ts"
+import { Store } from "../../store/Store.ts"
 
 export interface History {
   /** When the first step begins, by the store's clock. */

@@ -10,8 +10,8 @@ import * as InboxCells from "../../core/InboxCells.ts"
 import { type Key, successor } from "../../core/keys/Key.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import { deleteRow, type Row, rowOf } from "../../jobs/inbox/rows.ts"
+import { Store } from "../../store/Store.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
-import { Store } from "../../transaction/Store.ts"
 
 type Read<A> = Effect.Effect<A, StoreError, Store>
 

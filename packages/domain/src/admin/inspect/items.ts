@@ -6,10 +6,10 @@ import { type Key, prefixEnd, type Stamp } from "../../core/keys/Key.ts"
 import { encode } from "../../core/keys/KeyCodec.ts"
 import { decodeFrom } from "../../core/keys/KeyDecode.ts"
 import { failureOf } from "../../core/values/ValueMetadata.ts"
+import { inSmallSteps } from "../../store/StepLimit.ts"
+import { Store } from "../../store/Store.ts"
+import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
-import type { Item, TxView } from "../../transaction/run/TxView.ts"
-import { inSmallSteps } from "../../transaction/StepLimit.ts"
-import { Store } from "../../transaction/Store.ts"
 
 export interface Found {
   /** The version of the commit that has added it. */

@@ -1,20 +1,20 @@
 /** Finds the jobs of a queue that are in trouble. It reads no value, so it needs no Schema. */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
+import type { Range } from "../../core/commits/Commit.ts"
 import { type Key, successor } from "../../core/keys/Key.ts"
 import { encode } from "../../core/keys/KeyCodec.ts"
 import { decode } from "../../core/keys/KeyDecode.ts"
+import { jsonOf } from "../../core/values/JsonValue.ts"
 import { toCounter } from "../../core/values/Value.ts"
 import { estimateAge, estimateCounts } from "../../jobs/inbox/estimate.ts"
 import { controlsKey, controlsOf } from "../../jobs/stored/controls.ts"
+import type { StoredFailure } from "../../jobs/stored/FailureLog.ts"
 import { JobCells } from "../../jobs/stored/JobCells.ts"
 import { keysAfter } from "../../jobs/stored/JobKeys.ts"
-import * as Operation from "../../transaction/run/Operation.ts"
-import { Store } from "../../transaction/Store.ts"
-import type { Range } from "../../core/commits/Commit.ts"
-import { jsonOf } from "../../core/values/JsonValue.ts"
-import type { StoredFailure } from "../../jobs/stored/FailureLog.ts"
 import type { JobRecord } from "../../jobs/stored/JobValue.ts"
+import { Store } from "../../store/Store.ts"
+import * as Operation from "../../transaction/run/Operation.ts"
 
 export interface Failing {
   /** The delayed jobs that have failed. */

@@ -8,8 +8,8 @@ import { treePrefix } from "../../core/locks/LockCells.ts"
 import * as Cells from "../../core/sessions/SessionCells.ts"
 import * as lockOps from "../../locks/internal/lockOps.ts"
 import { checkAction } from "../../sessions/cleanup.ts"
+import { Store } from "../../store/Store.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
-import { Store } from "../../transaction/Store.ts"
 
 export interface Process {
   readonly session: string

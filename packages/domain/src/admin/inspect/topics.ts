@@ -9,8 +9,8 @@ import { planPage } from "../../collections/map/pages.ts"
 import { cursorOf, publishedMillisOf, subscriptionPrefixOf } from "../../collections/topic/Cursor.ts"
 import { prefixEnd, successor } from "../../core/keys/Key.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
-import type { Store } from "../../transaction/Store.ts"
-import { inSmallSteps } from "../../transaction/StepLimit.ts"
+import { inSmallSteps } from "../../store/StepLimit.ts"
+import type { Store } from "../../store/Store.ts"
 
 export interface Messages {
   readonly messages: ReadonlyArray<{

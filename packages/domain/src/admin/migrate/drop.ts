@@ -10,10 +10,7 @@ import * as InboxCells from "../../core/InboxCells.ts"
 import { type Key, successor } from "../../core/keys/Key.ts"
 import { encode } from "../../core/keys/KeyCodec.ts"
 import { shared } from "../../core/SystemKeys.ts"
-import type { StoreKey, StoreShape } from "../../transaction/engine/StoreKey.ts"
-import * as Operation from "../../transaction/run/Operation.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
-import { type KeySpan } from "../../transaction/scan.ts"
+import { retentionKey } from "../../jobs/stored/retention.ts"
 import { noteOwnDrop, raiseGeneration } from "../../schema/generation.ts"
 import {
   keysBelow,
@@ -23,11 +20,14 @@ import {
   schemasPrefix,
   writeHistory
 } from "../../schema/SchemaRecords.ts"
-import { thenPause } from "./rewrite.ts"
 import { keysOf } from "../../schema/valueCells.ts"
-import { inSmallSteps } from "../../transaction/StepLimit.ts"
-import { retentionKey } from "../../jobs/stored/retention.ts"
+import { type KeySpan } from "../../store/scan.ts"
+import { inSmallSteps } from "../../store/StepLimit.ts"
+import type { StoreKey, StoreShape } from "../../transaction/engine/StoreKey.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
+import * as Operation from "../../transaction/run/Operation.ts"
 import { movedAway, refuseIfMoved } from "../move/refuseIfMoved.ts"
+import { thenPause } from "./rewrite.ts"
 
 /** How far `drop` is. */
 export interface DropProgress {

@@ -5,8 +5,8 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { Collection, Removal } from "../../collections/base/Collection.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
-import type { Item, TxView } from "../../transaction/run/TxView.ts"
-import { inSmallSteps } from "../../transaction/StepLimit.ts"
+import { inSmallSteps } from "../../store/StepLimit.ts"
+import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 
 /** Most items that one transaction reads. */
 const itemsPerStep = 256

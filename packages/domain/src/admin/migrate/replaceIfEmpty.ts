@@ -13,8 +13,8 @@ import { toCounter } from "../../core/values/Value.ts"
 import { noteOwnDrop } from "../../schema/generation.ts"
 import { keysOf } from "../../schema/valueCells.ts"
 import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
+import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
-import type { Item, TxView } from "../../transaction/run/TxView.ts"
 
 /** With more cells that are no values, such as used ids of jobs, one transaction can't prove that there is no value. */
 const maxOtherCells = 10_000

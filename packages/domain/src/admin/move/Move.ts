@@ -10,16 +10,16 @@ import * as Clock from "effect/Clock"
 import { Backend } from "../../backend/Backend.ts"
 import { invalidInput, unavailable } from "../../backend/errors.ts"
 import { ReadCacheBytes } from "../../backend/ReadCache.ts"
-import { monotonicMillis } from "../../backend/StoreClock.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { DirectWriter, withRetries } from "../../transaction/moves/DirectWriter.ts"
+import { monotonicMillis } from "../../backend/time/StoreClock.ts"
+import { DirectWriter, withRetries } from "../../store/moves/DirectWriter.ts"
+import { onlyOutside } from "../../transaction/run/onlyOutside.ts"
 import { copy, Mirror, type OnCells } from "./Mirror.ts"
 import { awaitRollCall, refuseIfObjected, refuseUnfit, sizeCheck } from "./refusals.ts"
 import { Source } from "./Source.ts"
 import { raiseEpoch, Target } from "./Target.ts"
-import { onlyOutside } from "../../transaction/run/onlyOutside.ts"
 
-export { Places } from "../../transaction/moves/Places.ts"
+export { Places } from "../../store/moves/Places.ts"
 
 /** How far a move has come. Writes wait during `fence` and `handOver`. From `handOver` on, the move can't be cancelled. */
 export interface Progress {

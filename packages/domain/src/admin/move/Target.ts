@@ -10,15 +10,15 @@ import type { Range, Write } from "../../core/commits/Commit.ts"
 import { makeDelete, makeRecord, makeSet } from "../../core/commits/shortLived.ts"
 import { epochOf, make as makeVersion, maxNumber, type Version } from "../../core/commits/Version.ts"
 import * as Cells from "../../core/MoveCells.ts"
+import { identityOf, type Origin, originKey } from "../../core/StoreIdentity.ts"
 import { restoreMarker } from "../../core/SystemKeys.ts"
 import { jsonValue } from "../../core/values/JsonValue.ts"
-import { type DirectWriter, withRetries } from "../../transaction/moves/DirectWriter.ts"
+import { type DirectWriter, withRetries } from "../../store/moves/DirectWriter.ts"
+import { findStore } from "../../store/moves/identityCells.ts"
 import type { BackupRecord } from "../backup/backupFormat.ts"
 import { forEachPage } from "../backup/copyStore.ts"
 import { deletedRanges, firstCells, inSteps, staged } from "../backup/Restorer.ts"
 import { overtaken, type Source } from "./Source.ts"
-import { identityOf, type Origin, originKey } from "../../core/StoreIdentity.ts"
-import { findStore } from "../../transaction/moves/identityCells.ts"
 
 const writeOf = ({ key, value }: BackupRecord): Write => (value === undefined ? makeDelete(key) : makeSet(key, value))
 

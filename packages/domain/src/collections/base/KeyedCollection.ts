@@ -1,13 +1,13 @@
 /** The base class of `DMap` and `DSet`, with the methods that both have. Their items are ordered by key. */
 import { ifBounded } from "../../backend/selections.ts"
 import type { Key } from "../../core/keys/Key.ts"
-import type { Item, TxView } from "../../transaction/run/TxView.ts"
-import * as Changes from "./Changes.ts"
-import { follow } from "./follow.ts"
-import type { Collection } from "./Collection.ts"
-import * as Items from "./Items.ts"
 import type { KeyOf } from "../../schema/Key.ts"
 import { type Bounds, type Range, rangeOf } from "../../schema/KeyRange.ts"
+import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
+import * as Changes from "./Changes.ts"
+import type { Collection } from "./Collection.ts"
+import { follow } from "./follow.ts"
+import * as Items from "./Items.ts"
 
 export class KeyedCollection<K, V> {
   readonly name: string

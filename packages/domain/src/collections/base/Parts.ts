@@ -14,10 +14,10 @@ import { fromBytes, type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { Value } from "../../core/values/Value.ts"
 import { encodeString, schemaNumberOf } from "../../core/values/ValueCodec.ts"
-import type { Item, TxView } from "../../transaction/run/TxView.ts"
-import type { Collection } from "./Collection.ts"
 import type { PreparedMigration } from "../../schema/Migration.ts"
 import { newerReads } from "../../schema/newerValues.ts"
+import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
+import type { Collection } from "./Collection.ts"
 
 /** How an object is divided into cells. */
 export interface Division {

@@ -14,8 +14,8 @@
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { toCounter } from "../../core/values/Value.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { oncePerAttempt } from "../../transaction/run/oncePerAttempt.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
 
 /** Most counters that the free capacity is split over. */
 const maxShards = 16

@@ -2,7 +2,7 @@
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Bounds, Range } from "../../schema/KeyRange.ts"
-import { StepLimit } from "../../transaction/StepLimit.ts"
+import { StepLimit } from "../../store/StepLimit.ts"
 
 /** Most keys of one step. */
 const maxKeys = 1_024

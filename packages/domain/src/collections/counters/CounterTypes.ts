@@ -2,7 +2,7 @@
 import type * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range } from "../../schema/KeyRange.ts"
-import type { Store } from "../../transaction/Store.ts"
+import type { Store } from "../../store/Store.ts"
 import type { SetOptions } from "../base/Collection.ts"
 
 /**

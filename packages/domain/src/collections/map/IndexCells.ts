@@ -17,13 +17,13 @@ import { decodePart, format, formatPart } from "../../core/keys/KeyDecode.ts"
 import type { Value } from "../../core/values/Value.ts"
 import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { expiryOf, hasSameContent } from "../../core/values/ValueMetadata.ts"
-import { limitsOf } from "../../transaction/run/refusals.ts"
-import type { Item, TxView } from "../../transaction/run/TxView.ts"
-import { type Collection, isExpiredNow, presenceMarker } from "../base/Collection.ts"
+import { tryRead } from "../../schema/CollectionValues.ts"
 import { KeyOf } from "../../schema/Key.ts"
+import { limitsOf } from "../../transaction/kernel/refusals.ts"
+import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
+import { type Collection, isExpiredNow, presenceMarker } from "../base/Collection.ts"
 import { IndexKeys } from "./IndexKeys.ts"
 import type { IndexOptions } from "./MapTypes.ts"
-import { tryRead } from "../../schema/CollectionValues.ts"
 
 /** Most stale cells that one read removes. */
 const maxRemovedCells = 500

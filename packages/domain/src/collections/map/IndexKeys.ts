@@ -9,7 +9,7 @@
 import { type Key, type Part, Stamp } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import type { Value } from "../../core/values/Value.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 
 /** Fewer index keys are computed again, which costs less than remembering them. */
 const minRememberedKeys = 4

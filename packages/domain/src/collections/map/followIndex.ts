@@ -11,8 +11,8 @@ import type { Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Value } from "../../core/values/Value.ts"
 import { hasSameContent } from "../../core/values/ValueMetadata.ts"
+import { liveQuery } from "../../live/liveQuery.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
-import { liveQuery } from "../../transaction/run/liveQuery.ts"
 import type { Difference, Snapshot } from "../base/Changes.ts"
 
 /** An entry as it is stored, and as this process reads it. */

@@ -1,14 +1,16 @@
 /** The reads of an index: `get`, `entries`, `results`, `page` and `follow`. */
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
+import { isDenial } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import type { Reads } from "../../core/commits/Reads.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { scheduleEviction } from "../../due/scheduleEviction.ts"
-import { attemptOf } from "../../transaction/run/runTransaction.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
+import { tryRead } from "../../schema/CollectionValues.ts"
 import { type Range, rangeOf } from "../../schema/KeyRange.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
+import { attemptOf } from "../../transaction/run/runTransaction.ts"
 import { outdatedIndex } from "../base/Collection.ts"
 import { followIndex, type Row } from "./followIndex.ts"
 import type { IndexCells, Match } from "./IndexCells.ts"
@@ -17,8 +19,6 @@ import { rangeWithin } from "./IndexRecords.ts"
 import type { MapIndexes } from "./MapIndexes.ts"
 import type { MapIndex } from "./MapTypes.ts"
 import { planPage } from "./pages.ts"
-import { tryRead } from "../../schema/CollectionValues.ts"
-import { isDenial } from "../../backend/errors.ts"
 
 /**
  * A read inside a transaction indexes changed entries only in memory, and undoes these writes afterwards. If that needs

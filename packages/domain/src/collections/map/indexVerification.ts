@@ -13,13 +13,13 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { fromBytes, type Key, toBytes } from "../../core/keys/Key.ts"
 import { murmur3 } from "../../core/keys/murmur3.ts"
 import type { KeyOf } from "../../schema/Key.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
+import { inSmallSteps } from "../../store/StepLimit.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 import type { Collection } from "../base/Collection.ts"
 import type { IndexCells } from "./IndexCells.ts"
 import { compareStep, maxBuildItems, witnessOf } from "./indexEntries.ts"
 import type { Declared, IndexRecords } from "./IndexRecords.ts"
 import { openCells } from "./TotalCells.ts"
-import { inSmallSteps } from "../../transaction/StepLimit.ts"
 
 /** The part of `MapIndexes` that a verification uses. */
 interface Indexes {

@@ -5,14 +5,14 @@ import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import { type Key, successor } from "../../core/keys/Key.ts"
 import { toCounter } from "../../core/values/Value.ts"
 import { rangeOf } from "../../schema/KeyRange.ts"
-import type { Item, TxView } from "../../transaction/run/TxView.ts"
+import { inSmallSteps } from "../../store/StepLimit.ts"
+import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import type { IndexCells } from "./IndexCells.ts"
 import { read } from "./indexReads.ts"
 import { rangeWithin } from "./IndexRecords.ts"
 import type { MapIndexes } from "./MapIndexes.ts"
 import type { MapTotal } from "./MapTypes.ts"
 import { TotalCounters } from "./TotalCells.ts"
-import { inSmallSteps } from "../../transaction/StepLimit.ts"
 
 /** Most keys without entries whose counters one transaction removes. */
 const maxRemovedKeys = 500

@@ -12,7 +12,7 @@
  * before those that it takes.
  */
 import type * as Schema from "effect/Schema"
-import type { Store } from "../../transaction/Store.ts"
+import type { Store } from "../../store/Store.ts"
 import { makeQueue } from "./makeQueue.ts"
 import type { DPriorityQueue, MakeOptions as QueueOptions } from "./QueueTypes.ts"
 

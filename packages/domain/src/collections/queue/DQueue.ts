@@ -19,9 +19,9 @@
  * fails with `Undecodable` when it comes to that item. `process` and `takeLeased` count it as a failed delivery, and go on.
  */
 import type * as Schema from "effect/Schema"
+import type { Store } from "../../store/Store.ts"
 import { makeQueue } from "./makeQueue.ts"
 import type { DQueue, MakeOptions } from "./QueueTypes.ts"
-import type { Store } from "../../transaction/Store.ts"
 
 export type { Delivery, DQueue, MakeOptions, OfferOptions, Undelivered } from "./QueueTypes.ts"
 export { migration, type Migration } from "../../schema/SchemaRegistry.ts"

@@ -11,20 +11,20 @@
  * In a priority queue, the key of an available item has the priority before the stamp, so that these items sort by
  * priority. The keys in all sections also end with the priority, so an item keeps it when it moves between sections.
  */
-import { scheduleEviction } from "../../due/scheduleEviction.ts"
-import { waitInQueue } from "../../transaction/run/waits.ts"
-import { type Collection, isExpiredNow } from "../base/Collection.ts"
 import type { Range } from "../../core/commits/Commit.ts"
-import * as ValueMetadata from "../../core/values/ValueMetadata.ts"
 import { type Key, prefixEnd, type Stamp, successor } from "../../core/keys/Key.ts"
 import { encodePart, stampLength } from "../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import type { MoveBack, RequeueItem } from "../../core/sessions/SessionCells.ts"
 import type { Value } from "../../core/values/Value.ts"
-import type { Chore } from "../../transaction/engine/DueWork.ts"
-import { type Item, retry, type TxView } from "../../transaction/run/TxView.ts"
-import { checkRoomToGrow, limitsOf } from "../../transaction/run/refusals.ts"
-import { nextPageLength } from "../../transaction/scan.ts"
+import * as ValueMetadata from "../../core/values/ValueMetadata.ts"
+import type { Chore } from "../../due/DueWork.ts"
+import { scheduleEviction } from "../../due/scheduleEviction.ts"
+import { nextPageLength } from "../../store/scan.ts"
+import { checkRoomToGrow, limitsOf } from "../../transaction/kernel/refusals.ts"
+import { type Item, retry, type TxView } from "../../transaction/kernel/TxView.ts"
+import { waitInQueue } from "../../transaction/run/waits.ts"
+import { type Collection, isExpiredNow } from "../base/Collection.ts"
 import { ShardedCapacity } from "../base/ShardedCapacity.ts"
 
 /** Bytes of a number in a key. */

@@ -6,19 +6,19 @@
  */
 import * as Cause from "effect/Cause"
 import type * as Effect from "effect/Effect"
-import { deliveriesOf, withDeliveries } from "../../core/values/ValueMetadata.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import type { Key, Stamp } from "../../core/keys/Key.ts"
 import type { RequeueItem } from "../../core/sessions/SessionCells.ts"
+import { deliveriesOf, withDeliveries } from "../../core/values/ValueMetadata.ts"
+import { reporterOf } from "../../observe/counted.ts"
+import * as Sessions from "../../sessions/Sessions.ts"
+import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import type { Collection } from "../base/Collection.ts"
-import type { Item, TxView } from "../../transaction/run/TxView.ts"
+import { messageOf } from "./leases/describeCause.ts"
+import type { LeasedItem, ItemProvider, Unreadable } from "./leases/LeasedHandlers.ts"
 import { requeue as requeueCells, type QueueCells } from "./QueueCells.ts"
 import type { QueueClaims } from "./QueueClaims.ts"
 import type { Delivery } from "./QueueTypes.ts"
-import * as Sessions from "../../sessions/Sessions.ts"
-import type { StoreError } from "../../backend/StoreError.ts"
-import type { LeasedItem, ItemProvider, Unreadable } from "./leases/LeasedHandlers.ts"
-import { messageOf } from "./leases/describeCause.ts"
-import { reporterOf } from "../../transaction/reports/counted.ts"
 
 /** An item in flight: taken, but not acknowledged. */
 export interface InFlight<A> extends LeasedItem {

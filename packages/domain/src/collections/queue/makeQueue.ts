@@ -2,18 +2,18 @@
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
+import { millisOf, millisOption } from "../../backend/input/durations.ts"
+import { wholeOption } from "../../backend/input/numbers.ts"
 import type { Range } from "../../core/commits/Commit.ts"
+import { eviction } from "../../due/reminders.ts"
 import { watchOf } from "../../sessions/SessionWatch.ts"
-import { millisOf, millisOption } from "../../transaction/run/durations.ts"
-import { wholeOption } from "../../transaction/run/numbers.ts"
+import { inSmallSteps } from "../../store/StepLimit.ts"
 import { codecOf, Collection, type Hooks } from "../base/Collection.ts"
 import { withDescription } from "../base/Description.ts"
+import { checkFeatures } from "../base/features.ts"
 import { maxEvictedItems, QueueCells } from "./QueueCells.ts"
 import { QueueImpl } from "./QueueImpl.ts"
 import type { MakeOptions } from "./QueueTypes.ts"
-import { inSmallSteps } from "../../transaction/StepLimit.ts"
-import { checkFeatures } from "../base/features.ts"
-import { eviction } from "../../due/reminders.ts"
 
 /** The default backoff after a failed delivery: one second, doubled with each delivery, up to one hour. */
 const doubledBackoffMillis = (deliveries: number): number => Math.min(3_600_000, 1_000 * 2 ** (deliveries - 1))

@@ -14,10 +14,10 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { expiryOf } from "../../core/values/ValueMetadata.ts"
-import type { Item, TxView } from "../../transaction/run/TxView.ts"
+import { inSmallSteps } from "../../store/StepLimit.ts"
+import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import type { Collection } from "../base/Collection.ts"
 import { type Cursor, cursorOf, cursorValue } from "./Cursor.ts"
-import { inSmallSteps } from "../../transaction/StepLimit.ts"
 
 /** Messages that one transaction reads or removes at most. */
 export const maxPageMessages = 256

@@ -6,6 +6,7 @@
 import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
+import { sharedByCopies } from "../../backend/copies.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import * as Version from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
@@ -25,11 +26,10 @@ import * as ClientSessions from "../../sessions/ClientSessions.ts"
 import type * as Sessions from "../../sessions/Sessions.ts"
 import type { Engine } from "../../transaction/engine/Engine.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
 import { versioned } from "../../transaction/run/withVersion.ts"
 import * as modeOps from "./modeOps.ts"
-import { sharedByCopies } from "../../backend/copies.ts"
 
 type Failure = Lock.LockError | StoreError
 

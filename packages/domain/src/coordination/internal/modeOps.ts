@@ -2,19 +2,19 @@
  * Requests, grants and releases locks with custom modes in a store. Each function is synchronous and is one step of a
  * transaction.
  */
-import * as Cells from "../../core/locks/CoordinationCells.ts"
-import * as KeyDecode from "../../core/keys/KeyDecode.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { stampBytes } from "../../core/keys/KeyCodec.ts"
+import * as KeyDecode from "../../core/keys/KeyDecode.ts"
+import * as Cells from "../../core/locks/CoordinationCells.ts"
 import { stampOf } from "../../core/locks/LockCells.ts"
 import { countGrantable, type Modes, tally, reasonNeverGranted } from "../../core/locks/ModeRules.ts"
 import { type Remove, type Ticket, cleanupOf, cleanupValue } from "../../core/sessions/SessionCells.ts"
+import * as lockErrors from "../../locks/internal/lockErrors.ts"
 import type { Appended } from "../../locks/internal/requestUnderSession.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
-import type { NamedStatus } from "../CoordinationTypes.ts"
-import * as lockErrors from "../../locks/internal/lockErrors.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { oncePerAttempt } from "../../transaction/run/oncePerAttempt.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
+import type { NamedStatus } from "../CoordinationTypes.ts"
 
 /** Most waiting requests that a grant takes along. */
 const maxFollowers = 256

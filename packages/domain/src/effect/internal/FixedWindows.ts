@@ -14,12 +14,12 @@ import type { Collection } from "../../collections/base/Collection.ts"
 import { type Counter, CounterCells, maxKnownCounters, type Period } from "../../collections/counters/CounterCells.ts"
 import { isOpen, type Step, takeFromWindow, type Window, type WindowRequest } from "../../core/effect/rateLimits.ts"
 import { fromCounter, type Value } from "../../core/values/Value.ts"
+import { nowMillisAfter } from "../../due/FutureTimes.ts"
 import { KeyOf } from "../../schema/Key.ts"
-import { nowMillisAfter } from "../../transaction/engine/FutureTimes.ts"
+import { Store } from "../../store/Store.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { assume } from "../../transaction/reads/guesses.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
 import { withVersion } from "../../transaction/run/withVersion.ts"
-import { Store } from "../../transaction/Store.ts"
 
 interface StoredWindow extends Period {
   /** The time of the limit at which the window was written. */

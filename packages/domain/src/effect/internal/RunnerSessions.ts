@@ -9,11 +9,11 @@ import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import * as Scope from "effect/Scope"
 import * as Semaphore from "effect/Semaphore"
-import { Store } from "../../transaction/Store.ts"
-import * as sessionOps from "../../sessions/sessionOps.ts"
-import * as Operation from "../../transaction/run/Operation.ts"
-import * as Sessions from "../../sessions/Sessions.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import * as sessionOps from "../../sessions/sessionOps.ts"
+import * as Sessions from "../../sessions/Sessions.ts"
+import { Store } from "../../store/Store.ts"
+import * as Operation from "../../transaction/run/Operation.ts"
 
 /** Returns which of these sessions exist. The transaction conflicts if one of them ends before it commits. */
 export const existingSessions = (sessions: Iterable<string>): Effect.Effect<ReadonlySet<string>, StoreError, Store> => {

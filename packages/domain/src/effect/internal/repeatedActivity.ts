@@ -8,7 +8,7 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
 import type { Journal } from "../../core/commits/Journal.ts"
-import { isSignal } from "../../transaction/engine/signals.ts"
+import { isSignal } from "../../transaction/kernel/signals.ts"
 import { attemptOf } from "../../transaction/run/runTransaction.ts"
 
 /** The journal of the handler, and the last repeat that has found no writes in it. */

@@ -10,11 +10,11 @@ import * as Semaphore from "effect/Semaphore"
 import { isDenial, unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import * as InboxCells from "../../core/InboxCells.ts"
-import { afterBody, allowsOtherCommits, Looks, restartAfter, transactionOf } from "../../transaction/run/Looks.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
 import type { CatchesUp, Subject } from "../operations/JobQueue.ts"
 import type { Inbox } from "./Inbox.ts"
+import { afterBody, allowsOtherCommits, Looks, restartAfter, transactionOf } from "./Looks.ts"
 import { hasInbox } from "./rows.ts"
 
 /** SQL may add rows faster than a transaction can catch up. So `observe` relays again at most so often in a row. */

@@ -5,8 +5,8 @@ import * as Struct from "effect/Struct"
 import * as InboxCells from "../../core/InboxCells.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Value } from "../../core/values/Value.ts"
-import type { StoreClient } from "../../transaction/engine/StoreClient.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
+import type { StoreClient } from "../../transaction/client/StoreClient.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 import type { JobQueue } from "../operations/JobQueue.ts"
 
 /** Whether SQL can add rows to the store of a transaction. */

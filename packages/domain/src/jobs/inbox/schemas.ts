@@ -3,7 +3,7 @@ import { murmur3 } from "../../core/keys/murmur3.ts"
 import type { Shape } from "../../core/values/Shape.ts"
 import { isFenced } from "../../schema/generation.ts"
 import { readStored, type SchemaRecord } from "../../schema/SchemaRecords.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 
 export const fingerprintOf = (shape: Shape): number => murmur3(JSON.stringify(shape))
 

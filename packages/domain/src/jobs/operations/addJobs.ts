@@ -1,20 +1,20 @@
 /** Adds jobs to a `DJobs` queue, and decides what happens if a job with the same id exists. */
 import type { Value } from "../../core/values/Value.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { hasInbox } from "../inbox/rows.ts"
 import { debounced, withTime } from "../stored/deadlines.ts"
 import * as Flows from "../stored/flows.ts"
 import * as Groups from "../stored/groups.ts"
 import { isDone, JobCells } from "../stored/JobCells.ts"
 import type { StoredJob } from "../stored/JobKeys.ts"
-import { findJob, type JobIds, type JobQueue, noteValueRemoval } from "./JobQueue.ts"
-import * as JobSchemas from "../types/JobSchemas.ts"
 import type { Given, JobStates } from "../stored/JobStates.ts"
 import type { JobRecord } from "../stored/JobValue.ts"
-import type { JobRef } from "../types/JobTypes.ts"
 import { groupOf, invalidJobInput, newJob, oneOf, tagOf, uniqueSeed } from "../stored/newJob.ts"
 import { firstSerial } from "../stored/outcomes.ts"
 import type { Added, AddOptions, NewJob, OnDuplicate } from "../types/AddTypes.ts"
+import * as JobSchemas from "../types/JobSchemas.ts"
+import type { JobRef } from "../types/JobTypes.ts"
+import { findJob, type JobIds, type JobQueue, noteValueRemoval } from "./JobQueue.ts"
 
 /** Throws `StoreError` (`InvalidInput`) unless both parts can be in a key. */
 export const checkRef = ({ cells, ids }: JobIds, { id, queue }: JobRef): void => {

@@ -9,7 +9,8 @@ import { undecodable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import * as InboxCells from "../../core/InboxCells.ts"
 import type { Key } from "../../core/keys/Key.ts"
-import { retry, type TxView } from "../../transaction/run/TxView.ts"
+import { retry, type TxView } from "../../transaction/kernel/TxView.ts"
+import { patiently } from "../../transaction/run/patiently.ts"
 import { positionsOf, rowOf } from "../inbox/rows.ts"
 import { isDone } from "../stored/JobCells.ts"
 import { invalidJobInput } from "../stored/newJob.ts"
@@ -17,7 +18,6 @@ import * as Outcomes from "../stored/outcomes.ts"
 import type { Outputs } from "../stored/Outputs.ts"
 import { NoJobResult } from "../types/NoJobResult.ts"
 import { findJob, type JobQueue } from "./JobQueue.ts"
-import { patiently } from "../../transaction/run/patiently.ts"
 
 const gone: Outcomes.Outcome = { serial: 0, state: "gone" }
 

@@ -14,8 +14,9 @@ import { undecodable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { type Key, successor } from "../../core/keys/Key.ts"
 import { murmur3 } from "../../core/keys/murmur3.ts"
-import { limitsOf } from "../../transaction/run/refusals.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
+import { inSmallSteps } from "../../store/StepLimit.ts"
+import { limitsOf } from "../../transaction/kernel/refusals.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 import * as Flows from "../stored/flows.ts"
 import { isDone, JobCells, maxTimedJobs } from "../stored/JobCells.ts"
 import { isTaken, type StoredJob } from "../stored/JobKeys.ts"
@@ -27,7 +28,6 @@ import { type BulkAction, type BulkStep, requireDefined, type Search } from "./b
 import { type Found, foundAt, rangeOf, readStretch, stretchEntries, testValues } from "./findJobs.ts"
 import { type JobQueue, noteValueRemoval } from "./JobQueue.ts"
 import { changeFlow, type RequireQueues } from "./wholeFlow.ts"
-import { inSmallSteps } from "../../transaction/StepLimit.ts"
 
 /** The states to which each action applies. They are in the order in which jobs pass them, so few jobs slip past. */
 const statesOf: Record<BulkAction, ReadonlyArray<State>> = {

@@ -1,6 +1,6 @@
 /** Reads the children of a job for `DJobs.childrenOf`: all of them, or a page. */
-import { wholeNumber } from "../../transaction/run/numbers.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
+import { wholeNumber } from "../../backend/input/numbers.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 import * as Flows from "../stored/flows.ts"
 import { jobLimitExceeded } from "../stored/newJob.ts"
 import { maxPageBytes, pageOf } from "../stored/pages.ts"

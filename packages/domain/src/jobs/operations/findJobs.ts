@@ -8,7 +8,8 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range } from "../../core/commits/Commit.ts"
 import { type Key, successor } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
+import { inSmallSteps } from "../../store/StepLimit.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { isDone, type JobCells, listPositionOf } from "../stored/JobCells.ts"
 import { keysAfter, type StoredJob } from "../stored/JobKeys.ts"
 import type { JobRecord } from "../stored/JobValue.ts"
@@ -18,7 +19,6 @@ import { states } from "../types/JobSchemas.ts"
 import type { Job, State } from "../types/JobTypes.ts"
 import type { Criteria, Search } from "./bulkSteps.ts"
 import { decodeValue, type JobQueue } from "./JobQueue.ts"
-import { inSmallSteps } from "../../transaction/StepLimit.ts"
 
 /** Entries of the first stretch, whose size is not known yet, and of the longest. */
 export const stretchEntries = { first: 16, max: 2_048 }

@@ -1,7 +1,7 @@
 /** Implements `DJobs.group`: the controls and the counts of one group. */
 import { invalidInput } from "../../backend/errors.ts"
-import { millisOf } from "../../transaction/run/durations.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
+import { millisOf } from "../../backend/input/durations.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 import * as Gates from "../stored/gates.ts"
 import type { JobCells } from "../stored/JobCells.ts"
 import { finiteMillis, groupOf, rateOf } from "../stored/newJob.ts"

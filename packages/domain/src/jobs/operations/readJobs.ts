@@ -1,9 +1,9 @@
 /** Implements `get` and `list` of a job queue. */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
+import { wholeNumber } from "../../backend/input/numbers.ts"
 import { successor } from "../../core/keys/Key.ts"
-import { wholeNumber } from "../../transaction/run/numbers.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { attemptsOf, listPositionOf } from "../stored/JobCells.ts"
 import type { StoredJob } from "../stored/JobKeys.ts"
 import { invalidJobInput } from "../stored/newJob.ts"

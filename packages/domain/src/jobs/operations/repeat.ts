@@ -4,21 +4,21 @@
  */
 import * as Cron from "effect/Cron"
 import type * as Duration from "effect/Duration"
+import { millisOf } from "../../backend/input/durations.ts"
 import { successor } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import type { Value } from "../../core/values/Value.ts"
-import { millisOf } from "../../transaction/run/durations.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { isDone, JobCells } from "../stored/JobCells.ts"
 import { keysAfter } from "../stored/JobKeys.ts"
 import type { JobRecord } from "../stored/JobValue.ts"
-import { findAddedJob, type JobQueue, noteValueRemoval, shownValue } from "./JobQueue.ts"
-import { Overlap } from "../types/JobSchemas.ts"
 import { dateMillis, invalidJobInput, newJob, oneOf, positiveMillis, tagOf } from "../stored/newJob.ts"
-import type { JobSchedule, RepeatOptions } from "../types/ScheduleTypes.ts"
 import { cronOf, storedCron } from "../stored/StoredCron.ts"
 import * as StoredSchedule from "../stored/StoredSchedule.ts"
+import { Overlap } from "../types/JobSchemas.ts"
+import type { JobSchedule, RepeatOptions } from "../types/ScheduleTypes.ts"
+import { findAddedJob, type JobQueue, noteValueRemoval, shownValue } from "./JobQueue.ts"
 
 /** Matches the text of a cron expression, which has five or six fields. No duration has that many. */
 const cronPattern = /^\s*\S+(\s+\S+){4,5}\s*$/

@@ -13,7 +13,8 @@ import { type Key, successor } from "../../core/keys/Key.ts"
 import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
 import { decode } from "../../core/keys/KeyDecode.ts"
 import { jsonOf } from "../../core/values/JsonValue.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
+import { inSmallSteps } from "../../store/StepLimit.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 import * as Flows from "../stored/flows.ts"
 import { isDone, JobCells, maxTimedJobs } from "../stored/JobCells.ts"
 import { keysAfter, type StoredJob } from "../stored/JobKeys.ts"
@@ -23,7 +24,6 @@ import { invalidJobInput, startMillis } from "../stored/newJob.ts"
 import { sweepLater } from "../stored/sweepLater.ts"
 import type { JobRef } from "../types/JobTypes.ts"
 import { findJob, type JobQueue } from "./JobQueue.ts"
-import { inSmallSteps } from "../../transaction/StepLimit.ts"
 
 /** Fails unless the caller may change jobs in all these queues. */
 export type RequireQueues = (names: ReadonlyArray<string>) => Effect.Effect<void, StoreError, any>

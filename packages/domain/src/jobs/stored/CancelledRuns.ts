@@ -7,10 +7,10 @@ import type { Key } from "../../core/keys/Key.ts"
 import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import { fromCounter } from "../../core/values/Value.ts"
-import { retry, type TxView } from "../../transaction/run/TxView.ts"
+import { retry, type TxView } from "../../transaction/kernel/TxView.ts"
+import { type Cancellations, runName } from "../worker/CancelWatch.ts"
 import type { IdleWorkers } from "./IdleWorkers.ts"
 import type { JobRecord } from "./JobValue.ts"
-import { type Cancellations, runName } from "../worker/CancelWatch.ts"
 
 interface StoredJob {
   readonly id: string

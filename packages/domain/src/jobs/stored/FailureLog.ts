@@ -4,13 +4,13 @@
  * these keys without a read.
  */
 import * as Schema from "effect/Schema"
+import { shorten } from "../../collections/queue/leases/describeCause.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { encode } from "../../core/keys/KeyCodec.ts"
 import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
 import type { Value } from "../../core/values/Value.ts"
-import { limitsOf } from "../../transaction/run/refusals.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
-import { shorten } from "../../collections/queue/leases/describeCause.ts"
+import { limitsOf } from "../../transaction/kernel/refusals.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { Output } from "./outputCodec.ts"
 
 /** Most failures that a job keeps: its first one, and the latest. */

@@ -8,7 +8,7 @@ import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
 import type { Value } from "../../core/values/Value.ts"
-import type { Item, TxView } from "../../transaction/run/TxView.ts"
+import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import { keysAfter, type Place, placeOf, type StoredJob } from "./JobKeys.ts"
 
 /** A slot of a group, and the job that has it. A pause finds the group's jobs in the waiting list by these. */

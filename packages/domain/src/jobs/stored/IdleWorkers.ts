@@ -10,7 +10,7 @@ import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
 import { signalPart } from "../../core/keys/Signals.ts"
 import { fromCounter } from "../../core/values/Value.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 
 const marker = fromCounter(0)
 

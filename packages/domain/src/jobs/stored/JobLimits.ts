@@ -9,8 +9,8 @@
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
 import { fromCounter, toCounter } from "../../core/values/Value.ts"
-import { nowMillisAfter } from "../../transaction/engine/FutureTimes.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
+import { nowMillisAfter } from "../../due/FutureTimes.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { controlsKey, controlsOf } from "./controls.ts"
 
 export interface StartLimits {

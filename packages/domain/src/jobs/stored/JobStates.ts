@@ -4,12 +4,12 @@
  * tell groups (`groups.ts`) and parents (`flows.ts`). docs/internals/JOBS.md has a diagram of the states.
  */
 import * as Effect from "effect/Effect"
-import { murmur3 } from "../../core/keys/murmur3.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
+import { murmur3 } from "../../core/keys/murmur3.ts"
 import type { Value } from "../../core/values/Value.ts"
-import { reporterOf } from "../../transaction/reports/counted.ts"
-import { checkRoomToGrow } from "../../transaction/run/refusals.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
+import { reporterOf } from "../../observe/counted.ts"
+import { checkRoomToGrow } from "../../transaction/kernel/refusals.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { crashesInARow } from "./checkpoints.ts"
 import { missedDeadline, missesDeadline } from "./deadlines.ts"
 import { Deaths } from "./Deaths.ts"

@@ -19,11 +19,11 @@ import { codecBytes, decodeString, encodeString } from "../../core/values/ValueC
 import { Codec, type Format } from "../../schema/Codec.ts"
 import * as JsonCodec from "../../schema/json/JsonCodec.ts"
 import type { Migration } from "../../schema/Migration.ts"
+import { Store } from "../../store/Store.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
-import type { Item, TxView } from "../../transaction/run/TxView.ts"
-import { Store } from "../../transaction/Store.ts"
-import { copy, type Output, StoredJson } from "./outputCodec.ts"
+import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import { type OutputKind, OutputCells } from "./OutputCells.ts"
+import { copy, type Output, StoredJson } from "./outputCodec.ts"
 
 export interface Outputs<A> {
   /** `undefined` if the process does not know the queue's Schema, or whether the queue has one (`StoredJson`). */

@@ -5,15 +5,15 @@
 import * as Result from "effect/Result"
 import { undecodable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import type { Key } from "../../core/keys/Key.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
-import { checkRoomToGrow } from "../../transaction/run/refusals.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
+import { checkRoomToGrow } from "../../transaction/kernel/refusals.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { maxRecordBytes } from "./JobCells.ts"
 import { entryOf, type StoredJob } from "./JobKeys.ts"
 import type { JobRecord } from "./JobValue.ts"
 import { invalidJobInput, jobLimitExceeded } from "./newJob.ts"
 import { outputOf, type Outputs } from "./Outputs.ts"
-import type { Key } from "../../core/keys/Key.ts"
 
 /** Most characters of the JSON of a checkpoint. Each change of the job's state copies it. */
 const maxCheckpointCharacters = 16_000

@@ -2,18 +2,18 @@
  * Pauses a job queue, and changes its limits. These *controls* are in one cell, which every take has in its read set
  * (`JobLimits.ts`). So no job starts after a pause has committed.
  */
+import { millisOf } from "../../backend/input/durations.ts"
+import { wholeNumber } from "../../backend/input/numbers.ts"
+import type { Collection } from "../../collections/base/Collection.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { encode } from "../../core/keys/KeyCodec.ts"
 import { signalPart } from "../../core/keys/Signals.ts"
 import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
 import type { Value } from "../../core/values/Value.ts"
-import { nowMillisAfter } from "../../transaction/engine/FutureTimes.ts"
-import { millisOf } from "../../transaction/run/durations.ts"
-import { wholeNumber } from "../../transaction/run/numbers.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
-import type { Collection } from "../../collections/base/Collection.ts"
-import { finiteMillis, rateOf } from "./newJob.ts"
+import { nowMillisAfter } from "../../due/FutureTimes.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 import type { Controls, Limits, QueueControls } from "../types/ControlTypes.ts"
+import { finiteMillis, rateOf } from "./newJob.ts"
 
 /** Returns the key of the controls. It is a signal on the scheduler's channel, to which workers listen anyway. */
 export const controlsKey = (name: string): Key => encode([name, null, "controls"]) + signalPart(name)

@@ -5,7 +5,7 @@
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { decode, decodePart } from "../../core/keys/KeyDecode.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 import type { JobCells } from "./JobCells.ts"
 import { entryOf, mayPass, type StoredJob } from "./JobKeys.ts"
 

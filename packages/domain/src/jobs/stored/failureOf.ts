@@ -7,11 +7,11 @@ import * as Context from "effect/Context"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import { describeCause, messageOf, RemoteFailure, shorten } from "../../collections/queue/leases/describeCause.ts"
-import type { Failure } from "../types/JobTypes.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
-import { optionOf, type Outputs } from "./Outputs.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
+import type { Failure } from "../types/JobTypes.ts"
 import type { StoredFailure } from "./FailureLog.ts"
+import { optionOf, type Outputs } from "./Outputs.ts"
 
 /** Characters kept of an error's message. The job's record has this message, too, so it must be short. */
 const maxMessageCharacters = 500

@@ -14,7 +14,7 @@ import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { murmur3 } from "../../core/keys/murmur3.ts"
 import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
 import type { Value } from "../../core/values/Value.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 import type { JobKeys, StoredJob } from "./JobKeys.ts"
 import type { JobRecord } from "./JobValue.ts"
 

@@ -4,7 +4,7 @@
  */
 import type { Range } from "../../core/commits/Commit.ts"
 import { successor } from "../../core/keys/Key.ts"
-import type { Item, TxView } from "../../transaction/run/TxView.ts"
+import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 
 /** A page ends with the item that brings it to this many bytes: 4 MiB. */
 export const maxPageBytes = 4 * 1024 * 1024

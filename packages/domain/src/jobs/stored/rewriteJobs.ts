@@ -1,7 +1,7 @@
 /** Rewrites the old values of jobs. Their records and their positions in the lists stay as they are. */
-import { checkRoomToGrow } from "../../transaction/run/refusals.ts"
-import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../../collections/base/Collection.ts"
+import { checkRoomToGrow } from "../../transaction/kernel/refusals.ts"
+import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import { JobCells, maxRecordBytes } from "./JobCells.ts"
 
 /** Prepares `migrate`'s rewrite of some entries and large values, and returns the function that writes them. */

@@ -2,7 +2,7 @@
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { remind } from "../../due/reminders.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { sweepIntervalMillis } from "./retention.ts"
 
 /** The sweeps of an idle queue end when it has no finished job left. So a commit that may lead to one calls this. */

@@ -28,14 +28,14 @@ import type * as Scope from "effect/Scope"
 import * as Worker from "effect/workers/Worker"
 import type { WorkerError } from "effect/workers/WorkerError"
 import * as WorkerRunner from "effect/workers/WorkerRunner"
+import { inMillis } from "../../backend/input/durations.ts"
+import { type NoPromise, withoutPromise } from "../../backend/input/promises.ts"
 import { StoreError } from "../../backend/StoreError.ts"
 import { describeCause, messageOf, RemoteFailure } from "../../collections/queue/leases/describeCause.ts"
 import * as JsonCodec from "../../schema/json/JsonCodec.ts"
-import { inMillis } from "../../transaction/run/durations.ts"
 import { finiteMillis, invalidJobInput } from "../stored/newJob.ts"
 import { type DJobs, JobLost, type Run } from "../types/JobTypes.ts"
 import { type Call, codecsOf, type Ending, type FromThread, type Json, type ToThread } from "./messages.ts"
-import { type NoPromise, withoutPromise } from "../../transaction/run/promises.ts"
 
 /** What a handler in a thread has of its `Run`. It has no store, so each call is a transaction of its own. */
 export type ThreadRun<R = never, C = unknown> = Pick<

@@ -2,7 +2,7 @@
 import type * as Duration from "effect/Duration"
 import type * as Effect from "effect/Effect"
 import type * as Exit from "effect/Exit"
-import type { NoPromise } from "../../transaction/run/promises.ts"
+import type { NoPromise } from "../../backend/input/promises.ts"
 
 export interface BatchOptions {
   /** Most jobs of one call, up to 1,000. */

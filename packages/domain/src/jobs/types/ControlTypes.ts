@@ -3,7 +3,7 @@ import type * as Duration from "effect/Duration"
 import type * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type { StoreError } from "../../backend/StoreError.ts"
-import type { Store } from "../../transaction/Store.ts"
+import type { Store } from "../../store/Store.ts"
 import { type GroupCounts, Rate } from "./JobSchemas.ts"
 
 const Max = Schema.Int.check(Schema.isGreaterThan(0))

@@ -6,8 +6,8 @@
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
+import { inBackground } from "../../backend/time/timers.ts"
 import type { Session } from "../../sessions/sessionContext.ts"
-import { inBackground } from "../../transaction/engine/timers.ts"
 import { JobLost } from "../types/JobTypes.ts"
 
 /**

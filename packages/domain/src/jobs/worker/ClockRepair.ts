@@ -8,20 +8,20 @@
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
-import { maxSkewMillis } from "../../backend/clockWarnings.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { maxSkewMillis } from "../../backend/time/clockWarnings.ts"
 import type { Collection } from "../../collections/base/Collection.ts"
 import type { Cell, Entry } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
-import { futureTimesOf } from "../../transaction/engine/FutureTimes.ts"
+import { futureTimesOf } from "../../due/FutureTimes.ts"
+import { inSmallSteps } from "../../store/StepLimit.ts"
 import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { controlsKey, controlsOf, storedControls, writeControls } from "../stored/controls.ts"
+import { maxTimedJobs } from "../stored/JobCells.ts"
 import type { JobStates } from "../stored/JobStates.ts"
 import type { JobRecord } from "../stored/JobValue.ts"
 import { timeAfter, unlessFarAhead } from "../stored/StoredSchedule.ts"
-import { inSmallSteps } from "../../transaction/StepLimit.ts"
-import { maxTimedJobs } from "../stored/JobCells.ts"
 
 /** What a round of the scheduler has read. */
 export interface Seen {

@@ -5,7 +5,7 @@ import type { Prepared, Unreadable } from "../../collections/queue/leases/Leased
 import type { Cell, Entry } from "../../core/commits/Commit.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
-import type { Item, TxView } from "../../transaction/run/TxView.ts"
+import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import { waitInQueue } from "../../transaction/run/waits.ts"
 import { decodeValue, type JobQueue } from "../operations/JobQueue.ts"
 import { unreadableCheckpoint } from "../stored/checkpoints.ts"

@@ -7,15 +7,15 @@
  */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
+import type { Collection } from "../../collections/base/Collection.ts"
 import { successor } from "../../core/keys/Key.ts"
 import { toCounter } from "../../core/values/Value.ts"
+import { inSmallSteps } from "../../store/StepLimit.ts"
 import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
-import type { Collection } from "../../collections/base/Collection.ts"
 import { maxTimedJobs } from "../stored/JobCells.ts"
 import { keysAfter } from "../stored/JobKeys.ts"
 import type { JobStates } from "../stored/JobStates.ts"
 import type { FinishedState } from "../types/JobTypes.ts"
-import { inSmallSteps } from "../../transaction/StepLimit.ts"
 
 /** The states whose number of jobs is limited, each with its limit. */
 export type KeepCounts = ReadonlyArray<readonly [state: FinishedState, max: number]>

@@ -10,7 +10,7 @@ import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import * as Metric from "effect/Metric"
 import * as Tracer from "effect/Tracer"
-import { monotonicMillis } from "../../backend/StoreClock.ts"
+import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import { messageOf, shorten } from "../../collections/queue/leases/describeCause.ts"
 import { inTurns } from "../../sessions/Turns.ts"
 

@@ -1,5 +1,5 @@
 /** Applies the rules of a queue to a job that a worker has taken, and that waits for the call of its batch. */
-import type { TxView } from "../../transaction/run/TxView.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { missesDeadline } from "../stored/deadlines.ts"
 import * as Gates from "../stored/gates.ts"
 import { firstOf } from "../stored/groups.ts"

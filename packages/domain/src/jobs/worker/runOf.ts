@@ -3,9 +3,10 @@
  * error would fail the handler, whose work would then be done again.
  */
 import * as Effect from "effect/Effect"
+import { millisOf } from "../../backend/input/durations.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { millisOf } from "../../transaction/run/durations.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
+import { patiently } from "../../transaction/run/patiently.ts"
 import type { JobQueue } from "../operations/JobQueue.ts"
 import { withCheckpoint } from "../stored/checkpoints.ts"
 import { attemptsOf } from "../stored/JobCells.ts"
@@ -16,7 +17,6 @@ import { encodeProgress } from "../stored/outputCodec.ts"
 import { optionOf, type Outputs } from "../stored/Outputs.ts"
 import { JobLost, type Run } from "../types/JobTypes.ts"
 import type { ActiveJob } from "./ActiveJob.ts"
-import { patiently } from "../../transaction/run/patiently.ts"
 
 const jobLost = (queue: string, { id, label }: ActiveJob<unknown>): JobLost => {
   const message = `Job queue ${JSON.stringify(queue)}: ${label} does not belong to this handler any more. It was completed, put off, cancelled or removed, or its process lost its lease. Nothing was done`

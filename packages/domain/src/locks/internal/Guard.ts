@@ -5,16 +5,16 @@
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import { withoutPromise } from "../../backend/input/promises.ts"
 import type { Key } from "../../core/keys/Key.ts"
+import { asOwnSide } from "../../interop/ownRaces.ts"
 import type { SessionEnd } from "../../sessions/SessionEnd.ts"
 import { inTurns } from "../../sessions/Turns.ts"
-import { addHolderSession } from "../../transaction/run/cutOff.ts"
+import { addHolderSession } from "../../transaction/client/cutOff.ts"
+import { lockOutside, refuseInTransaction } from "../../transaction/run/onlyOutside.ts"
 import * as Lock from "../LockTree.ts"
 import type { Restore } from "./heldLocks.ts"
 import { lost, notHeld } from "./lockErrors.ts"
-import { withoutPromise } from "../../transaction/run/promises.ts"
-import { asOwnSide } from "../../interop/ownRaces.ts"
-import { lockOutside, refuseInTransaction } from "../../transaction/run/onlyOutside.ts"
 
 /** `R` is what the release needs. */
 export abstract class Guard<R> {

@@ -5,10 +5,10 @@
 import type * as Clock from "effect/Clock"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
-import { monotonicMillis } from "../../backend/StoreClock.ts"
+import { inMillis } from "../../backend/input/durations.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { inMillis } from "../../transaction/run/durations.ts"
-import type { Grace } from "../../transaction/run/Grace.ts"
+import { monotonicMillis } from "../../backend/time/StoreClock.ts"
+import type { Grace } from "../../transaction/client/Grace.ts"
 import type { LockError } from "../LockTree.ts"
 import { timedOut } from "./lockErrors.ts"
 

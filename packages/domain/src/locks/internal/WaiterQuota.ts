@@ -10,20 +10,20 @@
  */
 import * as Effect from "effect/Effect"
 import * as Semaphore from "effect/Semaphore"
+import { sharedByCopies } from "../../backend/copies.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
-import { fromCounter, toCounter, type Value } from "../../core/values/Value.ts"
 import * as Cells from "../../core/locks/WaiterQuotaCells.ts"
+import { fromCounter, toCounter, type Value } from "../../core/values/Value.ts"
+import { outsideLocks } from "../../sessions/eventually.ts"
 import { OfClient } from "../../sessions/sessionContext.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
-import type { StoreError } from "../../backend/StoreError.ts"
 import type { Engine } from "../../transaction/engine/Engine.ts"
-import { outsideLocks } from "../../transaction/run/eventually.ts"
-import { tooManyWaitersInStore } from "./lockErrors.ts"
-import * as Operation from "../../transaction/run/Operation.ts"
 import type { StoreKey, StoreShape } from "../../transaction/engine/StoreKey.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
+import * as Operation from "../../transaction/run/Operation.ts"
 import type { Restore } from "./heldLocks.ts"
-import { sharedByCopies } from "../../backend/copies.ts"
+import { tooManyWaitersInStore } from "./lockErrors.ts"
 
 /** Unused reservations are returned after this time, in milliseconds. */
 export const unusedMillis = 500

@@ -3,10 +3,10 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
-import { monotonicMillis } from "../../backend/StoreClock.ts"
+import { monotonicMillis } from "../../backend/time/StoreClock.ts"
+import { countExit } from "../../observe/counted.ts"
 import * as ClientRequests from "../../sessions/ClientRequests.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
-import { countExit } from "../../transaction/reports/counted.ts"
 import type { AnyLock } from "../LockTree.ts"
 
 type Methods<Id> = Pick<AnyLock<Id>, "withLock" | "withLockIfFree">

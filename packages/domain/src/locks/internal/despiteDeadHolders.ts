@@ -4,10 +4,10 @@
  */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { outsideLocks } from "../../sessions/eventually.ts"
 import { OfClient } from "../../sessions/sessionContext.ts"
 import { watchOf } from "../../sessions/SessionWatch.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
-import { outsideLocks } from "../../transaction/run/eventually.ts"
 import type { LockError } from "../LockTree.ts"
 import type { Asking } from "./requestUnderSession.ts"
 

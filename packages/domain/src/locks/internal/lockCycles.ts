@@ -5,13 +5,13 @@
  * A waiting request has an edge to every request that blocks it. A granted request has an edge to every other request
  * for which its holder is waiting. Those are among the records of the same session.
  */
+import type { Range } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import * as Cells from "../../core/locks/LockCells.ts"
-import type { Range } from "../../core/commits/Commit.ts"
 import * as Rules from "../../core/locks/LockRules.ts"
 import { type Unlock, cleanupOf } from "../../core/sessions/SessionCells.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { latestBlocker, conflictingTicketRanges, type StoredRequest, requestsIn } from "./lockOps.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
 
 /**
  * Returns a cycle of waits that starts at this request, or `undefined`. The youngest request of a cycle is the request

@@ -4,14 +4,14 @@
  */
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
+import { invalidInput, overloaded } from "../../backend/errors.ts"
+import { inMillis } from "../../backend/input/durations.ts"
+import { wholeOption } from "../../backend/input/numbers.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import * as KeyDecode from "../../core/keys/KeyDecode.ts"
 import { type NodeMode, S } from "../../core/locks/LockRules.ts"
 import * as Lock from "../LockTree.ts"
-import { invalidInput, overloaded } from "../../backend/errors.ts"
-import type { StoreError } from "../../backend/StoreError.ts"
-import { inMillis } from "../../transaction/run/durations.ts"
-import { wholeOption } from "../../transaction/run/numbers.ts"
 
 const pathOf = (node: Key): string => `/${KeyDecode.decode(node).join("/")}`
 

@@ -23,8 +23,8 @@ import {
 } from "../../core/sessions/SessionCells.ts"
 import { Value } from "../../core/values/Value.ts"
 import { decodeString } from "../../core/values/ValueCodec.ts"
-import { restrictedTo } from "../../transaction/run/refusals.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
+import { restrictedTo } from "../../transaction/kernel/refusals.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 
 /** A request as read from the store. */
 export interface StoredRequest {

@@ -6,12 +6,12 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
 import { unavailable } from "../../backend/errors.ts"
-import { ProgramPolicy } from "../engine/Policy.ts"
-import type { StoreClient } from "../engine/StoreClient.ts"
+import { ProgramPolicy } from "../client/Policy.ts"
+import type { StoreClient } from "../client/StoreClient.ts"
+import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import type { Conflict, Policy } from "../kernel/TransactOptions.ts"
-import { NestedLimits, type PolicyState } from "../run/NestedLimits.ts"
-import type { RunningTransaction } from "../run/RunningTransaction.ts"
-import { RetriesExhausted } from "../TxError.ts"
+import { NestedLimits, type PolicyState } from "./NestedLimits.ts"
+import { RetriesExhausted } from "./TxError.ts"
 
 export const scheduleOf = (policy: Policy): Schedule.Schedule<unknown, Conflict> =>
   Schedule.isSchedule(policy) ? policy : policy((schedule) => schedule)

@@ -9,12 +9,12 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { Entry, Range } from "../../core/commits/Commit.ts"
 import type { JournalEntry } from "../../core/commits/Journal.ts"
 import type { Limits } from "../../core/commits/Limits.ts"
-import type { Key } from "../../core/keys/Key.ts"
 import type { Reads } from "../../core/commits/Reads.ts"
-import type { Snapshot } from "../engine/reads/Snapshot.ts"
-import type { Attempt } from "../run/Attempt.ts"
-import type { RunningTransaction } from "../run/RunningTransaction.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import type { Attempt } from "./Attempt.ts"
 import type { Loss } from "./Ending.ts"
+import type { RunningTransaction } from "./RunningTransaction.ts"
+import type { Snapshot } from "./Snapshot.ts"
 
 /** What all transactions of a process on one store share (`engine/`). */
 export interface EngineParts {

@@ -11,7 +11,7 @@
 import * as Effect from "effect/Effect"
 import type * as Exit from "effect/Exit"
 import type { StoreError } from "../../backend/StoreError.ts"
-import type { Attempt } from "../run/Attempt.ts"
+import type { Attempt } from "./Attempt.ts"
 import type { Ending, Loss, Restart } from "./Ending.ts"
 
 /** Work in an attempt, by `Attempt.perform`. Its failure counts as that of the body. `undefined` if there is none. */

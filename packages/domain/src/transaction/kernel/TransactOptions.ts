@@ -5,7 +5,7 @@ import type * as Effect from "effect/Effect"
 import type * as Schedule from "effect/Schedule"
 import type { Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
-import type { Attempt } from "../run/Attempt.ts"
+import type { Attempt } from "./Attempt.ts"
 import type { Participant } from "./Participant.ts"
 
 /** `Tx.Options` describes the first four. Only Weft itself sets the others. */

@@ -2,10 +2,10 @@
 import type { Range } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
-import type { Fetch } from "../engine/reads/Fetch.ts"
-import { Fetched } from "../engine/reads/Fetched.ts"
-import { Snapshot } from "../engine/reads/Snapshot.ts"
-import type { Attempt } from "../run/Attempt.ts"
+import type { Attempt } from "../kernel/Attempt.ts"
+import { Snapshot } from "../kernel/Snapshot.ts"
+import type { Fetch } from "./Fetch.ts"
+import { Fetched } from "./Fetched.ts"
 
 export class AsyncSnapshot extends Snapshot {
   /** The one request to the store that the attempt's fibers are filling or waiting for. */

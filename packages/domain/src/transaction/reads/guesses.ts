@@ -7,9 +7,9 @@ import type { Cell, Range } from "../../core/commits/Commit.ts"
 import { JournalEntry, WriteKind } from "../../core/commits/JournalEntry.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Value } from "../../core/values/Value.ts"
-import type { AsyncReader } from "../engine/AsyncReader.ts"
-import { asAttempt, type Attempt } from "../run/Attempt.ts"
-import type { TxView } from "../run/TxView.ts"
+import { asAttempt, type Attempt } from "../kernel/Attempt.ts"
+import type { TxView } from "../kernel/TxView.ts"
+import type { AsyncReader } from "./AsyncReader.ts"
 import { type AsyncAttempt, isAsync } from "./AsyncSnapshot.ts"
 
 /** The maximum number of keys that an engine remembers for `getUsuallyAbsent`. */

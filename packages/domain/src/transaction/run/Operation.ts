@@ -7,15 +7,21 @@
  */
 import * as Effect from "effect/Effect"
 import * as Effectable from "effect/Effectable"
-import type { Durability } from "../../core/commits/Commit.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import type { Durability } from "../../core/commits/Commit.ts"
 import { type Engine, engineIn } from "../engine/Engine.ts"
-import { type FirstReads, labelOf, type Opening, type OperationEffect, type OperationSpec } from "./OperationSpec.ts"
-import { outsideTransactions } from "./outsideTransactions.ts"
-import { attemptOf, engineOf, inOtherEngine, refuseOtherVersion } from "./currentAttempt.ts"
-import { runAlone } from "./runTransaction.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
-import type { TxView } from "./TxView.ts"
+import {
+  type FirstReads,
+  labelOf,
+  type Opening,
+  type OperationEffect,
+  type OperationSpec
+} from "../kernel/OperationSpec.ts"
+import type { TxView } from "../kernel/TxView.ts"
+import { attemptOf, engineOf, inOtherEngine, refuseOtherVersion } from "./currentAttempt.ts"
+import { outsideTransactions } from "./outsideTransactions.ts"
+import { runAlone } from "./runTransaction.ts"
 
 interface InStore {
   store: StoreKey<any>

@@ -3,13 +3,13 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
+import { otherVersion, weftVersion } from "../../backend/copies.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { Transaction } from "../Transaction.ts"
-import type { Attempt } from "./Attempt.ts"
-import { NamespaceMismatch } from "./NamespaceMismatch.ts"
 import type { Engine } from "../engine/Engine.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
-import { otherVersion, weftVersion } from "../../backend/copies.ts"
+import type { Attempt } from "../kernel/Attempt.ts"
+import { Transaction } from "../kernel/Transaction.ts"
+import { NamespaceMismatch } from "./NamespaceMismatch.ts"
 
 type AnyFiber = Fiber.Fiber<unknown, unknown>
 

@@ -1,12 +1,12 @@
 /** Keeps the body of a transaction apart from Effect's shared work, and from transactions of other systems. */
 import * as Context from "effect/Context"
-import { supervise, withGuards } from "../../interop/supervisor.ts"
-import { engineIn } from "../engine/Engine.ts"
-import { writesData } from "../external/strayWrites.ts"
-import type { Guard } from "../kernel/EngineParts.ts"
 import { isInEffectTx, writeInEffectTx } from "../../interop/effectTx.ts"
 import { refuseSharedWork } from "../../interop/sharedWork.ts"
-import { Transaction } from "../Transaction.ts"
+import { writesData } from "../../interop/strayWrites.ts"
+import { supervise, withGuards } from "../../interop/supervisor.ts"
+import { engineIn } from "../engine/Engine.ts"
+import type { Guard } from "../kernel/EngineParts.ts"
+import { Transaction } from "../kernel/Transaction.ts"
 import { withObservedClock } from "./lifetime.ts"
 
 export const guard: Guard = {

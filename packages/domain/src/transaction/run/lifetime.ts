@@ -8,10 +8,10 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type { Fiber } from "effect/Fiber"
 import { sharedByCopies } from "../../backend/copies.ts"
-import { observedClock, unobservedClock } from "../../backend/hostClock.ts"
-import { storeMillis } from "../../backend/storeTime.ts"
+import { millisOption } from "../../backend/input/durations.ts"
+import { observedClock, unobservedClock } from "../../backend/time/hostClock.ts"
+import { storeMillis } from "../../backend/time/storeTime.ts"
 import { attemptOf } from "./currentAttempt.ts"
-import { millisOption } from "./durations.ts"
 
 /** How long a result or a wait lasts that has read the clock, in milliseconds. */
 export const defaultLifetimeMillis = 10_000

@@ -1,11 +1,11 @@
 /** Runs a transaction inside another one. Each of its options holds, or is refused. */
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
-import type { TransactOptions } from "../kernel/TransactOptions.ts"
-import type { Attempt } from "./Attempt.ts"
-import { branch } from "./branch.ts"
+import { NestedLimits } from "../contention/NestedLimits.ts"
 import { engineIn } from "../engine/Engine.ts"
-import { NestedLimits } from "./NestedLimits.ts"
+import type { Attempt } from "../kernel/Attempt.ts"
+import { branch } from "../kernel/branch.ts"
+import type { TransactOptions } from "../kernel/TransactOptions.ts"
 import { onlyOutside } from "./onlyOutside.ts"
 
 type AnyEffect = Effect.Effect<any, any, any>

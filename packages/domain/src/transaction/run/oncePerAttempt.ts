@@ -1,4 +1,4 @@
-import type { TxView } from "./TxView.ts"
+import type { TxView } from "../kernel/TxView.ts"
 
 /**
  * An operation runs again after each fetch. If it chose other reads each time, it might never stop fetching. So this

@@ -1,10 +1,10 @@
 /** Runs effects outside the transaction of their caller. */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import { hideForeignTransactions } from "../external/strayWrites.ts"
 import { withoutEffectTx } from "../../interop/effectTx.ts"
-import { Transaction } from "../Transaction.ts"
 import { IsOutside } from "../../interop/sharedWork.ts"
+import { hideForeignTransactions } from "../../interop/strayWrites.ts"
+import { Transaction } from "../kernel/Transaction.ts"
 
 /** Returns the context of a body without its transaction. `omit` would copy even a context that has none. */
 export const withoutTransaction = <R>(context: Context.Context<R>): Context.Context<R> =>

@@ -8,11 +8,11 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
-import type { Tally } from "../reports/Tally.ts"
-import { TransactionTimeout } from "../TxError.ts"
-import { inMillis } from "./durations.ts"
-import type { RunningTransaction } from "./RunningTransaction.ts"
-import { withoutYield } from "./withoutYield.ts"
+import { inMillis } from "../../backend/input/durations.ts"
+import type { Tally } from "../../observe/Tally.ts"
+import { TransactionTimeout } from "../contention/TxError.ts"
+import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
+import { withoutYield } from "../kernel/withoutYield.ts"
 
 type AnyEffect = Effect.Effect<any, any, any>
 

@@ -1,9 +1,9 @@
 /** What an operation that may wait can know and ask for, beyond `retry`. */
+import { fencesOf } from "../../sessions/LockFences.ts"
 import { engineIn } from "../engine/Engine.ts"
-import { QueuedWait } from "../engine/WaitQueues.ts"
-import { asAttempt } from "./Attempt.ts"
-import { fencesOf } from "./LockFences.ts"
-import { retry, type TxView } from "./TxView.ts"
+import { asAttempt } from "../kernel/Attempt.ts"
+import { retry, type TxView } from "../kernel/TxView.ts"
+import { QueuedWait } from "../waiting/WaitQueues.ts"
 
 /** Whether the attempt before this one waited for a change (`retry`). */
 export const isAfterWait = (tx: TxView): boolean => asAttempt(tx).transaction.lastEnding?._tag === "Wait"

@@ -6,8 +6,8 @@ import { commitUnknown, unavailable } from "../../../src/backend/errors.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import type { Write } from "../../../src/core/commits/Commit.ts"
 import { epochOf } from "../../../src/core/commits/Version.ts"
-import { encode } from "../../../src/core/keys/KeyCodec.ts"
 import { prefixEnd } from "../../../src/core/keys/Key.ts"
+import { encode } from "../../../src/core/keys/KeyCodec.ts"
 import { claimOf, fence, fenceOf } from "../../../src/core/MoveCells.ts"
 import { restoreMarker } from "../../../src/core/SystemKeys.ts"
 import { jsonValue } from "../../../src/core/values/JsonValue.ts"
@@ -25,9 +25,9 @@ import {
   Store
 } from "../../../src/index.ts"
 import * as Sessions from "../../../src/sessions/Sessions.ts"
-import { DirectWriter } from "../../../src/transaction/moves/DirectWriter.ts"
-import { forwarding } from "../../../src/transaction/moves/Forwarding.ts"
-import { Places } from "../../../src/transaction/moves/Places.ts"
+import { DirectWriter } from "../../../src/store/moves/DirectWriter.ts"
+import { forwarding } from "../../../src/store/moves/Forwarding.ts"
+import { Places } from "../../../src/store/moves/Places.ts"
 import { Link, makePlace, type Service, simulate, World } from "./World.ts"
 
 const notes = DMap.make("notes", { key: Schema.Int, value: Schema.String })

@@ -6,7 +6,7 @@ import { expect, it } from "vitest"
 import { Backend } from "../../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as StoreError from "../../../src/backend/StoreError.ts"
-import { Store } from "../../../src/transaction/Store.ts"
+import { Store } from "../../../src/store/Store.ts"
 import { later, raw, text } from "../support.ts"
 
 it("a batch has at most half as many bytes as one request may have", () =>

@@ -6,7 +6,7 @@ import { expect, it } from "vitest"
 import { Journal } from "../../../src/core/commits/Journal.ts"
 import { prefixEnd } from "../../../src/core/keys/Key.ts"
 import { encodePart } from "../../../src/core/keys/KeyCodec.ts"
-import { Fetched } from "../../../src/transaction/engine/reads/Fetched.ts"
+import { Fetched } from "../../../src/transaction/reads/Fetched.ts"
 
 const [a, b, c, written] = [encodePart("a"), encodePart("b"), encodePart("c"), encodePart("written")]
 const keyIn = (collection: string) => collection + encodePart(true) + encodePart(1)

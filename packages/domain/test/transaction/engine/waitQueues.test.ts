@@ -6,7 +6,7 @@ import * as Schema from "effect/Schema"
 import { assert, describe, it } from "vitest"
 import * as DQueue from "../../../src/collections/queue/DQueue.ts"
 import * as Lock from "../../../src/locks/Lock.ts"
-import { Store } from "../../../src/transaction/Store.ts"
+import { Store } from "../../../src/store/Store.ts"
 import * as Prng from "../../../testing/Prng.ts"
 import { setups } from "../support.ts"
 

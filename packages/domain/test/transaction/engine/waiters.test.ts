@@ -1,7 +1,7 @@
 /** Which waiting transactions a commit wakes, and what finding them costs. */
 import { assert, it } from "vitest"
 import { prefixEnd } from "../../../src/core/keys/Key.ts"
-import { type Waiter, Waiters } from "../../../src/transaction/engine/Waiters.ts"
+import { type Waiter, Waiters } from "../../../src/transaction/waiting/Waiters.ts"
 import { Prng } from "../../../testing/Prng.ts"
 
 const waiterFor = (start: string, end: string): Waiter => ({

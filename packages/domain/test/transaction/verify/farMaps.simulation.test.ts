@@ -7,12 +7,12 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
 import * as DMap from "../../../src/collections/map/DMap.ts"
-import type { Store } from "../../../src/transaction/Store.ts"
+import type { Store } from "../../../src/store/Store.ts"
 import * as Tx from "../../../src/transaction/Tx.ts"
 import { chooseSeed, Prng } from "../../../testing/Prng.ts"
+import { isFullScale } from "../../../testing/scale.ts"
 import { Sim } from "../../../testing/Sim.ts"
 import { farStore } from "./support/farStore.ts"
-import { isFullScale } from "../../../testing/scale.ts"
 
 type Work = Effect.Effect<unknown, unknown, Store>
 

@@ -1,19 +1,19 @@
 /** A transaction sees its own writes. Compares random ones with a sorted map in plain JavaScript. */
 import * as Effect from "effect/Effect"
 import { describe, expect, it } from "vitest"
-import { prefixEnd, type Key } from "../../../src/core/keys/Key.ts"
-import { fromCounter, toCounter, type Value } from "../../../src/core/values/Value.ts"
-import * as Operation from "../../../src/transaction/run/Operation.ts"
-import type { TxView } from "../../../src/transaction/run/TxView.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import { InvalidInput, make as storeError } from "../../../src/backend/StoreError.ts"
-import { Store } from "../../../src/transaction/Store.ts"
+import { prefixEnd, type Key } from "../../../src/core/keys/Key.ts"
+import { fromCounter, toCounter, type Value } from "../../../src/core/values/Value.ts"
+import { Store } from "../../../src/store/Store.ts"
+import type { TxView } from "../../../src/transaction/kernel/TxView.ts"
+import * as Operation from "../../../src/transaction/run/Operation.ts"
 import * as Tx from "../../../src/transaction/Tx.ts"
 import * as Cells from "../../../testing/internal/Cells.ts"
 import { Prng } from "../../../testing/Prng.ts"
 import * as Sim from "../../../testing/Sim.ts"
-import * as Setups from "./support/storeSetups.ts"
 import { replay, scale, seedOf } from "./support/scale.ts"
+import * as Setups from "./support/storeSetups.ts"
 
 /** What a transaction should see: a sorted map in plain JavaScript. Keys of appends are the placeholders that it was given. */
 type Model = Map<Key, string>

@@ -7,7 +7,7 @@ import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import * as DMap from "../../../src/collections/map/DMap.ts"
-import type { Store } from "../../../src/transaction/Store.ts"
+import type { Store } from "../../../src/store/Store.ts"
 import type * as Prng from "../../Prng.ts"
 import type { Step, Subject } from "./Subject.ts"
 

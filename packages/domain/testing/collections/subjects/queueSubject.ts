@@ -7,7 +7,7 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as DPriorityQueue from "../../../src/collections/queue/DPriorityQueue.ts"
 import * as DQueue from "../../../src/collections/queue/DQueue.ts"
-import type { Store } from "../../../src/transaction/Store.ts"
+import type { Store } from "../../../src/store/Store.ts"
 import type * as Prng from "../../Prng.ts"
 import type { Step, Subject } from "./Subject.ts"
 

@@ -5,7 +5,7 @@
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import * as DTopic from "../../../src/collections/topic/DTopic.ts"
-import type { Store } from "../../../src/transaction/Store.ts"
+import type { Store } from "../../../src/store/Store.ts"
 import type * as Prng from "../../Prng.ts"
 import type { Step, Subject } from "./Subject.ts"
 

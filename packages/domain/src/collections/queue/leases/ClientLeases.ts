@@ -16,7 +16,7 @@ import { cleanupPrefix, cleanupValue } from "../../../core/sessions/SessionCells
 import * as ClientRequests from "../../../sessions/ClientRequests.ts"
 import * as ClientSessions from "../../../sessions/ClientSessions.ts"
 import * as Sessions from "../../../sessions/Sessions.ts"
-import type { TxView } from "../../../transaction/run/TxView.ts"
+import type { TxView } from "../../../transaction/kernel/TxView.ts"
 import { transactWith } from "../../../transaction/Tx.ts"
 import type { ItemProvider, LeasedHandlers, LeasedItem } from "./LeasedHandlers.ts"
 

@@ -6,7 +6,7 @@ import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import type { Session } from "../../../sessions/sessionContext.ts"
 import { inTurns } from "../../../sessions/Turns.ts"
-import { addHolderSession } from "../../../transaction/run/cutOff.ts"
+import { addHolderSession } from "../../../transaction/client/cutOff.ts"
 
 interface UnderSession {
   readonly session: Pick<Session, "isLost" | "whenLost">

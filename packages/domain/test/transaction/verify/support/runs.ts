@@ -2,7 +2,7 @@
 import * as Effect from "effect/Effect"
 import type * as Layer from "effect/Layer"
 import type { Backend } from "../../../../src/backend/Backend.ts"
-import { Store } from "../../../../src/transaction/Store.ts"
+import { Store } from "../../../../src/store/Store.ts"
 import type { Faults } from "../../../../testing/FaultyBackend.ts"
 import * as History from "../../../../testing/History.ts"
 import * as Prng from "../../../../testing/Prng.ts"

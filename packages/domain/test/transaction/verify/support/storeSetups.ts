@@ -2,7 +2,7 @@
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { Backend } from "../../../../src/backend/Backend.ts"
-import { Store } from "../../../../src/transaction/Store.ts"
+import { Store } from "../../../../src/store/Store.ts"
 import * as FaultyBackend from "../../../../testing/FaultyBackend.ts"
 
 export type Service = Backend["Service"]

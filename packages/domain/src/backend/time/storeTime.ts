@@ -1,0 +1,30 @@
+/**
+ * The time of a store. Every time that is stored, or compared with a stored one, comes from `storeMillis`. So processes
+ * whose clocks differ still agree on when a job is due or a value expires. docs/internals/CLOCKS.md has the reasons.
+ */
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import type { Backend, Capabilities } from "../Backend.ts"
+import type { StoreClock } from "./StoreClock.ts"
+
+/** Returns the store's clock, unless the store has none, or a fiber with `clock` has its own time. */
+export const followedClock = ({ clock: ofStore }: Capabilities, clock: Clock.Clock): StoreClock | undefined =>
+  ofStore?.isFollowedBy(clock) === true ? ofStore : undefined
+
+/**
+ * Returns the time of a store for a fiber with `clock`, in milliseconds since 1970. An operation calls it through
+ * `tx.nowMillis`, and an effect through `storeNow`. Both first ask the store if the estimate is in doubt.
+ */
+export const storeMillis = (capabilities: Capabilities, clock: Clock.Clock): number =>
+  followedClock(capabilities, clock)?.nowMillis() ?? clock.currentTimeMillisUnsafe()
+
+/** Makes a call whose response has the store's time. */
+export const askForTime = (backend: Backend["Service"]) => Effect.asVoid(backend.read({ keys: [], ranges: [] }))
+
+/** Returns the time of a store. If the store must be asked and does not answer, returns the estimate. */
+export const storeNow = (backend: Backend["Service"]): Effect.Effect<number> =>
+  Clock.clockWith((clock) => {
+    const now = Effect.sync(() => storeMillis(backend.capabilities, clock))
+    const isInDoubt = followedClock(backend.capabilities, clock)?.isInDoubt() === true
+    return isInDoubt ? Effect.andThen(Effect.ignore(askForTime(backend)), now) : now
+  })

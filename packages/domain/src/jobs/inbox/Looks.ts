@@ -1,0 +1,122 @@
+/**
+ * Lets a transaction *look* whether a range has a cell that appeared without a commit (`core/InboxCells.ts`). No cache of the
+ * engine would know of such a cell, so a look goes directly to the store. It is in no read set, and holds for all attempts.
+ */
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Latch from "effect/Latch"
+import * as Option from "effect/Option"
+import { closedError, isDenial } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Range, ReadReply } from "../../core/commits/Commit.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import { typeId } from "../../core/typeId.ts"
+import { outsideLocks } from "../../sessions/eventually.ts"
+import { engineIn } from "../../transaction/engine/Engine.ts"
+import { asAttempt, type Attempt } from "../../transaction/kernel/Attempt.ts"
+import type { Participant, Work } from "../../transaction/kernel/Participant.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
+import { isAsync } from "../../transaction/reads/AsyncSnapshot.ts"
+import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
+
+interface Look {
+  readonly attempt: Attempt
+  readonly ended: Latch.Latch
+  exit?: Exit.Exit<ReadReply, StoreError>
+}
+
+/** Identifies a transaction over all its attempts. */
+export const transactionOf = (tx: TxView): object => asAttempt(tx).transaction
+
+/** Whether `restartAfter` may commit. `Store.runLocked` makes all other commits wait, and `Tx.explain` changes nothing. */
+export const allowsOtherCommits = (tx: TxView): boolean =>
+  asAttempt(tx).transaction.options.isExclusive === undefined && engineIn(tx).standsIn === undefined
+
+/** Ends the attempt, runs `relay` in transactions of its own, and starts over. */
+export const restartAfter = (tx: TxView, relay: Effect.Effect<void, StoreError, any>): never => {
+  const first = Effect.suspend(() => {
+    // Its commits would wait for the keys and the priority of this transaction.
+    asAttempt(tx).transaction.contender?.releaseAll()
+    return outsideLocks(outsideTransactions(relay))
+  })
+  return tx.restart("jobs that SQL had added were not relayed yet", first)
+}
+
+/** The operations that run when the body of the current attempt has ended. */
+class LastOperations implements Participant {
+  static readonly is = typeId(this, "LastOperations")
+  operations: Array<(tx: TxView) => void> = []
+
+  beforeBody(): undefined {
+    this.operations = []
+  }
+
+  afterBody(attempt: Attempt): Work {
+    if (this.operations.length === 0) return undefined
+    const perform = (run: (tx: TxView) => void) => Effect.withFiber((fiber) => attempt.perform(run, fiber))
+    return Effect.forEach(this.operations.splice(0), perform, { discard: true })
+  }
+}
+
+/** Runs an operation after the body of a transaction of several operations. Returns whether this is such a transaction. */
+export const afterBody = (tx: TxView, operation: (tx: TxView) => void): boolean => {
+  const { transaction } = asAttempt(tx)
+  if (transaction.isOneOperation) return false
+  const last = transaction.find(LastOperations.is) ?? transaction.join(new LastOperations())
+  last.operations.push(operation)
+  return true
+}
+
+/** The looks of one transaction. */
+export class Looks {
+  readonly #byStart = new Map<Key, Look>()
+
+  /** Begins a look, which shares its round trip with the next read. */
+  begin(tx: TxView, range: Range): void {
+    if (this.#byStart.has(range.start)) return
+    const { root, transaction } = asAttempt(tx)
+    const engine = engineIn(tx)
+    const look: Look = { attempt: root, ended: Latch.makeUnsafe() }
+    this.#byStart.set(range.start, look)
+    const end = (exit: Exit.Exit<ReadReply, StoreError>) => {
+      look.exit = exit
+      return look.ended.open
+    }
+    const read = Effect.suspend(() => engine.backend.read({ keys: [], ranges: [{ ...range, limit: 1 }] }))
+    // A transaction of several operations gathers its reads for a turn (`Fetcher.ts`).
+    const sent = transaction.isOneOperation ? read : Effect.andThen(Effect.yieldNow, read)
+    engine.fork(Effect.exit(Effect.onExit(sent, end)), true)
+    // Cached reads would need a second round trip for their check.
+    if (isAsync(root) && root.snapshot.state === "empty") root.snapshot.distrustsCache = true
+  }
+
+  /** Forgets the looks of earlier attempts, and those from before a commit that this attempt may have seen. */
+  forgetOld(tx: TxView): void {
+    const { root } = asAttempt(tx)
+    for (const [start, { attempt, exit }] of this.#byStart) {
+      const isOlder = exit !== undefined && Exit.isSuccess(exit) && exit.value.version < root.version
+      if (attempt !== root || isOlder) this.#byStart.delete(start)
+    }
+  }
+
+  /** Whether the look has found a cell that the user may read. Like a read, it may make the operation run again. */
+  finds(tx: TxView, range: Range): boolean {
+    this.begin(tx, range)
+    const { ended, exit } = this.#byStart.get(range.start)!
+    const { root, transaction } = asAttempt(tx)
+    if (exit === undefined) {
+      // All transactions in the queue of a hot key would wait for this round trip, one after the other.
+      transaction.contender?.releaseKeys()
+      return root.suspend(ended.await)
+    }
+    if (Exit.isFailure(exit)) {
+      const error = Option.getOrElse(Exit.findErrorOption(exit), closedError)
+      if (isDenial(error)) return false
+      this.#byStart.delete(range.start)
+      throw error
+    }
+    // A cell that a commit has moved between the snapshot and the look would be in neither.
+    if (root.version < exit.value.version) root.snapshot.doubt()
+    return exit.value.ranges[0]!.length > 0
+  }
+}

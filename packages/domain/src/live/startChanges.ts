@@ -1,0 +1,17 @@
+/** Finds where a user's stream of changes begins. */
+import * as Effect from "effect/Effect"
+import type { StoreError } from "../backend/StoreError.ts"
+import type { Version } from "../core/commits/Version.ts"
+import type { Engine } from "../transaction/engine/Engine.ts"
+import { onlyOutside, waitInstead } from "../transaction/run/onlyOutside.ts"
+import { startOf } from "../transaction/waiting/ChangeFeed.ts"
+import { reportListening } from "./listen.ts"
+
+/** Returns the version after which the stream begins: the one given, or the present one. The stream listens from then on. */
+export const startChanges = (engine: Engine, from: Version | undefined): Effect.Effect<Version, StoreError> => {
+  const start = startOf(engine.patient, from)
+  return onlyOutside("A stream of changes", waitInstead).pipe(
+    Effect.andThen(from === undefined ? engine.streamStarts.version(start) : start),
+    Effect.tap(reportListening)
+  )
+}

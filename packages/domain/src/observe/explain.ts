@@ -1,0 +1,72 @@
+/**
+ * Implements `Tx.explain`. In the program's own engine, the round trips would depend on the store and on what happens to
+ * be in its cache. So the body runs in an engine of its own, for which every store is remote and has no cache.
+ */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type * as Option from "effect/Option"
+import { Backend } from "../backend/Backend.ts"
+import { noReads } from "../core/commits/Reads.ts"
+import { IsOutside } from "../interop/sharedWork.ts"
+import * as Engine from "../transaction/engine/Engine.ts"
+import { type StoreKey, storeIn } from "../transaction/engine/StoreKey.ts"
+import { branch } from "../transaction/kernel/branch.ts"
+import type { AsyncAttempt } from "../transaction/reads/AsyncSnapshot.ts"
+import type { Fetch } from "../transaction/reads/Fetch.ts"
+import { onlyOutside } from "../transaction/run/onlyOutside.ts"
+import { withoutCommit } from "../transaction/run/ownCommits.ts"
+import { attemptOf } from "../transaction/run/runTransaction.ts"
+import { explanationOf, type Trace } from "./Explanation.ts"
+
+type AnyEffect = Effect.Effect<any, any, any>
+
+/** Called for each read of the store that a fiber of the body makes. */
+const OnRead = Context.Reference<(() => void) | undefined>("@weft/domain/explain/OnRead", {
+  defaultValue: () => undefined
+})
+
+const withoutCache = (backend: Backend["Service"]): Backend["Service"] =>
+  Backend.of({
+    capabilities: { ...backend.capabilities, reach: "network" },
+    commit: (requests) => backend.commit(requests),
+    changes: (request) => backend.changes(request),
+    outcome: (id) => backend.outcome(id),
+    read: (request) =>
+      Effect.withFiber((fiber) => {
+        // Openings and background work read, too, but not in the attempt of the body.
+        if (!fiber.getRef(IsOutside)) fiber.getRef(OnRead)?.()
+        return backend.read(request)
+      })
+  })
+
+const trace = (self: AnyEffect): Effect.Effect<Trace<any>, any, any> =>
+  Effect.withFiber((fiber) => {
+    // The cast is right, because the backend of this engine has no synchronous methods.
+    const attempt = attemptOf(fiber) as AsyncAttempt
+    // After a conflict, a retry would fetch everything in one round trip.
+    attempt.snapshot.fetched.expected = noReads
+    const fetches = new Set<Fetch>()
+    const body = Effect.provideService(Effect.asSome(self), OnRead, () => {
+      if (attempt.snapshot.fetch !== undefined) fetches.add(attempt.snapshot.fetch)
+    })
+    return Effect.map(
+      branch(body, attempt, fiber, () => Effect.succeedNone),
+      (value: Option.Option<unknown>) => {
+        const { journal } = attempt
+        const [keys, ranges] = [journal.reads().map(({ key }) => key), journal.ranges ?? []]
+        return { value, keys, ranges, writes: journal.writes(), fetches: [...fetches] }
+      }
+    )
+  })
+
+export const explain = Effect.fnUntraced(function* (self: AnyEffect, store: StoreKey<any>) {
+  yield* onlyOutside("Tx.explain")
+  const { capabilities, engine: own } = yield* storeIn(store)
+  const engine = yield* Engine.make(withoutCache(own.backend), own.options)
+  const kinds = (engine.explainedKinds = new Map())
+  const standIn = { capabilities, engine }
+  engine.standsIn = { own, store: standIn }
+  const run = Effect.provideService(withoutCommit(trace(self), store), store, standIn)
+  // The first transaction of a process reads more than later ones, because it opens its collections.
+  return explanationOf(yield* Effect.andThen(run, run), kinds)
+}, Effect.scoped)

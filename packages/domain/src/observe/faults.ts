@@ -1,0 +1,78 @@
+/** Tells the errors that an application expects from *faults*, and names both for reports. */
+import * as Cause from "effect/Cause"
+import { hasProperty } from "effect/Predicate"
+import * as Result from "effect/Result"
+import { hasCode, isDenial } from "../backend/errors.ts"
+import { StoreError } from "../backend/StoreError.ts"
+import { maxCharacters } from "../core/reports/Stats.ts"
+import { causesOf } from "../sql/sqlOutages.ts"
+
+/** The typed errors of Weft and Effect which say that something did not work. */
+const faultTags: ReadonlySet<unknown> = new Set([
+  "LockError",
+  "RetriesExhausted",
+  "SqlError",
+  "TimeoutError",
+  "TransactionTimeout",
+  "UnknownError"
+])
+
+const builtInErrors: ReadonlySet<unknown> = new Set([Error, RangeError, SyntaxError, TypeError])
+
+/** A duplicate or a missing right is an answer to the caller, and a closed store the end of its process. */
+const isUnexpected = (error: unknown): boolean => {
+  if (StoreError.is(error))
+    return !isDenial(error) && error.reason._tag !== "NotUnique" && error.reason._tag !== "Closed"
+  return hasProperty(error, "_tag") ? faultTags.has(error._tag) : builtInErrors.has(error?.constructor)
+}
+
+export const isFault = (cause: Cause.Cause<unknown>): boolean =>
+  Cause.hasDies(cause) || isUnexpected(Cause.squash(cause))
+
+/**
+ * Weft's own operations have no name either. They meet outages and limits in their normal work, and deal with these. So
+ * only a defect counts, and what says that code and data don't fit.
+ */
+export const isFaultWithoutName = (cause: Cause.Cause<unknown>): boolean => {
+  if (Cause.hasDies(cause)) return true
+  const error = cause.reasons.find(Cause.isFailReason)?.error
+  if (!StoreError.is(error) || hasCode(error, "Dropped")) return false
+  const { reason } = error
+  if (reason._tag === "LimitExceeded") return reason.limit === "valueBytes" || reason.limit === "maxTuples"
+  return reason._tag === "Undecodable" || reason._tag === "SchemaMismatch" || reason._tag === "Corrupt"
+}
+
+/** Names the kind of an error. Its message may have the user's data, and would outlive that data. */
+export const kindOf = (error: unknown): string => {
+  if (StoreError.is(error)) return error.reason._tag
+  const kind = hasProperty(error, "_tag")
+    ? error._tag
+    : hasProperty(error, "message") && hasProperty(error, "name")
+      ? error.name
+      : undefined
+  return typeof kind === "string" ? kind.slice(0, maxCharacters) : "an error"
+}
+
+const lineOf = (error: unknown): string => {
+  if (typeof error === "string") return error
+  const source = StoreError.is(error) ? error.reason : error
+  const message = hasProperty(source, "message") ? String(source.message) : ""
+  return message === "" ? kindOf(error) : `${kindOf(error)}: ${message}`
+}
+
+/** A line goes on after a colon, and in indented lines. That is where the errors of Schemas name the field. */
+const continuation = /(?:(?<=:) *\n\s*|\n +)(?:- )?/g
+
+/** Returns the first line of the innermost cause, with its continuation. A `StoreError` counts as that cause, because it names the key. */
+export const innermostOf = (error: unknown): string => {
+  // A message may be a getter that throws.
+  const line = Result.try(() => {
+    const causes = causesOf(error)
+    return lineOf(causes.find(StoreError.is) ?? causes.at(-1) ?? error)
+  })
+  return Result.getOrElse(line, () => "an error")
+    .slice(0, maxCharacters)
+    .replace(continuation, " ")
+    .split("\n")[0]!
+    .toWellFormed()
+}

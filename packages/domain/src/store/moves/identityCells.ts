@@ -1,0 +1,45 @@
+/** Reads which store a backend has, and records that it has lost commits (`core/StoreIdentity.ts`). */
+import * as Effect from "effect/Effect"
+import type { Backend } from "../../backend/Backend.ts"
+import { lossWarning } from "../../backend/identityMessages.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { storeNow } from "../../backend/time/storeTime.ts"
+import type { Version } from "../../core/commits/Version.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import { type Found, type Loss, lossKey, originKey, originOf, type Place } from "../../core/StoreIdentity.ts"
+import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
+import { DirectWriter } from "./DirectWriter.ts"
+
+type Service = Backend["Service"]
+
+/** Only their versions tell such places apart. */
+const nameless: Place = { name: "" }
+
+export const placeOf = (backend: Service): Place => backend.place?.() ?? nameless
+
+/** `first` has keys to read before its own. With the fence among them, the read follows no move, and waits for none. */
+export const findStore = (backend: Service, first: ReadonlyArray<Key> = []): Effect.Effect<Found, StoreError> =>
+  Effect.map(backend.read({ keys: [...first, originKey], ranges: [] }), ({ cells, version }) => ({
+    place: placeOf(backend),
+    origin: originOf(cells.at(-1)),
+    version
+  }))
+
+/** How long the call that has noticed a loss waits for its record, in milliseconds. */
+const recordMillis = 2_000
+
+/** Logs a loss, and records it unless the store refuses that. `base` is a version of the present epoch. */
+export const reportLoss = (backend: Service, loss: Loss, base: Version): Effect.Effect<void> =>
+  Effect.gen(function* () {
+    yield* Effect.logWarning(lossWarning(loss))
+    const writer = yield* DirectWriter.make(backend)
+    const value = jsonValue({ kind: loss.kind, atMillis: yield* storeNow(backend) })
+    yield* writer.commit({ base, reads: [], writes: [{ _tag: "Set", key: lossKey, value }] })
+  }).pipe(Effect.timeoutOption(recordMillis), Effect.ignore)
+
+/** Returns what `reportLoss` has last recorded. */
+export const lastLoss = (backend: Service) =>
+  Effect.map(
+    backend.read({ keys: [lossKey], ranges: [] }),
+    ({ cells: [cell] }) => cell && (jsonOf(cell.value) as Loss & { readonly atMillis: number })
+  )

@@ -1,0 +1,274 @@
+/**
+ * Reads whole collections that are too large for one read, as they were at one version.
+ *
+ * Stores keep few old versions or none, so a later page may be read at a newer version than the first page. A scan
+ * therefore follows the store's stream of changes. `scan` undoes in each page what has changed since the first, and can
+ * pass on each page at once. `scanToEnd` returns what has changed up to the last page.
+ */
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
+import * as Option from "effect/Option"
+import * as Stream from "effect/Stream"
+import type { ReadReply } from "../backend/Backend.ts"
+import { unavailable } from "../backend/errors.ts"
+import type { Reads } from "../backend/patientReads.ts"
+import type { StoreError } from "../backend/StoreError.ts"
+import type { Cell, Change, Entry, KeyChange } from "../core/commits/Commit.ts"
+import type { Version } from "../core/commits/Version.ts"
+import { type Key, successor } from "../core/keys/Key.ts"
+import { restoreMarker } from "../core/SystemKeys.ts"
+import { limitsOf } from "../transaction/kernel/refusals.ts"
+import type { Item, TxView } from "../transaction/kernel/TxView.ts"
+import { restoreNotComplete } from "./restoreMarker.ts"
+import { StepLimit } from "./StepLimit.ts"
+
+/** Most entries of a page. */
+const pageItems = 1024
+
+/**
+ * Returns how many items to read next, after a full page had too few items that are of use. There may be very many
+ * expired items, for example after all processes were stopped, so the length doubles. It stays the same if the items
+ * are large, because a remote store would refuse a response of twice the size.
+ */
+export const nextPageLength = (tx: TxView, page: ReadonlyArray<Item>): number => {
+  const bytes = page.reduce((sum, { value }) => sum + value.size, 0)
+  return bytes < limitsOf(tx).requestBytes / 4 ? 2 * page.length : page.length
+}
+
+/** Keys from `start` to before `end`. */
+export interface KeySpan {
+  readonly start: Key
+  readonly end: Key
+}
+
+export interface Page {
+  /** The version of the whole scan. */
+  readonly version: Version
+  /** The index of the range. */
+  readonly range: number
+  /** Whether this is the first page of its range, and whether it is the last. */
+  readonly isFirst: boolean
+  readonly isLast: boolean
+  /** In key order. May be empty. */
+  readonly entries: ReadonlyArray<Entry>
+}
+
+/** Where the next page begins: a range, and a key in it. */
+interface ScanPosition {
+  readonly range: number
+  readonly from: Key
+}
+
+interface PageReply extends ReadReply {
+  /** `undefined` after the last page. */
+  readonly next: ScanPosition | undefined
+}
+
+/** Reads ranges page by page. A read that is not `at` a version fails while the store is being restored. */
+const pagesOf = (backend: Reads, ranges: ReadonlyArray<KeySpan>) => {
+  const steps = new StepLimit(pageItems)
+  return ({ from, range }: ScanPosition, at?: Version): Effect.Effect<PageReply, StoreError> =>
+    steps.run((limit) => {
+      const keys = at === undefined ? [restoreMarker] : []
+      const after = (entries: ReadonlyArray<Entry>): ScanPosition | undefined => {
+        if (entries.length >= limit) return { range, from: successor(entries.at(-1)!.key) }
+        return range + 1 < ranges.length ? { range: range + 1, from: ranges[range + 1]!.start } : undefined
+      }
+      return backend.read({ keys, ranges: [{ start: from, end: ranges[range]!.end, limit }], at }).pipe(
+        Effect.filterOrFail(({ cells }) => cells[0] === undefined, restoreNotComplete),
+        Effect.map((reply) => ({ ...reply, next: after(reply.ranges[0]!) }))
+      )
+    })
+}
+
+/** The content of a range at `version`: its `rows`, except for the keys in `changed`, which have the cells given there. */
+export interface Scanned<A> {
+  readonly version: Version
+  /** The time before the last page. By a later one, a row that was renewed after `version` would seem to have expired. */
+  readonly nowMillis: number
+  readonly rows: ReadonlyArray<A>
+  readonly changed: ReadonlyMap<Key, Cell | undefined>
+}
+
+/**
+ * Reads a range as it is at the end of the scan, for a caller that keeps all of it. `convert` gets each page with its
+ * version. Returns `undefined` if the store's stream of changes has had a gap meanwhile.
+ */
+export const scanToEnd = <A, R>(
+  backend: Reads,
+  span: KeySpan,
+  now: Effect.Effect<number>,
+  convert: (entries: ReadonlyArray<Entry>, version: Version) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
+): Effect.Effect<Scanned<A> | undefined, StoreError, R> =>
+  Effect.gen(function* () {
+    const read = pagesOf(backend, [span])
+    const start: ScanPosition = { range: 0, from: span.start }
+    let nowMillis = yield* now
+    const first = yield* read(start)
+    const changed = new Map<Key, Cell | undefined>()
+    let next = first.next
+    const changes = new KnownChanges(first.version, ({ after, key }) => {
+      if (key >= span.start && key < span.end) changed.set(key, after)
+    })
+    const following = next === undefined ? undefined : yield* changes.follow(backend, [span])
+    const pages = [yield* convert(first.ranges[0]!, first.version)]
+    let newest = first.version
+    while (next !== undefined && changes.error === undefined) {
+      nowMillis = yield* now
+      const page: PageReply = yield* read(next)
+      // A store that lags, or has lost commits, may answer from before the first page. No change would correct that page.
+      if (page.version < first.version) return undefined
+      newest = Math.max(newest, page.version)
+      next = page.next
+      pages.push(yield* convert(page.ranges[0]!, page.version))
+    }
+    yield* next === undefined ? changes.waitUntilKnown(newest) : Effect.fail(changes.error!)
+    if (following !== undefined) yield* Fiber.interrupt(following)
+    return { version: changes.version, nowMillis, rows: pages.flat(), changed }
+  }).pipe(
+    Effect.scoped,
+    Effect.catchIf(
+      (error) => error === tooSlow,
+      () => Effect.undefined
+    )
+  )
+
+/**
+ * Streams the entries of one or more ranges, which must not overlap, in their order. Each range has at least one page.
+ * Fails with `Unavailable` if others write so much meanwhile that the store forgets what the ranges contained. Needs
+ * memory for a page, and for what others change ahead of it. Its version is at least `least`, even on a server that lags.
+ */
+export const scan = (
+  backend: Reads,
+  ranges: readonly [KeySpan, ...ReadonlyArray<KeySpan>],
+  least: Version = -1
+): Stream.Stream<Page, StoreError> => {
+  const read = pagesOf(backend, ranges)
+  const pages = Effect.gen(function* () {
+    const start: ScanPosition = { range: 0, from: ranges[0].start }
+    const first = yield* Effect.repeat(read(start), { while: ({ version }) => version < least })
+    const { version } = first
+    const pastContent = new PastContent(version, ranges)
+    const changes = new KnownChanges(version, (change) => pastContent.addChange(change))
+    if (first.next !== undefined) yield* changes.follow(backend, ranges)
+    return Stream.paginate<ScanPosition, Page, StoreError>(start, (position) =>
+      Effect.gen(function* () {
+        const reply = position === start ? first : yield* read(position, version)
+        yield* changes.waitUntilKnown(reply.version)
+        const { next } = reply
+        const { from, range } = position
+        const page: Page = {
+          version,
+          range,
+          isFirst: from === ranges[range]!.start,
+          isLast: next?.range !== range,
+          entries: pastContent.entries(reply, position, next)
+        }
+        return [[page], Option.fromUndefinedOr(next)] as const
+      })
+    )
+  })
+  return Stream.unwrap(pages)
+}
+
+/** Passes on the changes of a store while a scan runs, and knows how far they have come. */
+class KnownChanges {
+  /** All changes up to here are known. */
+  version: Version
+  /** Why no further change will be known. */
+  error: StoreError | undefined = undefined
+  readonly #onChange: (change: KeyChange) => void
+  readonly #updated = Latch.makeUnsafe()
+
+  constructor(version: Version, onChange: (change: KeyChange) => void) {
+    this.version = version
+    this.#onChange = onChange
+  }
+
+  /** Receives the changes of ranges until the scope closes. */
+  follow(backend: Reads, ranges: ReadonlyArray<KeySpan>) {
+    const changes = backend.changes({ from: this.version, ranges, values: true, progress: true })
+    return Stream.runForEachArray(changes, (all) => Effect.sync(() => all.forEach((change) => this.#add(change)))).pipe(
+      Effect.catch((error) => Effect.sync(() => this.#fail(error))),
+      Effect.forkScoped
+    )
+  }
+
+  #add(change: Change): void {
+    // After a gap, some changes are unknown. Later ones must not raise `version` as if all were known.
+    if (this.error !== undefined) return
+    if (change._tag === "Gap") return this.#fail(tooSlow)
+    if (change._tag === "Commit") change.changes.forEach(this.#onChange)
+    this.version = change.version
+    this.#updated.openUnsafe()
+  }
+
+  #fail(error: StoreError): void {
+    this.error = error
+    this.#updated.openUnsafe()
+  }
+
+  /** Waits until all changes up to `version` are known. */
+  waitUntilKnown(version: Version): Effect.Effect<void, StoreError> {
+    return Effect.suspend(() => {
+      if (version <= this.version) return Effect.void
+      if (this.error !== undefined) return Effect.fail(this.error)
+      this.#updated.closeUnsafe()
+      return Effect.andThen(this.#updated.await, this.waitUntilKnown(version))
+    })
+  }
+}
+
+/** Remembers what cells contained at the version of the first page, if they were changed afterwards. */
+class PastContent {
+  readonly #version: Version
+  readonly #ranges: ReadonlyArray<KeySpan>
+  readonly #before = new Map<Key, Cell | undefined>()
+  /** The scan has read everything before this position. `undefined` when it has read all ranges. */
+  #nextPosition: ScanPosition | undefined
+
+  constructor(version: Version, ranges: ReadonlyArray<KeySpan>) {
+    this.#version = version
+    this.#ranges = ranges
+    this.#nextPosition = { range: 0, from: "" }
+  }
+
+  /** Whether a key is still to be read. */
+  #isAhead(key: Key): boolean {
+    if (this.#nextPosition === undefined) return false
+    const { from, range } = this.#nextPosition
+    const rangeIndex = this.#ranges.findIndex(({ end, start }) => key >= start && key < end)
+    return rangeIndex > range || (rangeIndex === range && key >= from)
+  }
+
+  addChange({ before, key }: KeyChange): void {
+    if (!this.#before.has(key) && this.#isAhead(key)) this.#before.set(key, before)
+  }
+
+  /**
+   * Returns the entries of a page as they were at the scan's version. The page covers the keys from the given position
+   * up to `next`. Forgets the old contents of these keys, which are no longer needed.
+   */
+  entries(
+    { ranges, version }: ReadReply,
+    { from, range }: ScanPosition,
+    next: ScanPosition | undefined
+  ): ReadonlyArray<Entry> {
+    this.#nextPosition = next
+    const end = next?.range === range ? next.from : this.#ranges[range]!.end
+    const changed = [...this.#before].filter(([key]) => key >= from && key < end)
+    for (const [key] of changed) this.#before.delete(key)
+    if (version === this.#version || changed.length === 0) return ranges[0]!
+    const cells = new Map(ranges[0]!.map(({ cell, key }) => [key, cell]))
+    for (const [key, cell] of changed) {
+      if (cell === undefined) cells.delete(key)
+      else cells.set(key, cell)
+    }
+    return [...cells].map(([key, cell]) => ({ key, cell })).sort((a, b) => (a.key < b.key ? -1 : 1))
+  }
+}
+
+const tooSlow = unavailable(
+  "The store has forgotten what this range contained when the scan began, because others wrote too much meanwhile. Nothing was changed. Try again, or read smaller ranges"
+)

@@ -1,0 +1,141 @@
+/**
+ * Limits how long a caller that is about to end still waits for its store: for the outcome of a commit, a requeue or a
+ * release. Each open store and each client has one `Grace`.
+ *
+ * Finalizers run one after the other, in many fibers. With a timer for each, a silent store would hold a program up for
+ * the sum of them. So the waits share the *grace period*, and each ends as soon as one of these has used it up:
+ *
+ * - all waits in a row, since the store last answered a write;
+ * - all waits of one interrupted fiber, which matters if the store is only slow;
+ * - all of closing.
+ *
+ * Clients of a server use this too, so it imports nothing of the engine.
+ */
+import type * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import type { OutageLog } from "../../backend/OutageLog.ts"
+import { isTestClock, monotonicMillis } from "../../backend/time/StoreClock.ts"
+import { type AnyFiber, isInterrupted } from "../../interop/fibers.ts"
+import { unlessCutOff } from "./cutOff.ts"
+
+/** The grace period of a client, and the default of `commitGraceMillis`. */
+export const defaultGraceMillis = 5_000
+
+/** If nothing has waited for this time, the store may be back unnoticed. The next wait then begins a new row. */
+const maxGapMillis = 1_000
+
+interface Owner {
+  readonly graceMillis: number
+  readonly clock: Clock.Clock
+  readonly log: OutageLog
+  readonly isClosing?: () => boolean
+}
+
+export class Grace {
+  readonly #owner: Owner
+  #waits = 0
+  #lastEndMillis = -Infinity
+  /** Since when callers wait without a response of the store. The time between two waits does not count. */
+  #silentSinceMillis = 0
+  #closingSinceMillis = Infinity
+  /** How long each interrupted fiber has waited. */
+  readonly #spentMillis = new WeakMap<AnyFiber, number>()
+  readonly #requeues = new Set<AnyFiber>()
+
+  constructor(owner: Owner) {
+    this.#owner = owner
+  }
+
+  /** Called when the store has answered a write. Reads don't count, because a store may answer only those. */
+  noteResponse(): void {
+    this.#owner.log.isDown = false
+    if (this.#waits > 0) this.#silentSinceMillis = this.#now()
+    else this.#lastEndMillis = -Infinity
+  }
+
+  /** Runs `self` until the grace period is over, or the caller is cut off. Then interrupts it, and runs `orElse`. */
+  wait<A, E, R, B, E2>(self: Effect.Effect<A, E, R>, orElse: Effect.Effect<B, E2>): Effect.Effect<A | B, E | E2, R> {
+    return Effect.withFiber((fiber: AnyFiber) => {
+      const spentMillis = this.#spentMillis.get(fiber) ?? 0
+      const expiry = unlessCutOff(this.#sleep(this.#owner.graceMillis - spentMillis), Effect.void)
+      return Effect.acquireUseRelease(
+        Effect.sync(() => this.#begin()),
+        () => Effect.raceFirst(self, Effect.andThen(expiry, orElse)),
+        (beginMillis) => Effect.sync(() => this.#end(fiber, beginMillis - spentMillis))
+      )
+    })
+  }
+
+  /** Like `wait`, for what the end of a lease or another process would also do. In a known outage, it skips `self`. */
+  waitUnlessDown<A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A | undefined, E, R> {
+    return Effect.suspend(() => (this.isOver ? Effect.undefined : this.wait(self, Effect.undefined)))
+  }
+
+  /** Whether the store is known to be down, or a wait that begins now would have no time. */
+  get isOver(): boolean {
+    const atMillis = this.#waits > 0 ? this.#now() : this.#lastEndMillis
+    return this.#owner.log.isDown || (this.#isInRow() && this.#leftMillis(atMillis) <= 0)
+  }
+
+  /** Makes closing wait for a fiber that requeues items. No lease would bring these back. */
+  addRequeue<F extends AnyFiber>(fiber: F): F {
+    this.#requeues.add(fiber)
+    fiber.addObserver(() => this.#requeues.delete(fiber))
+    return fiber
+  }
+
+  /** Waits for the requeues until the deadline of closing, even in an outage. Returns whether all have ended. */
+  readonly close: Effect.Effect<boolean> = Effect.clockWith((clock) => {
+    this.#beginClosing()
+    const hasEnded = () => this.#requeues.size === 0
+    // A `TestClock` stands still while a store closes, so no time limit would end the wait.
+    if (hasEnded() || isTestClock(clock)) return Effect.sync(hasEnded)
+    const all: Effect.Effect<void> = Effect.suspend(() =>
+      hasEnded() ? Effect.void : Effect.andThen(Fiber.awaitAll([...this.#requeues]), all)
+    )
+    const leftMillis = this.#closingSinceMillis + this.#owner.graceMillis - this.#now()
+    return Effect.map(Effect.timeoutOption(all, Math.max(0, leftMillis)), hasEnded)
+  })
+
+  #now(): number {
+    return monotonicMillis(this.#owner.clock)
+  }
+
+  #isInRow(): boolean {
+    return this.#waits > 0 || this.#now() - this.#lastEndMillis < maxGapMillis
+  }
+
+  /** A timer may fire a little early, so less than a millisecond counts as nothing. */
+  #leftMillis(atMillis = this.#now()): number {
+    const sinceMillis = Math.min(this.#silentSinceMillis, this.#closingSinceMillis)
+    return this.#owner.graceMillis - Math.ceil(atMillis - sinceMillis)
+  }
+
+  #beginClosing(): void {
+    this.#closingSinceMillis = Math.min(this.#closingSinceMillis, this.#now())
+  }
+
+  #begin(): number {
+    const nowMillis = this.#now()
+    if (!this.#isInRow()) this.#silentSinceMillis = nowMillis
+    else if (this.#waits === 0) this.#silentSinceMillis += nowMillis - this.#lastEndMillis
+    if (this.#owner.isClosing?.() === true) this.#beginClosing()
+    this.#waits++
+    return nowMillis
+  }
+
+  #end(fiber: AnyFiber, sinceMillis: number): void {
+    this.#waits--
+    this.#lastEndMillis = this.#now()
+    if (isInterrupted(fiber)) this.#spentMillis.set(fiber, this.#lastEndMillis - sinceMillis)
+  }
+
+  /** Sleeps until the shared deadline, which a response may move, but at most for `maxMillis`. */
+  #sleep(maxMillis: number): Effect.Effect<void> {
+    return Effect.suspend(() => {
+      const millis = Math.min(maxMillis, this.#leftMillis())
+      return millis <= 0 ? Effect.void : Effect.andThen(Effect.sleep(millis), this.#sleep(maxMillis - millis))
+    })
+  }
+}

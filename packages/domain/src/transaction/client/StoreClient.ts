@@ -1,0 +1,277 @@
+/**
+ * An open store, as the parts of its transaction engine use it: the backend, its limits and options, and the versions
+ * that this process knows.
+ */
+import * as Cause from "effect/Cause"
+import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
+import * as Deferred from "effect/Deferred"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import * as Scope from "effect/Scope"
+import type { Backend, SyncLane } from "../../backend/Backend.ts"
+import { backendLogs } from "../../backend/backendLogs.ts"
+import { weftVersion } from "../../backend/copies.ts"
+import { closed, closedError } from "../../backend/errors.ts"
+import { wholeOption } from "../../backend/input/numbers.ts"
+import { OutageLog } from "../../backend/OutageLog.ts"
+import { Outages } from "../../backend/Outages.ts"
+import { patientReads, type Reads } from "../../backend/patientReads.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { askForTime, storeMillis } from "../../backend/time/storeTime.ts"
+import { inBackground } from "../../backend/time/timers.ts"
+import type { AskedId, Outcome } from "../../core/commits/Commit.ts"
+import type { Limits } from "../../core/commits/Limits.ts"
+import { epochOf, type Version } from "../../core/commits/Version.ts"
+import { EngineMetrics, type EngineStats, makeStats } from "./EngineMetrics.ts"
+import { defaultGraceMillis, Grace } from "./Grace.ts"
+import { ProgramPolicy, withDefaultPolicy } from "./Policy.ts"
+
+/** Options of the engine, given to `Store.layer`. */
+export interface EngineOptions {
+  /** After a conflict on a key, how long a transaction may hold the key while others wait for it. Default 5. */
+  readonly keyHoldMillis: number
+  /**
+   * How long an interrupted or timed-out caller still waits for the store, for its commit and all its releases together.
+   * Closing the store waits as long. Default 5,000.
+   */
+  readonly commitGraceMillis: number
+  /** How long a transaction with priority may delay others without making progress. Default 1,000. */
+  readonly priorityHoldMillis: number
+  /** How long another process may have priority without renewing it, by this process's clock. Default 1,000. */
+  readonly priorityLeaseMillis: number
+  /** How many commits may wait for the batches in flight. Further ones fail with `Overloaded`. Default 65,536. */
+  readonly maxQueuedRequests: number
+  /**
+   * How often this process writes the figures of its named transactions and its jobs to the store, for the web page. 0
+   * switches that off. Default: the variable `WEFT_REPORT_MILLIS`, or else 10,000. With a `TestClock`, the default is 0.
+   */
+  readonly reportMillis: number | undefined
+}
+
+const defaultOptions: EngineOptions = {
+  keyHoldMillis: 5,
+  commitGraceMillis: defaultGraceMillis,
+  priorityHoldMillis: 1_000,
+  priorityLeaseMillis: 1_000,
+  maxQueuedRequests: 65_536,
+  reportMillis: undefined
+}
+
+/** Returns all options, in a fixed order. Throws `RangeError` for an unknown or invalid one. */
+export const withDefaults = (given: Partial<EngineOptions> = {}): EngineOptions => {
+  const options: Record<string, number | undefined> = { ...defaultOptions }
+  for (const [name, value] of Object.entries(given)) {
+    if (!Object.hasOwn(options, name))
+      throw new RangeError(`A store has no option ${JSON.stringify(name)}. It has ${Object.keys(options).join(", ")}`)
+    if (value !== undefined) options[name] = wholeOption(name, value, name === "maxQueuedRequests" ? 1 : 0)
+  }
+  return { ...defaultOptions, ...options }
+}
+
+/** An open store, as the parts of its engine use it. */
+export class StoreClient {
+  readonly backend: Backend["Service"]
+  /** Synchronous access, if the store is in memory. */
+  readonly sync: SyncLane | undefined
+  /** `Capabilities.user`. */
+  readonly user: string | undefined
+  readonly options: EngineOptions
+  /** The store is open until this scope closes. */
+  readonly scope: Scope.Scope
+  /**
+   * Scope of the engine's own fibers. It closes last, because closing a session needs a commit, which these fibers
+   * send.
+   */
+  private readonly background: Scope.Closeable = Scope.makeUnsafe()
+  /** How messages name the store, if it is a partition. */
+  partitionLabel: string | undefined = undefined
+  /** Whether the store was closed. From then on, every operation fails with `closedError`. */
+  isClosed = false
+  /** Fails with that error then. */
+  readonly closed: Deferred.Deferred<never, StoreError> = Deferred.makeUnsafe()
+  readonly outages: Outages
+  readonly grace: Grace
+  /** Reads of `backend` that wait for the end of an outage. */
+  readonly patient: Reads
+  /** Set if a defect has closed the store. */
+  private stoppedError: StoreError | undefined = undefined
+  readonly context: Context.Context<never>
+  /** The retry policy with which the store was opened. */
+  readonly retryPolicy: (typeof ProgramPolicy)["Service"]
+  /** The clock with which the store was opened. */
+  readonly clock: Clock.Clock
+  /** The version of the copy of Weft that has opened the store. */
+  readonly weftVersion: string = weftVersion
+  /** The `client` of the ids of its commits. */
+  readonly clientId: string
+  /** Sequence of the newest commit id. */
+  sequence = 0
+  private nextNumber = 0
+  readonly stats: EngineStats = makeStats()
+  readonly metrics: EngineMetrics
+  /** The store's version after the newest commit of this engine. */
+  lastVersion: Version = -1
+  /** The newest version known to come from another engine. */
+  foreignVersion: Version = -1
+  /**
+   * The oldest version that the read cache must have to be used. The change feed raises it. A transaction that a change
+   * has woken would otherwise read the older value from the cache, wait again, and be woken by the same change.
+   */
+  changedVersion: Version = -1
+  /**
+   * The collections that are open, each by its `Opening`. The set is weak, because an application may make many
+   * handles. It is replaced in a new epoch.
+   */
+  opened: WeakSet<object> = new WeakSet()
+  /** The highest epoch that the store has reported, or -1. */
+  epoch = -1
+  /** Each value that `epoch` has had, with the last sequence before it. */
+  private readonly epochs: Array<readonly [epoch: number, sequence: number]> = []
+  /** Completed and replaced when `epoch` rises. */
+  private epochRisen: Deferred.Deferred<void> = Deferred.makeUnsafe()
+  /** Called when another engine has committed. */
+  protected onForeignCommit: (() => void) | undefined = undefined
+
+  constructor(
+    backend: Backend["Service"],
+    options: EngineOptions,
+    scope: Scope.Scope,
+    context: Context.Context<never>,
+    clientId: string
+  ) {
+    this.backend = backend
+    const log =
+      backendLogs.get(backend) ??
+      new OutageLog({
+        label: "the store",
+        probe: Effect.suspend(() => askForTime(backend)),
+        fork: (effect) => this.fork(inBackground(effect), true)
+      })
+    this.outages = new Outages({ log, isClosed: () => this.isClosed, closedError: () => this.closedError() })
+    this.patient = patientReads(backend, this.outages, Deferred.await(this.closed))
+    this.sync = backend.sync
+    this.user = backend.capabilities.user
+    this.options = options
+    this.scope = scope
+    this.context = withDefaultPolicy(context)
+    this.retryPolicy = Context.get(context, ProgramPolicy)
+    this.clock = Context.get(context, Clock.Clock)
+    this.grace = new Grace({
+      graceMillis: options.commitGraceMillis,
+      clock: this.clock,
+      log,
+      isClosing: () => this.isClosing
+    })
+    this.clientId = clientId
+    this.metrics = new EngineMetrics(this.stats, context, (effect) => this.fork(inBackground(effect), true))
+  }
+
+  /** They change when the store moves. */
+  get limits(): Limits {
+    return this.backend.capabilities.limits
+  }
+
+  /** Returns the store's time for a fiber with `clock`, without a round trip. */
+  nowMillis(clock: Clock.Clock = this.clock): number {
+    return storeMillis(this.backend.capabilities, clock)
+  }
+
+  /** Returns another number at each call. For ids: a counter in a handle or a module would repeat those of another. */
+  uniqueNumber(): number {
+    return this.nextNumber++
+  }
+
+  /** Runs an effect in the background until the store is closed, so it doesn't end with the caller. */
+  fork(effect: Effect.Effect<unknown, StoreError>, startImmediately = false): void {
+    Effect.runForkWith(this.context)(Effect.forkIn(effect, this.background, { startImmediately }))
+  }
+
+  /** Like `fork`, with the services of a caller instead of the engine's. The fiber starts at once. */
+  forkWith<R>(context: Context.Context<R>, effect: Effect.Effect<unknown, never, R>): Fiber.Fiber<unknown> {
+    return Fiber.runIn(Effect.runForkWith(context)(effect), this.background)
+  }
+
+  /** Ends the engine's own fibers. */
+  protected readonly endBackground: Effect.Effect<void> = Scope.close(this.background, Exit.void)
+
+  /** Returns the error of an operation after `isClosed` was set. */
+  closedError(): StoreError {
+    return this.stoppedError ?? closedError()
+  }
+
+  /** Refuses all further operations because of a defect in the engine, and logs it. Returns their error. */
+  markStopped(defect: unknown): StoreError {
+    if (this.stoppedError !== undefined) return this.stoppedError
+    const message = `The store has stopped in this process, so that a defect can't corrupt data (${String(defect)}). Acknowledged commits are safe, and no more are sent. Open the store again.`
+    this.isClosed = true
+    this.stoppedError = closed(message, { cause: defect })
+    this.fork(Effect.logError(message, Cause.die(defect)), true)
+    return this.stoppedError
+  }
+
+  /** Whether the store closes or is closed. No new sessions can start then. */
+  get isClosing(): boolean {
+    return this.isClosed || this.scope.state._tag === "Closed"
+  }
+
+  /** Calls `action` every `millis` until it returns `false`. */
+  repeat(millis: number, action: () => boolean): void {
+    const next: Effect.Effect<void> = Effect.flatMap(Effect.sleep(millis), () => (action() ? next : Effect.void))
+    this.fork(next)
+  }
+
+  /**
+   * Called with each version that the store reports. A store in a new epoch may have lost the Schemas and indexes that
+   * this process has registered. So every collection is opened again before its next operation.
+   */
+  noticeEpoch(version: Version): void {
+    const epoch = epochOf(version)
+    if (epoch <= this.epoch) return
+    if (this.epoch >= 0) this.forgetOpened()
+    this.epoch = epoch
+    this.epochs.push([epoch, this.sequence])
+    const risen = this.epochRisen
+    this.epochRisen = Deferred.makeUnsafe()
+    Deferred.doneUnsafe(risen, Effect.void)
+  }
+
+  /**
+   * Waits until the store has reported an epoch after `epoch`. `noticeEpoch` is called in the middle of other
+   * operations, so the waiter yields once before it goes on.
+   */
+  awaitEpochAfter(epoch: number): Effect.Effect<void> {
+    return Effect.suspend(() =>
+      this.epoch > epoch
+        ? Effect.yieldNow
+        : Effect.flatMap(Deferred.await(this.epochRisen), () => this.awaitEpochAfter(epoch))
+    )
+  }
+
+  /** Asks the backend for the outcome of a commit, and tells it how old a commit of this engine is at most. */
+  askOutcome({ client, minEpoch, sequence }: AskedId): Effect.Effect<Outcome, StoreError> {
+    if (client === this.clientId) minEpoch = this.epochs.findLast(([, last]) => last < sequence)?.[0]
+    return this.backend.outcome({ client, sequence, minEpoch })
+  }
+
+  /** Makes every collection open again before its next operation. */
+  forgetOpened(): void {
+    this.opened = new WeakSet()
+  }
+
+  /** Called after a commit of this engine took effect at `version`. */
+  recordCommit(version: Version): void {
+    if (version > this.lastVersion + 1) {
+      this.foreignVersion = version - 1
+      this.onForeignCommit?.()
+    }
+    // A batch may have passed an earlier one.
+    if (version > this.lastVersion) this.lastVersion = version
+  }
+
+  /** For stores in memory: whether only this engine has committed since `version`. */
+  isLocalSince(version: Version): boolean {
+    return this.foreignVersion <= version && this.sync!.version === this.lastVersion
+  }
+}

@@ -1,0 +1,132 @@
+/**
+ * Commits that travel to the store in one call, from then until their outcomes are recorded.
+ *
+ * If the reply is lost, the same requests are sent again with the same ids. `CommitUnknown` is reported only after the
+ * engine has tried to learn the outcome for `commitGraceMillis`.
+ */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Option from "effect/Option"
+import { type CommitRequest, type Reply, rejectsOnlyThisCopy } from "../../core/commits/Commit.ts"
+import type { Version } from "../../core/commits/Version.ts"
+import type { StoreClient } from "../client/StoreClient.ts"
+import { BatchFootprint } from "./BatchFootprint.ts"
+import {
+  isBatchRefused,
+  type PendingCommit,
+  type Resolution,
+  unconfirmedReads,
+  unknownCommit
+} from "./PendingCommit.ts"
+
+/** Backoff before an unanswered batch is sent again, in milliseconds. Doubles from the first value to the second. */
+const firstResendMillis = 2
+const maxResendMillis = 250
+
+/**
+ * No batch is sent beside one with more bytes of writes: 1 MiB. It would only wait for these bytes, and many large
+ * batches together could exceed the limits of a server.
+ */
+const maxSharingBytes = 1024 * 1024
+
+/** What has become of one commit: the store's reply, or what the engine has concluded without one. */
+export type Answer = Reply | Resolution
+
+export class Batch {
+  readonly commits: ReadonlyArray<PendingCommit>
+  /** The store had this version before the batch was sent. So the batch can only make later ones. */
+  readonly knownVersion: Version
+  /** Whether all further commits wait until the outcomes of this batch are recorded. */
+  blocksQueue: boolean
+  /** One for each commit. They may arrive before those of an earlier batch. */
+  answers: ReadonlyArray<Answer> | undefined = undefined
+  private footprintIfMade: BatchFootprint | undefined
+
+  constructor(commits: ReadonlyArray<PendingCommit>, knownVersion: Version, footprint?: BatchFootprint) {
+    this.commits = commits
+    this.knownVersion = knownVersion
+    this.blocksQueue = commits.reduce((sum, { bytes }) => sum + bytes, 0) > maxSharingBytes
+    this.footprintIfMade = footprint
+  }
+
+  get last(): PendingCommit {
+    return this.commits[this.commits.length - 1]!
+  }
+
+  /** Made only when a further batch is due. */
+  get footprint(): BatchFootprint {
+    return (this.footprintIfMade ??= new BatchFootprint(this.commits, this.knownVersion))
+  }
+
+  /** Sends the batch again after its reply was lost, until every outcome is known or `commitGraceMillis` is over. */
+  resend(engine: StoreClient, requests: ReadonlyArray<CommitRequest>): Effect.Effect<ReadonlyArray<Answer>> {
+    const { backend, clock, options } = engine
+    const sinceNanos = clock.monotonicTimeNanosUnsafe()
+    const isInTime = () => Number(clock.monotonicTimeNanosUnsafe() - sinceNanos) / 1e6 < options.commitGraceMillis
+    const sendAfter = (backoffMillis: number): Effect.Effect<ReadonlyArray<Answer>> =>
+      Effect.flatMap(Effect.andThen(Effect.sleep(backoffMillis), Effect.exit(backend.commit(requests))), (exit) => {
+        if (Exit.isSuccess(exit) && exit.value.length === requests.length)
+          return this.confirmed(engine, exit.value, isInTime)
+        const error = Option.getOrUndefined(Exit.findErrorOption(exit))
+        if (error !== undefined && isBatchRefused(error))
+          return this.confirmed(
+            engine,
+            requests.map(() => refusedCopy),
+            isInTime
+          )
+        if (isInTime()) return sendAfter(longer(backoffMillis))
+        return Effect.succeed(this.commits.map((pending) => unknownOutcome(engine, pending, exit)))
+      })
+    return sendAfter(firstResendMillis)
+  }
+
+  /**
+   * For a batch that was sent more than once, a reply may reject only this copy of a request, and the first copy may have
+   * taken effect. So this asks the store for the outcome of each such request. That is usual after a failover, when a call
+   * may well fail again. So it repeats the question while there is time.
+   */
+  private confirmed(
+    engine: StoreClient,
+    replies: ReadonlyArray<Reply>,
+    isInTime: () => boolean
+  ): Effect.Effect<ReadonlyArray<Answer>> {
+    const ask = (pending: PendingCommit, reply: Reply, backoffMillis: number): Effect.Effect<Answer> => {
+      const asked = engine.askOutcome({ client: engine.clientId, sequence: pending.sequence })
+      return Effect.flatMap(Effect.exit(asked), (exit): Effect.Effect<Answer> => {
+        if (Exit.isSuccess(exit) && exit.value._tag === "Committed") return Effect.succeed(exit.value)
+        if (Exit.isSuccess(exit) && exit.value._tag === "Rejected") return Effect.succeed(reply)
+        if (Exit.isSuccess(exit) || !isInTime()) return Effect.succeed(unknownOutcome(engine, pending, exit))
+        return Effect.flatMap(Effect.sleep(backoffMillis), () => ask(pending, reply, longer(backoffMillis)))
+      })
+    }
+    return Effect.forEach(this.commits, (pending, i): Effect.Effect<Answer> => {
+      const reply = replies[i]!
+      return rejectsOnlyThisCopy(reply) && pending.sequence >= 0
+        ? ask(pending, reply, firstResendMillis)
+        : Effect.succeed(reply)
+    })
+  }
+}
+
+const longer = (backoffMillis: number): number => Math.min(backoffMillis * 2, maxResendMillis)
+
+/**
+ * Stands for the reply to each commit of a batch that the store has refused when it was sent again. The first copy of
+ * the batch may have taken effect. `TooOld` makes the batch ask for each outcome.
+ */
+const refusedCopy: Reply = { _tag: "TooOld", versionWatermark: 0, version: 0 }
+
+/** The answer for a commit that was sent, and whose outcome has not arrived. `exit` says why. */
+export const unknownOutcome = (
+  engine: StoreClient,
+  { sequence }: PendingCommit,
+  exit: Exit.Exit<unknown, unknown>
+): Resolution => {
+  if (sequence < 0 && engine.isClosed) return { _tag: "Failed", error: engine.closedError() }
+  const cause = Exit.isFailure(exit) ? { cause: Cause.squash(exit.cause) } : {}
+  return {
+    _tag: "Failed",
+    error: sequence < 0 ? unconfirmedReads(cause) : unknownCommit(engine.clientId, sequence, cause)
+  }
+}

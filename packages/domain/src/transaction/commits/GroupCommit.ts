@@ -1,0 +1,613 @@
+/**
+ * Sends commits to stores that answer asynchronously, many in one batch. docs/internals/COMMITS.md has the whole picture.
+ *
+ * - A new commit may have read something that an earlier commit of this process overwrites. The store would reject the
+ *   new commit, so `enqueue` rejects it at once. It is never sent, and no transaction sees its writes.
+ * - Several batches may be in flight, and the store may apply them in any order. So a batch is sent beside others only
+ *   if their order does not matter (`BatchFootprint.ts`).
+ * - Batches leave the queue, and their outcomes are recorded, in the order of their commits. So once a commit that was
+ *   sent has its outcome, all earlier commits have theirs.
+ * - A notified transaction goes on at once, and may look at other commits of its batch. So all outcomes of a batch are
+ *   recorded before any transaction is notified.
+ * - After a defect, such as a broken invariant, later commits could have wrong conditions. So the engine stops (`stop`).
+ */
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Option from "effect/Option"
+import { Calls } from "../../backend/Calls.ts"
+import { deservesCall, maxBatchesInFlight } from "../../backend/callsInFlight.ts"
+import { closedError } from "../../backend/errors.ts"
+import { refusedError } from "../../backend/refusedError.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { monotonicMillis } from "../../backend/time/StoreClock.ts"
+import type { CommitRequest, Write } from "../../core/commits/Commit.ts"
+import type { Journal } from "../../core/commits/Journal.ts"
+import { readsAmong } from "../../core/commits/sameReads.ts"
+import type { Version } from "../../core/commits/Version.ts"
+import { invariant } from "../../core/invariant.ts"
+import { removeFirst } from "../../core/removeFirst.ts"
+import type { StoreClient } from "../client/StoreClient.ts"
+import type { Attempt } from "../kernel/Attempt.ts"
+import { type Abort, conflictOn, newEpoch, tooOld } from "../kernel/Ending.ts"
+import { type Answer, Batch, unknownOutcome } from "./Batch.ts"
+import { BatchFootprint } from "./BatchFootprint.ts"
+import { CommitThrottle } from "./CommitThrottle.ts"
+import {
+  checksOf,
+  dependencyOf,
+  isBatchRefused,
+  nextBatchLength,
+  overwrittenBy,
+  PendingCommit,
+  type Resolution,
+  tooManyQueued
+} from "./PendingCommit.ts"
+import { SpeculativeReads } from "./SpeculativeReads.ts"
+
+/** Backoff after an overloaded server has refused a batch, in milliseconds. */
+const overloadBackoffMillis = 50
+
+/** Half of the usual company is worth a call of its own from so many commits on. */
+const minHalfLength = 4
+
+/** If a batch has depended on one in flight, the next so many batches are not halved. */
+const wholeBatches = 256
+
+const hasId = ({ sequence }: PendingCommit): boolean => sequence >= 0
+
+const hasMisledReaders = ({ status, wasRead }: PendingCommit): boolean => status === "failed" && wasRead
+
+export class GroupCommit {
+  private readonly engine: StoreClient
+  readonly speculativeReads: SpeculativeReads = new SpeculativeReads()
+  private queue: Array<PendingCommit> = []
+  /** The batches whose outcomes are not recorded yet, oldest first. */
+  private inFlight: Array<Batch> = []
+  /** Number of their commits. */
+  private sentCount = 0
+  /** The highest version that a read has shown. */
+  private noticedVersion: Version = -1
+  private isRecording = false
+  private mustBackOff = false
+  /** No batch is halved until `stats.batches` has reached this. */
+  private halvesFrom = 0
+  /** Whether the running code is inside `flush`, in the middle of a transaction's step. */
+  private isCallerSending = false
+  private readonly calls: Calls
+  /** How long the last batches took on average, in milliseconds. */
+  batchMillis = 0
+  /**
+   * Limits the batches and their waiting time when a server is overloaded. Only the store of a server has a throttle.
+   */
+  private readonly throttle: CommitThrottle | undefined
+  private wakeSender: (() => void) | undefined = undefined
+  /**
+   * Sequences of commits whose outcome is unknown to this engine. A caller may still ask for these outcomes, so
+   * `resolvedBelow` must not let the store forget them.
+   */
+  readonly unknownSequences: Set<number> = new Set()
+
+  private readonly onStop: () => void
+
+  /** `onStop` ends the other waits of the engine after a defect. */
+  constructor(engine: StoreClient, onStop: () => void) {
+    this.onStop = onStop
+    this.engine = engine
+    this.calls = new Calls(engine.context)
+    const { maxQueueMillis } = engine.backend.capabilities
+    this.throttle = maxQueueMillis === undefined ? undefined : new CommitThrottle(maxQueueMillis, engine.clock)
+  }
+
+  /**
+   * Queues the commit of an attempt. Without writes, it only checks that what the attempt read is still valid. Returns
+   * the conflict instead if an earlier commit has overwritten one of the reads. The caller must then call `flush`.
+   */
+  enqueue(attempt: Attempt, writes: ReadonlyArray<Write>, atMillis: number): PendingCommit | Abort {
+    const { speculativeReads } = this
+    this.noticeVersion(attempt.version)
+    const reached = speculativeReads.moveToNewest(attempt)
+    const overwritten =
+      reached === "impossible" ? speculativeReads.findOverwritten(attempt.journal, attempt.snapshot) : reached
+    if (typeof overwritten === "object") return overwrittenBy(overwritten)
+    const known =
+      attempt.transaction.contender?.isContended === true && writes.length > 0
+        ? this.conflictInCache(attempt)
+        : undefined
+    if (known !== undefined) return known
+    const pending = new PendingCommit(++speculativeReads.position, attempt.version, attempt.journal, writes)
+    pending.atMillis = atMillis
+    pending.opened = attempt.opened
+    pending.durability = attempt.transaction.operation?.durability
+    pending.lineage = reached === "moved" ? speculativeReads.lineage : undefined
+    pending.isChained = attempt.snapshot.state === "speculative"
+    return this.push(pending)
+  }
+
+  /**
+   * The response to another call may have told the read cache that a read of the attempt has changed. Returns that
+   * conflict, which the store would report a round trip later. A speculative attempt may have read those very changes.
+   */
+  private conflictInCache(attempt: Attempt): Abort | undefined {
+    const { readCache } = this.engine.backend
+    const { state, version } = attempt.snapshot
+    const newest = readCache?.version() ?? -1
+    if (state === "empty" || state === "speculative" || newest <= version) return undefined
+    const commits = readCache?.recentKeys?.(version, newest, [...attempt.journal.readChannels()]) ?? []
+    const changed = readsAmong(attempt.journal, [...new Set(commits.flat())])
+    return changed && conflictOn(changed, this.isLocalSince(version, newest))
+  }
+
+  /**
+   * Queues a commit of the engine itself. The commit is in no lineage, so transactions can't read its writes before
+   * they are acknowledged.
+   */
+  enqueueJournal(journal: Journal): PendingCommit {
+    const pending = this.push(new PendingCommit(++this.speculativeReads.position, -1, journal))
+    this.flush()
+    return pending
+  }
+
+  private push(pending: PendingCommit): PendingCommit {
+    if (this.engine.isClosed) {
+      pending.resolve({ _tag: "Failed", error: this.engine.closedError() })
+      return pending
+    }
+    try {
+      if (pending.writes.length > 0) this.speculativeReads.add(pending)
+    } catch (defect) {
+      this.stop(defect)
+      throw defect
+    }
+    this.throttle?.queued(pending)
+    this.queue.push(pending)
+    return pending
+  }
+
+  /**
+   * Called with each version that a reply of the store shows. A version beyond the lineage may belong to a batch in
+   * flight. If no batch can have made it, another process has committed, and a new lineage begins at that version.
+   */
+  noticeVersion(version: Version): void {
+    this.engine.noticeEpoch(version)
+    if (version <= this.speculativeReads.version) return
+    this.noticedVersion = Math.max(this.noticedVersion, version)
+    if (this.mayHaveMade(version) === undefined) this.speculativeReads.restart(version)
+  }
+
+  /**
+   * Waits until the speculative state has reached a version. It knows nothing of a commit that took effect without a
+   * reply, and the store does not check what a transaction has only peeked at.
+   */
+  catchUp(version: Version): Effect.Effect<void> {
+    return Effect.suspend(() => {
+      this.noticeVersion(version)
+      const sent = this.mayHaveMade(version)
+      return sent === undefined ? Effect.void : Effect.andThen(this.awaitOutcome(sent), this.catchUp(version))
+    })
+  }
+
+  /**
+   * Returns the newest commit in flight that may have made a version beyond the lineage. Its outcome tells whether this
+   * process or another one has made that version. Batches that were sent after the version was noticed don't count. A
+   * busy process always has some, and the caller would wait for ever.
+   */
+  mayHaveMade(version: Version): PendingCommit | undefined {
+    if (version <= this.speculativeReads.version) return undefined
+    return this.inFlight.findLast(({ knownVersion }) => knownVersion < version)?.last
+  }
+
+  /** The error for further commits if the queue is full, else `undefined`. */
+  get overload(): StoreError | undefined {
+    const max = this.engine.options.maxQueuedRequests
+    return this.queue.length < max ? undefined : tooManyQueued(max)
+  }
+
+  /** Removes a commit that was not sent yet. Returns `false` if it is too late. */
+  withdraw(pending: PendingCommit): boolean {
+    if (pending.status !== "queued") return false
+    const index = this.queue.indexOf(pending)
+    invariant(index >= 0, "a queued commit is in the queue")
+    this.queue.splice(index, 1)
+    this.recordOutcome(pending, { _tag: "Stale", stale: { _tag: "Restart", reason: "its commit was withdrawn" } })
+    this.notifyAll([pending])
+    return true
+  }
+
+  /** Called when no more commits are sent. Those without an outcome fail. */
+  close(): void {
+    const { inFlight, queue } = this
+    this.inFlight = []
+    this.queue = []
+    this.sentCount = 0
+    const closed = Exit.fail(closedError())
+    for (const { answers, commits } of inFlight)
+      this.recordOutcomes(commits, answers ?? commits.map((pending) => unknownOutcome(this.engine, pending, closed)))
+    for (const pending of queue) this.recordOutcome(pending, { _tag: "Failed", error: closedError() })
+    this.notifyAll([...inFlight.flatMap(({ commits }) => commits), ...queue])
+  }
+
+  /** Closes the engine after a defect. Unlike `close`, it leaves the speculative state alone, which may be corrupt. */
+  private stop(defect: unknown): void {
+    const { engine } = this
+    const error = engine.markStopped(defect)
+    const sent = this.inFlight.splice(0).flatMap(({ commits }) => commits)
+    const queued = this.queue.splice(0)
+    this.sentCount = 0
+    for (const pending of sent)
+      if (!pending.isResolved) pending.resolve(unknownOutcome(engine, pending, Exit.fail(error)))
+    for (const pending of queued) if (!pending.isResolved) pending.resolve({ _tag: "Failed", error })
+    for (const pending of [...sent, ...queued]) pending.notifyObservers()
+    this.onStop()
+  }
+
+  private stopAtDefect(step: () => void): void {
+    try {
+      step()
+    } catch (defect) {
+      this.stop(defect)
+    }
+  }
+
+  private readonly orStop = Effect.catchDefect((defect) => Effect.sync(() => this.stop(defect)))
+
+  /** Waits until the outcome of a commit is known. */
+  awaitOutcome(pending: PendingCommit): Effect.Effect<void> {
+    return Effect.callback<void>((resume) => {
+      const wake = (): void => resume(Effect.void)
+      pending.observe(wake)
+      return Effect.sync(() => pending.unobserve(wake))
+    })
+  }
+
+  /** Whether commits wait in the queue. */
+  get hasUnsent(): boolean {
+    return this.queue.length > 0
+  }
+
+  /** Number of commits without an outcome. */
+  get openCount(): number {
+    return this.queue.length + this.sentCount
+  }
+
+  /** All commits up to this position have an outcome. */
+  get settledPosition(): number {
+    return ((this.inFlight[0]?.commits[0] ?? this.queue[0])?.position ?? this.speculativeReads.position + 1) - 1
+  }
+
+  /** Returns the newest commit without an outcome, up to a position. */
+  openUpTo(position: number): PendingCommit | undefined {
+    const isEarlier = (pending: PendingCommit) => pending.position <= position
+    return (
+      this.queue.findLast(isEarlier) ??
+      this.inFlight.findLast(({ commits }) => isEarlier(commits[0]!))?.commits.findLast(isEarlier)
+    )
+  }
+
+  // Sending -----------------------------------------------------------------------------------------------------------
+
+  /** Sends the queue at once if a wait would gain nothing. Otherwise leaves it to the fiber of `run`. */
+  flush(): void {
+    if (this.isComplete && !this.mustBackOff && !this.isCallerSending && !this.engine.isClosed) {
+      this.isCallerSending = true
+      this.stopAtDefect(() => this.sendBatch())
+      this.isCallerSending = false
+    }
+    if (!this.isRecording) this.wakeIfDue()
+  }
+
+  /**
+   * Whether the queue has a lone commit, or half of the usual company. If all callers shared one batch, the store and
+   * this process would work in turns. But a second batch only pays if it needs no sync, need not wait for the first,
+   * and no other process keeps the store busy.
+   */
+  private get isComplete(): boolean {
+    const { company } = this.calls
+    if (company === 1) return this.openCount === 1
+    const { length } = this.queue
+    if (length < minHalfLength || length !== Math.ceil(company / 2)) return false
+    const { backend, foreignVersion, lastVersion, stats } = this.engine
+    const isCallCheap = backend.capabilities.durability === "memory" && backend.hasTurn === undefined
+    return isCallCheap && stats.batches >= this.halvesFrom && lastVersion - foreignVersion > 2 * company
+  }
+
+  /** Sends the batches that no caller sends, as long as the store is open. */
+  readonly run: Effect.Effect<void> = Effect.suspend(() => {
+    const backOff = Effect.map(Effect.sleep(overloadBackoffMillis), () => void (this.mustBackOff = false))
+    const send = Effect.sync(() => this.sendBatch())
+    return Effect.flatMap(this.waitForCommits, () => (this.mustBackOff ? backOff : send)).pipe(
+      Effect.forever({ disableYield: true }),
+      this.orStop,
+      Effect.ensuring(this.calls.interruptAll)
+    )
+  })
+
+  /**
+   * Waits until a batch is due, and then until a turn of the event loop brings no further commit. So concurrent
+   * transactions share a batch.
+   */
+  private readonly waitForCommits: Effect.Effect<void> = Effect.suspend(() => {
+    if (this.isDue) return this.waitWhileGrowing(this.queue.length)
+    const woken = Effect.callback<void>((resume) => {
+      this.wakeSender = () => resume(Effect.void)
+    })
+    return Effect.flatMap(woken, () => this.waitForCommits)
+  })
+
+  /** Whether the queue should be sent now, unless it depends on a batch in flight. */
+  private get isDue(): boolean {
+    const { engine, inFlight, queue, sentCount } = this
+    if (queue.length === 0) return false
+    if (inFlight.length === 0) return true
+    // If the processes of a store take turns to write, a further batch would only wait for the turn of the first.
+    if (engine.backend.hasTurn !== undefined || inFlight.some(({ blocksQueue }) => blocksQueue)) return false
+    // The store must still know the ids of the oldest batch when that batch is sent again. And an overloaded server
+    // should get no more at once than it allows for one batch.
+    const maxCommits = Math.min(engine.limits.outcomesPerClient / 2, this.throttle?.maxBatchLength ?? Infinity)
+    const max = maxBatchesInFlight(engine.backend.capabilities)
+    return sentCount + queue.length <= maxCommits && inFlight.length < max && deservesCall(queue.length, sentCount, max)
+  }
+
+  private wakeIfDue(): void {
+    const wake = this.wakeSender
+    if (wake === undefined || !this.isDue) return
+    this.wakeSender = undefined
+    wake()
+  }
+
+  private waitWhileGrowing(before: number): Effect.Effect<void> {
+    return Effect.flatMap(Effect.yieldNow, () => {
+      const now = this.queue.length
+      return now > before && now < this.engine.limits.batchRequests ? this.waitWhileGrowing(now) : Effect.void
+    })
+  }
+
+  /** Sends the front of the queue as a batch, and does not wait for the reply. */
+  private sendBatch(): void {
+    if (this.throttle !== undefined) this.refuseLate(this.throttle)
+    if (!this.isDue) return
+    const length = nextBatchLength(this.queue, this.engine.limits, this.throttle?.maxBatchLength)
+    const knownVersion = Math.max(this.noticedVersion, this.speculativeReads.version)
+    const front = length === this.queue.length ? this.queue : this.queue.slice(0, length)
+    const footprint = this.inFlight.length === 0 ? undefined : new BatchFootprint(front, knownVersion)
+    const earlier = footprint && this.inFlight.findLast((batch) => footprint.dependsOn(batch.footprint))
+    if (earlier !== undefined) {
+      earlier.blocksQueue = true
+      this.halvesFrom = this.engine.stats.batches + wholeBatches
+      return
+    }
+    const { commits, refused, requests } = this.makeRequests(front)
+    removeFirst(this.queue, length)
+    const batch = commits.length === 0 ? undefined : new Batch(commits, knownVersion, footprint)
+    // The transactions of refused commits continue as soon as they are notified, and must then see that this batch is
+    // in flight.
+    if (batch !== undefined) this.inFlight.push(batch)
+    this.sentCount += commits.length
+    if (refused.length > 0) this.notifyAll(refused)
+    if (batch !== undefined) this.send(batch, requests)
+  }
+
+  private fork(rest: Effect.Effect<void>): void {
+    this.calls.start(this.orStop(rest))
+  }
+
+  /** Calls the store, and records the answers when they arrive. */
+  private send(batch: Batch, requests: ReadonlyArray<CommitRequest>): void {
+    const { engine, sentCount, throttle } = this
+    const { length } = requests
+    engine.stats.batches++
+    engine.stats.batchedRequests += length
+    const sentMillis = monotonicMillis(engine.clock)
+    const answered = (answers: ReadonlyArray<Answer>): void => {
+      const millis = monotonicMillis(engine.clock) - sentMillis
+      this.batchMillis += (millis - this.batchMillis) / 8
+      engine.metrics.batch(length, millis)
+      if (answers[0]!._tag !== "Failed" && batch.commits.some(hasId)) engine.grace.noteResponse()
+      this.recordInOrder(batch, answers)
+    }
+    const handle = (exit: Exit.Exit<ReadonlyArray<Answer>, StoreError>): void => {
+      // The store has answered synchronously. The caller does not wait yet, so an interruption could lose what it takes.
+      if (this.isCallerSending) return this.fork(Effect.map(Effect.yieldNow, () => handle(exit)))
+      // The engine has stopped or closes, which gives each commit an outcome.
+      if (batch.last.isResolved || (engine.isClosed && Exit.hasInterrupts(exit))) return
+      if (Exit.isSuccess(exit) && exit.value.length === length) {
+        throttle?.answered(length, sentMillis, this.queue[0]?.queuedMillis, sentCount)
+        return answered(exit.value)
+      }
+      batch.blocksQueue = true
+      const error = Option.getOrUndefined(Exit.findErrorOption(exit))
+      if (error === undefined || error.reason._tag === "CommitUnknown")
+        return this.fork(Effect.map(batch.resend(engine, requests), answered))
+      if (length > 1 && isBatchRefused(error)) return this.fork(this.sendSeparately(batch, requests))
+      if (error.reason._tag === "Overloaded") {
+        throttle?.refused(this.queue[0]?.queuedMillis)
+        this.mustBackOff = true
+      }
+      return answered(requests.map(() => ({ _tag: "Failed", error })))
+    }
+    this.calls.start(engine.backend.commit(requests)).addObserver((exit) => this.stopAtDefect(() => handle(exit)))
+  }
+
+  /**
+   * Handles a batch that the store has refused as a whole. One commit may be the reason, because it reads a corrupted
+   * cell or deletes too much at once. The others should not fail with it. So each commit is sent again by itself, once
+   * all earlier ones have their outcomes. The commits keep their ids, because an interrupted caller may ask for an
+   * outcome.
+   *
+   * A store may apply a later batch meanwhile, and then forget this client. If a commit with a newer base made the client
+   * known again, a copy of that batch would look new. So the commits keep their bases, too.
+   */
+  private sendSeparately(whole: Batch, requests: ReadonlyArray<CommitRequest>): Effect.Effect<void> {
+    const singles = whole.commits.map((pending) => new Batch([pending], whole.knownVersion))
+    singles.at(-1)!.blocksQueue = true
+    this.inFlight.splice(this.inFlight.indexOf(whole), 1, ...singles)
+    const sendSingle = (single: Batch, i: number): Effect.Effect<void> => {
+      const earlier = this.openUpTo(single.last.position - 1)
+      if (earlier !== undefined) return Effect.flatMap(this.awaitOutcome(earlier), () => sendSingle(single, i))
+      const request = this.requestOf(single.last, [], this.resolvedBelow, this.engine.nowMillis())
+      if ("writes" in request) return Effect.sync(() => this.send(single, [{ ...request, base: requests[i]!.base }]))
+      return Effect.sync(() => this.recordInOrder(single, [{ _tag: "Stale", stale: request }]))
+    }
+    return Effect.forEach(singles, sendSingle, { discard: true })
+  }
+
+  private refuseLate(throttle: CommitThrottle): void {
+    const late = throttle.takeLate(this.queue)
+    if (late.length === 0) return
+    const error = throttle.backlog.tooLate("The commit")
+    for (const pending of late) this.recordOutcome(pending, { _tag: "Failed", error })
+    this.notifyAll(late)
+  }
+
+  /** Returns the requests of a batch. Commits that can't succeed any more get their outcome instead, as `refused`. */
+  private makeRequests(queued: ReadonlyArray<PendingCommit>) {
+    const { resolvedBelow } = this
+    const nowMillis = this.engine.nowMillis()
+    const commits: Array<PendingCommit> = []
+    const requests: Array<CommitRequest> = []
+    const refused: Array<PendingCommit> = []
+    for (let i = 0; i < queued.length; i++) {
+      const pending = queued[i]!
+      const request = this.requestOf(pending, commits, resolvedBelow, nowMillis)
+      if ("writes" in request) {
+        commits.push(pending)
+        requests.push(request)
+      } else {
+        this.recordOutcome(pending, { _tag: "Stale", stale: request })
+        refused.push(pending)
+      }
+    }
+    return { commits, requests, refused }
+  }
+
+  /** Marks a commit as sent and returns its request, or returns its conflict. `earlier`: the commits before it in its batch. */
+  private requestOf(
+    pending: PendingCommit,
+    earlier: ReadonlyArray<PendingCommit>,
+    resolvedBelow: number,
+    nowMillis: number
+  ): CommitRequest | Abort {
+    const { engine } = this
+    invariant(!pending.isResolved, "a commit that has an outcome is never sent")
+    // The store has begun a new epoch since this attempt began, so the attempt's schema numbers may be lost. The store
+    // would not notice that if the commit has no reads, because such a commit gets the newest version as its base. So
+    // the engine rejects the commit here.
+    if (pending.opened !== undefined && pending.opened !== engine.opened) return newEpoch
+    const checks = checksOf(pending, earlier)
+    if (!("reads" in checks)) return checks
+    const { atMillis, base, durability, writes } = pending
+    if (writes.length > 0 && pending.sequence < 0) pending.sequence = ++engine.sequence
+    invariant(!hasId(pending) || pending.sequence >= resolvedBelow, "the store keeps the outcome of a commit in flight")
+    pending.status = "sent"
+    pending.batchIndex = earlier.length
+    return {
+      id: writes.length > 0 ? { client: engine.clientId, sequence: pending.sequence } : undefined,
+      resolvedBelow,
+      base: base >= 0 ? base : Math.max(engine.lastVersion, 0),
+      atMillis: atMillis < 0 ? nowMillis : atMillis,
+      reads: checks.reads,
+      ranges: checks.ranges,
+      writes,
+      durability
+    }
+  }
+
+  /**
+   * The sequence below which the store may forget this client's outcomes. A batch in flight may arrive after the next
+   * one, or be sent again. And the caller of a recent commit with an unknown outcome may still ask for that outcome.
+   */
+  private get resolvedBelow(): number {
+    const next = this.engine.sequence + 1
+    if (this.inFlight.length + this.unknownSequences.size === 0) return next
+    const oldest = this.inFlight.find(({ commits }) => commits.some(hasId))
+    let lowest = oldest?.commits.find(hasId)!.sequence ?? next
+    const window = Math.floor(this.engine.limits.outcomesPerClient / 2)
+    for (const sequence of this.unknownSequences) {
+      if (sequence < next - window) this.unknownSequences.delete(sequence)
+      else if (sequence < lowest) lowest = sequence
+    }
+    return lowest
+  }
+
+  // Outcomes ---------------------------------------------------------------------------------------------------------
+
+  /** Keeps the answers of a batch. Then records those of the oldest batches, and notifies their transactions. */
+  private recordInOrder(answered: Batch, answers: ReadonlyArray<Answer>): void {
+    answered.answers = answers
+    // A notified fiber runs at once, and may get here again. The loop below then finds its answers.
+    if (this.isRecording) return
+    this.isRecording = true
+    for (let batch = this.inFlight[0]; batch?.answers !== undefined; batch = this.inFlight[0]) {
+      this.calls.observe(this.openCount)
+      this.sentCount -= batch.commits.length
+      this.recordOutcomes(batch.commits, batch.answers)
+      removeFirst(this.inFlight)
+      this.notifyAll(batch.commits)
+    }
+    this.isRecording = false
+    invariant(this.inFlight.length > 0 || this.sentCount === 0, "each sent commit is in a batch in flight")
+    this.wakeIfDue()
+  }
+
+  private recordOutcomes(commits: ReadonlyArray<PendingCommit>, answers: ReadonlyArray<Answer>): void {
+    for (let i = 0; i < commits.length; i++)
+      this.recordOutcome(commits[i]!, this.resolutionOf(commits[i]!, answers[i]!))
+  }
+
+  /** Rejects the queued commits that have read from a failed commit. Then notifies the transactions of all. */
+  private notifyAll(resolved: ReadonlyArray<PendingCommit>): void {
+    const all = resolved.some(hasMisledReaders) ? [...resolved, ...this.rejectMisled()] : resolved
+    for (let i = 0; i < all.length; i++) all[i]!.notifyObservers()
+  }
+
+  private rejectMisled(): ReadonlyArray<PendingCommit> {
+    const rejected: Array<PendingCommit> = []
+    for (const pending of this.queue) {
+      const lost = pending.reads.find((entry) => dependencyOf(entry)?.status === "failed")
+      if (lost === undefined) continue
+      this.recordOutcome(pending, { _tag: "Stale", stale: overwrittenBy({ key: lost.key }) })
+      rejected.push(pending)
+    }
+    this.queue = this.queue.filter(({ isResolved }) => !isResolved)
+    return rejected
+  }
+
+  private resolutionOf(pending: PendingCommit, reply: Answer): Resolution {
+    switch (reply._tag) {
+      case "Committed":
+      case "Stale":
+        return reply
+      case "Failed":
+        if (reply.error.reason._tag === "CommitUnknown") this.unknownSequences.add(pending.sequence)
+        return reply
+      case "Conflict":
+        return {
+          _tag: "Stale",
+          stale: conflictOn(reply, reply.dependsOn !== undefined || this.isLocalSince(pending.base, reply.version, 0))
+        }
+      case "TooOld":
+        this.engine.lastVersion = Math.max(this.engine.lastVersion, reply.version)
+        this.engine.noticeEpoch(reply.version)
+        return { _tag: "Stale", stale: tooOld }
+      case "Refused":
+        return { _tag: "Failed", error: refusedError(reply) }
+    }
+  }
+
+  /**
+   * Whether only this engine has committed between two versions, as far as it knows. `unanswered` of its
+   * commits may be among them.
+   */
+  isLocalSince(base: Version, now: Version, unanswered = this.sentCount): boolean {
+    return this.engine.foreignVersion <= base && now <= this.engine.lastVersion + unanswered
+  }
+
+  private recordOutcome(pending: PendingCommit, resolution: Resolution): void {
+    pending.resolve(resolution)
+    if (pending.writes.length === 0) return
+    if (resolution._tag === "Committed") {
+      this.engine.recordCommit(resolution.version)
+      this.engine.stats.commits++
+      this.speculativeReads.committed(pending, resolution.version)
+    } else this.speculativeReads.failed(pending)
+  }
+}

@@ -1,0 +1,240 @@
+/**
+ * Commits one attempt of a transaction on a store that answers asynchronously. The commit joins the next batch, and its
+ * transaction waits for the outcome, even if its fiber is interrupted.
+ */
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import { isOutage, unavailable } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { isSameClock } from "../../backend/time/hostClock.ts"
+import type { AskedId, Outcome, Write } from "../../core/commits/Commit.ts"
+import { itemsTakenBy, type TakenItems } from "../../core/commits/TakenItems.ts"
+import { prefixes } from "../../core/sessions/SessionCells.ts"
+import { type ContendedEngine, isHeldBack } from "../contention/Contender.ts"
+import type { Attempt } from "../kernel/Attempt.ts"
+import { tooOld } from "../kernel/Ending.ts"
+import type { Committer } from "../kernel/EngineParts.ts"
+import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
+import type { GroupCommit } from "./GroupCommit.ts"
+import { PendingCommit, type Resolution, unknownCommit } from "./PendingCommit.ts"
+
+/** A member of a store that lags may answer `TooOld` until it has caught up. So later attempts back off, in milliseconds. */
+const tooOldBackoffMillis = 32
+const attemptsWithoutBackoff = 4
+
+/** A commit whose caller was interrupted before the outcome arrived, and what it took. */
+export interface InterruptedCommit {
+  readonly pending: PendingCommit
+  readonly taken: TakenItems
+}
+
+/** The engine, as this committer uses it. */
+interface Engine extends ContendedEngine {
+  readonly groupCommit: GroupCommit | undefined
+  readonly interruptedCommits: WeakMap<RunningTransaction, InterruptedCommit>
+  outcome(id: AskedId): Effect.Effect<Outcome, StoreError>
+  /** Called when a commit has joined the queue, before its batch is sent. */
+  noteQueued(transaction: RunningTransaction, pending: PendingCommit): void
+}
+
+/** Checks by a single read that what an attempt has read from the cache is still current. If not, aborts the attempt. */
+interface CacheChecker {
+  checkCached(attempt: Attempt): Effect.Effect<void, StoreError>
+}
+
+export class AsyncCommitter implements Committer {
+  private readonly engine: Engine
+  private readonly reader: CacheChecker
+
+  constructor(engine: Engine, reader: CacheChecker) {
+    this.engine = engine
+    this.reader = reader
+  }
+
+  /**
+   * A result without writes, and also a failure, may rest on cached or speculative reads. So it is returned only when the
+   * store has confirmed these reads.
+   */
+  commit(attempt: Attempt, exit: Exit.Exit<unknown, unknown>): Effect.Effect<boolean, StoreError> {
+    const { engine } = this
+    const { journal, snapshot, transaction } = attempt
+    attempt.active = false
+    const writes = Exit.isSuccess(exit) && journal.hasWrites ? journal.writes() : []
+    if (writes.length === 0 && !snapshot.needsCheck) return Exit.succeed(this.countReadOnly())
+    // A read is cheaper than a commit without writes.
+    if (writes.length === 0 && snapshot.state === "cached" && engine.backend.readCache !== undefined)
+      return Effect.map(this.reader.checkCached(attempt), () => attempt.ending === undefined && this.countReadOnly())
+    return Effect.flatMap(submit(engine, attempt, writes, exit), (resolution) => {
+      switch (resolution._tag) {
+        case "Committed":
+          if (writes.length === 0) engine.stats.readOnly++
+          transaction.committedAt = resolution.version
+          transaction.reply = resolution
+          return Exit.succeed(true)
+        case "HeldBack":
+          return Effect.as(engine.localPriority.changed, false)
+        case "Stale": {
+          const backsOff = resolution.stale === tooOld && transaction.number > attemptsWithoutBackoff
+          attempt.abort(backsOff ? { ...tooOld, first: Effect.sleep(tooOldBackoffMillis) } : resolution.stale)
+          return Exit.succeed(false)
+        }
+        case "Failed":
+          return Exit.fail(resolution.error)
+      }
+    })
+  }
+
+  private countReadOnly(): true {
+    this.engine.stats.readOnly++
+    this.engine.metrics.counted()
+    return true
+  }
+}
+
+/**
+ * The commit was not sent, because it writes what a transaction with priority has read. The caller submits it again
+ * when the priorities change.
+ */
+interface HeldBack {
+  readonly _tag: "HeldBack"
+}
+
+/**
+ * Whether a commit is the heartbeat of a session. A heartbeat is queued even beyond `maxQueuedRequests`. Otherwise a
+ * process that writes too much would lose its locks and jobs.
+ */
+const isHeartbeat = ([first]: ReadonlyArray<Write>): boolean =>
+  first?._tag === "Set" && first.key.startsWith(prefixes.heartbeat)
+
+/**
+ * Sends the commit of an attempt, and waits for its outcome.
+ *
+ * If the caller is interrupted, a commit that is still queued is withdrawn. A commit that was sent may take effect, so
+ * the interruption waits for its outcome, at most for `commitGraceMillis`. After that time, `CommitUnknown` is added to
+ * the interruption. Items that such a commit took, for example from a queue, are requeued (`eventually.ts`).
+ */
+const submit = (
+  engine: Engine,
+  attempt: Attempt,
+  writes: ReadonlyArray<Write>,
+  exit: Exit.Exit<unknown, unknown>
+): Effect.Effect<Resolution | HeldBack> => {
+  const { transaction } = attempt
+  const groupCommit = engine.groupCommit!
+  const submitted = Effect.callback<Resolution | HeldBack>((resume) => {
+    // This check and `enqueue` are one synchronous step. Otherwise a transaction could get priority in between, and
+    // this commit would overwrite its reads.
+    if (writes.length > 0 && isHeldBack(engine, attempt)) {
+      transaction.contender?.releaseKeys()
+      resume(Effect.succeed({ _tag: "HeldBack" }))
+      return undefined
+    }
+    const { overload } = groupCommit
+    if (overload !== undefined && !isHeartbeat(writes)) {
+      resume(Effect.succeed({ _tag: "Failed", error: overload }))
+      return undefined
+    }
+    const clock = transaction.clock()
+    const atMillis = isSameClock(clock, engine.clock) ? -1 : engine.nowMillis(clock)
+    const pending = groupCommit.enqueue(attempt, writes, atMillis)
+    // From here on, other transactions can read this commit's writes speculatively. So those that queue for its keys
+    // need not wait for its outcome.
+    transaction.contender?.releaseKeys()
+    if (!PendingCommit.is(pending)) {
+      resume(Effect.succeed({ _tag: "Stale", stale: pending }))
+      return undefined
+    }
+    transaction.roundTrips++
+    const requeueAtEnd = (): void => {
+      const taken = attempt.hooks === undefined ? itemsTakenBy(attempt) : undefined
+      if (taken !== undefined) engine.interruptedCommits.set(transaction, { pending, taken })
+    }
+    // The handler of interruptions below also covers the effect that this resumes with.
+    pending.observe((resolution) =>
+      resume(
+        transaction.patience === undefined
+          ? Exit.succeed(resolution)
+          : untilKnown(engine, transaction, resolution, requeueAtEnd)
+      )
+    )
+    engine.noteQueued(transaction, pending)
+    transaction.options.onQueued?.()
+    groupCommit.flush()
+    return Effect.suspend(() => {
+      if (groupCommit.withdraw(pending)) return Effect.void
+      requeueAtEnd()
+      return awaitAbandoned(engine, transaction, pending, exit)
+    })
+  })
+  const { speculativeReads } = groupCommit
+  // The attempt may have read a version beyond the lineage, perhaps that of a batch in flight. A commit that is queued
+  // now is then in no lineage, and other transactions can't read its writes. So if transactions queue for the keys of
+  // this one, it waits for the outcome of that batch first.
+  const unanswered = transaction.hasQueued ? groupCommit.mayHaveMade(attempt.version) : undefined
+  const again = () => submit(engine, attempt, writes, exit)
+  if (unanswered !== undefined) return Effect.flatMap(groupCommit.awaitOutcome(unanswered), again)
+  if (attempt.snapshot.state !== "speculative" || speculativeReads.moveToNewest(attempt) !== "impossible")
+    return submitted
+  return Effect.matchEffect(attempt.engine.reader.awaitDependencies!(attempt), {
+    onSuccess: () =>
+      attempt.ending === undefined ? again() : Effect.succeed<Resolution>({ _tag: "Stale", stale: attempt.ending }),
+    onFailure: (error) => Effect.succeed<Resolution>({ _tag: "Failed", error })
+  })
+}
+
+/**
+ * If a commit got no response, asks for its outcome until the store answers. It stays unknown if the store can't tell.
+ * An interruption also ends the questions of an uninterruptible caller, and then this calls `onInterrupt`.
+ */
+const untilKnown = (
+  engine: Engine,
+  transaction: RunningTransaction,
+  resolution: Resolution,
+  onInterrupt: () => void
+): Effect.Effect<Resolution> => {
+  if (resolution._tag !== "Failed") return Exit.succeed(resolution)
+  const { reason } = resolution.error
+  if (reason._tag !== "CommitUnknown" || engine.isClosed) return Exit.succeed(resolution)
+  const outcome = Effect.suspend(() => {
+    transaction.contender?.releaseAll()
+    return engine.outcome(reason)
+  })
+  return Effect.match(engine.outages.retry(outcome, isOutage), {
+    onFailure: (error) => {
+      if (error.isOutage) onInterrupt()
+      return resolution
+    },
+    onSuccess: (known): Resolution => {
+      if (known._tag === "Committed") return { _tag: "Committed", version: known.version }
+      if (known._tag === "Forgotten") return resolution
+      return { _tag: "Failed", error: unavailable("A commit did not reach the store. Nothing was written. Try again.") }
+    }
+  })
+}
+
+/** Waits for the outcome of a commit whose caller was interrupted. */
+const awaitAbandoned = (
+  engine: Engine,
+  transaction: RunningTransaction,
+  pending: PendingCommit,
+  exit: Exit.Exit<unknown, unknown>
+): Effect.Effect<void> => {
+  if (pending.writes.length === 0) return Effect.void
+  const outcome = Effect.map(engine.groupCommit!.awaitOutcome(pending), () => pending.resolution!)
+  // The cast hides `CommitUnknown`, which is added to the interruption in the cause. The type of a finalizer can't
+  // express an error.
+  const unknown = Effect.suspend(() => {
+    // The store must remember the outcome until the caller asks for it.
+    engine.groupCommit!.unknownSequences.add(pending.sequence)
+    return Effect.fail(unknownCommit(engine.clientId, pending.sequence))
+  }) as Effect.Effect<never>
+  return Effect.flatMap(engine.grace.wait(outcome, unknown), (resolution): Effect.Effect<void> => {
+    if (resolution._tag === "Committed") {
+      transaction.committedAt = resolution.version
+      transaction.result = exit
+      return transaction.runHooks()
+    }
+    if (resolution._tag === "Failed") return Effect.fail(resolution.error) as Effect.Effect<never>
+    return Effect.void
+  })
+}

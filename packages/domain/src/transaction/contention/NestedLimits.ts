@@ -1,0 +1,129 @@
+/**
+ * Makes the options `retry` and `timeout` of nested transactions hold.
+ *
+ * Only the outermost transaction has conflicts and waits, and each makes the nested bodies run again. So it asks their
+ * schedules, too, and waits no longer than their time limits. But the error of a limit is in the type of the nested
+ * call, where the caller may handle it. So the outermost transaction begins another attempt, in which that call fails
+ * without running its body.
+ *
+ * Each attempt makes its calls anew. The nth call with a label counts as the nth call with that label of the attempt
+ * before.
+ */
+import type * as Clock from "effect/Clock"
+import type * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import { inMillis } from "../../backend/input/durations.ts"
+import { monotonicMillis } from "../../backend/time/StoreClock.ts"
+import { typeId } from "../../core/typeId.ts"
+import { asOwnSide } from "../../interop/ownRaces.ts"
+import type { Participant } from "../kernel/Participant.ts"
+import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
+import type { Conflict, Policy } from "../kernel/TransactOptions.ts"
+import { type RetriesExhausted, TransactionTimeout } from "./TxError.ts"
+
+type AnyEffect = Effect.Effect<any, any, any>
+
+/** The state of a retry policy. */
+export interface PolicyState {
+  policyStep: ((now: number, input: Conflict) => Effect.Effect<[unknown, Duration.Duration], unknown>) | undefined
+}
+
+interface Options {
+  readonly label?: string | undefined
+  readonly retry?: Policy | undefined
+  readonly timeout?: Duration.Input | undefined
+}
+
+/** One call of a nested transaction, over all attempts of the outermost one. */
+export interface NestedCall extends PolicyState {
+  readonly options: Options
+  /** By the monotonic clock. Infinite without a `timeout`. */
+  readonly deadlineMillis: number
+  attempts: number
+  /** Set when the call has reached a limit. */
+  failure: RetriesExhausted | TransactionTimeout | undefined
+}
+
+export class NestedLimits implements Participant {
+  static readonly is = typeId(this, "NestedLimits")
+  private readonly transaction: RunningTransaction
+  private readonly clock: Clock.Clock
+  private readonly calls = new Map<string, NestedCall>()
+  /** The calls of the current attempt, by `kindOf`. */
+  private readonly begun = new Map<string, Array<NestedCall>>()
+
+  constructor(transaction: RunningTransaction) {
+    this.transaction = transaction
+    this.clock = transaction.clock()
+  }
+
+  /** The calls of the current attempt that have not reached a limit. */
+  get open(): ReadonlyArray<NestedCall> {
+    return [...this.begun.values()].flat().filter(({ failure }) => failure === undefined)
+  }
+
+  beforeBody(): undefined {
+    this.begun.clear()
+  }
+
+  /** Each schedule begins anew after a wait. */
+  resetPolicies(): void {
+    for (const call of this.calls.values()) call.policyStep = undefined
+  }
+
+  /** Begins a call, and returns its body under its time limit. Fails if the call has reached a limit. */
+  limit(body: AnyEffect, options: Options): Effect.Effect<AnyEffect, unknown> {
+    return Effect.flatMap(inMillis("The timeout of a transaction", options.timeout ?? Infinity), (millis) => {
+      const call = this.begin(options, millis)
+      if (call.attempts > 0 && this.millisLeft(call) <= 0) timeOut(call)
+      if (call.failure !== undefined) return Effect.fail(call.failure)
+      call.attempts++
+      if (millis === Infinity) return Effect.succeed(body)
+      return Effect.succeed(Effect.raceFirst(asOwnSide(body), Effect.flip(this.expiryOf(call))))
+    })
+  }
+
+  /** Ends a wait between two attempts when the first call of the last attempt has no time left. */
+  aroundWait<E>(wait: Effect.Effect<void, E>): Effect.Effect<void, E> {
+    const timed = this.open.filter(({ deadlineMillis }) => deadlineMillis < Infinity)
+    if (timed.length === 0) return wait
+    const first = timed.reduce((a, b) => (b.deadlineMillis < a.deadlineMillis ? b : a))
+    return Effect.map(Effect.raceFirst(Effect.as(wait, undefined), this.expiryOf(first)), (failure) => {
+      if (failure !== undefined) this.transaction.contender?.releaseAll()
+    })
+  }
+
+  private begin(options: Options, millis: number): NestedCall {
+    const kind = kindOf(options)
+    const begun = this.begun.get(kind) ?? []
+    const id = `${begun.length} ${kind}`
+    const deadlineMillis = monotonicMillis(this.clock) + millis
+    const call = this.calls.get(id) ?? {
+      options,
+      deadlineMillis,
+      attempts: 0,
+      policyStep: undefined,
+      failure: undefined
+    }
+    begun.push(call)
+    this.begun.set(kind, begun)
+    this.calls.set(id, call)
+    return call
+  }
+
+  private millisLeft({ deadlineMillis }: NestedCall): number {
+    return deadlineMillis - monotonicMillis(this.clock)
+  }
+
+  /** Waits until a call has no time left, and returns its error. */
+  private expiryOf(call: NestedCall) {
+    return Effect.suspend(() => Effect.map(Effect.sleep(this.millisLeft(call)), () => timeOut(call)))
+  }
+}
+
+/** Contains which options a call has, so that it never gets an error that is not in its type. */
+const kindOf = ({ label, retry, timeout }: Options): string =>
+  `${retry !== undefined} ${timeout !== undefined} ${label}`
+
+const timeOut = (call: NestedCall) =>
+  (call.failure ??= new TransactionTimeout({ label: call.options.label, attempts: call.attempts }))

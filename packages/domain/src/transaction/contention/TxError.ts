@@ -1,0 +1,50 @@
+/** The errors that a transaction can have only with the option `retry` or `timeout`. Nothing was written. */
+import * as Schema from "effect/Schema"
+import { format } from "../../core/keys/KeyDecode.ts"
+import type { Conflict } from "../kernel/TransactOptions.ts"
+
+const ConflictSchema: Schema.Codec<Conflict, unknown> = Schema.Struct({
+  keys: Schema.Array(
+    Schema.Struct({ key: Schema.String, expected: Schema.Number, actual: Schema.UndefinedOr(Schema.Number) })
+  ),
+  ranges: Schema.Array(Schema.Struct({ start: Schema.String, end: Schema.String })),
+  attempt: Schema.Number,
+  elapsedMillis: Schema.Number,
+  local: Schema.Boolean,
+  cause: Schema.optionalKey(Schema.ErrorInstance())
+})
+
+/** Says what the last conflict was about. An end user gets no keys. */
+const describe = ({ cause, keys, ranges }: Conflict): string => {
+  if (cause !== undefined) return `The last was in SQL: ${cause.message}. `
+  if (keys.length > 0) return `The last was on ${keys.map(({ key }) => format(key)).join(", ")}. `
+  return ranges.length > 0 ? `The last was on ${ranges.length} ranges. ` : ""
+}
+
+/** The policy given as `retry` allows no more attempts. Nothing was written. `conflict` is the last conflict. */
+export class RetriesExhausted extends Schema.TaggedError<RetriesExhausted>()("RetriesExhausted", {
+  label: Schema.UndefinedOr(Schema.String),
+  conflict: ConflictSchema
+}) {
+  override get message(): string {
+    const { conflict } = this
+    return (
+      `${nameOf(this.label)} gave up after ${conflict.attempt} conflicts in ${conflict.elapsedMillis} ms. ` +
+      describe(conflict) +
+      "Nothing was written. Run it again later, or allow more retries"
+    )
+  }
+}
+
+/** The transaction did not commit within `timeout`. Nothing was written. */
+export class TransactionTimeout extends Schema.TaggedError<TransactionTimeout>()("TransactionTimeout", {
+  label: Schema.UndefinedOr(Schema.String),
+  attempts: Schema.Number
+}) {
+  override get message(): string {
+    return `${nameOf(this.label)} did not commit within its timeout, in ${this.attempts} attempts. Nothing was written. Run it again later, or raise the timeout`
+  }
+}
+
+const nameOf = (label: string | undefined): string =>
+  label === undefined ? "The transaction" : `The transaction "${label}"`

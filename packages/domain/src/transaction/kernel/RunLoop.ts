@@ -1,0 +1,214 @@
+/**
+ * The life of a transaction. Begin here, and then read `Ending`, `Participant`, `EngineParts` and `Attempt`.
+ *
+ * Transactions are optimistic. A transaction runs its *body* in an *attempt*. The attempt reads one *snapshot* of the
+ * store, and notes all its reads and writes in a journal. At the commit, the store applies the writes if and only if all
+ * reads are still valid. That check makes transactions serializable. An attempt that does not commit has changed nothing,
+ * so the body can always run again.
+ *
+ *     begin ──▶ body ──▶ commit ──▶ finish: the effects of `onCommit`, then the result
+ *       ▲         │         │
+ *       │         ▼         ▼
+ *       └──────── an ending
+ *
+ * A body is an Effect, and uses the store through *operations*: synchronous functions over a `TxView`. If an operation
+ * needs data that is not in memory, the reader fetches it, and only that operation runs again. A body that only reads, or
+ * that fails, goes through `commit`, too: it writes nothing, but its outcome may rest on reads that need a check.
+ *
+ * An attempt that gives no result has one *ending*:
+ *
+ *     ending      because                                  and then
+ *     Conflict    another commit has changed a read        the caller's Schedule decides; repeated ones earn priority
+ *     WrongGuess  a cached or assumed read was outdated    runs again, and asks the store first
+ *     Restart     Weft's own setup has changed             runs again, after the ending's `first`
+ *     Wait        the body has called `Tx.retry`           runs again when one of its reads changes
+ *     Refused     the body has broken a rule               dies
+ *
+ * `WrongGuess` and `Restart` are *free*: they are not the caller's doing, so transactions that don't overlap never ask
+ * their Schedule. A process can't tell when another one has changed a cached value. So between two waits only one loss
+ * passes as a wrong guess, and all others are conflicts. Restarts end at `maxRestarts`.
+ *
+ * An error of the store ends the transaction, unless that is *patient*, as each is that has waited. A patient
+ * transaction treats a transient error as one more reason to begin again, after a backoff (`outliveOutages`).
+ *
+ * The kernel knows no kind of store, and nothing that is built on transactions:
+ * - The engine's parts read, commit, manage contention and wait (`EngineParts.ts`).
+ * - Features join a transaction, and this loop calls their hooks (`Participant.ts`).
+ * - A nested transaction is a branch of an attempt, and never comes here (`branch.ts`).
+ *
+ * Each method below returns the rest of the transaction as an effect.
+ */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import { isTransient } from "../../backend/errors.ts"
+import { isPromise, returnedPromise } from "../../backend/input/promises.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Attempt } from "./Attempt.ts"
+import { ForeignSignal } from "./defects.ts"
+import { type Abort, type Ending, type Loss, wait } from "./Ending.ts"
+import { mayCommit, workAfterBody, workBeforeBody } from "./Participant.ts"
+import { tooManyRestarts } from "./refusals.ts"
+import type { RunningTransaction } from "./RunningTransaction.ts"
+import { isSignal } from "./signals.ts"
+
+/** The most restarts between two waits. A transaction may need one for each collection that it uses. */
+export const maxRestarts = 256
+
+type BodyExit<A, E> = Exit.Exit<A, E | StoreError>
+
+/** The rest of a transaction. It may also fail with any error of the caller's retry policy. */
+type Rest<A, R> = Effect.Effect<A, unknown, R>
+
+export class RunLoop<A, E, R> {
+  declare private readonly transaction: RunningTransaction
+  declare private readonly body: Effect.Effect<A, E, R>
+  /** The free endings since the last wait. */
+  private restarts = 0
+  private hasGuessedWrong = false
+
+  constructor(transaction: RunningTransaction, body: Effect.Effect<A, E, R>) {
+    this.transaction = transaction
+    this.body = body
+  }
+
+  /** Begins an attempt. The caller must call `transaction.end`, however the effect ends. */
+  begin(): Rest<A, R> {
+    const { transaction } = this
+    const attempt = transaction.beginAttempt()
+    transaction.engine.stats.attempts++
+    if (transaction.directOperation === undefined) transaction.guard.enter(attempt)
+    const work = workBeforeBody(attempt)
+    const body = work === undefined ? this.runBody(attempt) : Effect.flatMap(work, () => this.runBody(attempt))
+    return Effect.matchCauseEffect(body, {
+      onSuccess: (value) =>
+        this.afterBody(attempt, isPromise(value) ? returnedPromise.transaction() : Exit.succeed(value)),
+      onFailure: (cause) => this.afterBody(attempt, Exit.failCause(cause))
+    })
+  }
+
+  private runBody(attempt: Attempt): Effect.Effect<A, E | StoreError, R> {
+    const operation = this.transaction.directOperation
+    // The cast is right, because that operation is the body.
+    return operation === undefined ? this.body : (attempt.performAlone(operation) as Effect.Effect<A, StoreError>)
+  }
+
+  /** Restores the caller's context, and chooses what follows. */
+  private afterBody(attempt: Attempt, exit: BodyExit<A, E>): Rest<A, R> {
+    const { transaction } = this
+    const isBlocked = attempt.ending === undefined && attempt.isBlocked(exit)
+    if (isBlocked) transaction.patience ??= "wanted"
+    const work = workAfterBody(attempt)
+    if (work !== undefined)
+      return Effect.matchCauseEffect(work, {
+        onSuccess: () => this.afterBody(attempt, exit),
+        onFailure: (cause) => this.afterBody(attempt, Exit.failCause(cause))
+      })
+    transaction.restoreContext()
+    if (attempt.isDecided === true) return this.finish(attempt, exit)
+    if (transaction.patience === "wanted") return this.outliveOutages(attempt, exit)
+    if (attempt.ending !== undefined) return this.afterAbort(attempt, attempt.ending)
+    attempt.hasBodyEnded = true
+    if (isBlocked) return this.waitForChange(attempt)
+    if (Exit.isFailure(exit)) {
+      // This attempt has no ending, so the signal is that of another one. The next attempt would get it again.
+      if (isSignal(exit.cause)) return Exit.die(new ForeignSignal(attempt.label, Cause.squash(exit.cause)))
+      if (Cause.hasInterruptsOnly(exit.cause)) return exit
+    }
+    return this.commit(attempt, exit)
+  }
+
+  private commit(attempt: Attempt, exit: BodyExit<A, E>): Rest<A, R> {
+    const isWriting = Exit.isSuccess(exit) && attempt.journal.hasWrites
+    if (!mayCommit(attempt, isWriting)) return this.afterAbort(attempt, attempt.ending!)
+    return Effect.flatMapEager(attempt.engine.committer.commit(attempt, exit), (isCommitted) =>
+      isCommitted ? this.finish(attempt, exit) : this.commit(attempt, exit)
+    )
+  }
+
+  private finish(attempt: Attempt, exit: BodyExit<A, E>): Rest<A, R> {
+    const { transaction } = this
+    transaction.result = exit
+    if (attempt.hooks === undefined || Exit.isFailure(exit)) return exit
+    transaction.endAttempt()
+    return Effect.andThen(transaction.runHooks(), exit)
+  }
+
+  // Endings ----------------------------------------------------------------------------------------------------------
+
+  private afterAbort(attempt: Attempt, found: Abort): Rest<A, R> {
+    const { transaction } = this
+    transaction.endAttempt()
+    const ending = (attempt.ending = found._tag === "Conflict" ? this.causeOf(attempt, found) : found)
+    switch (ending._tag) {
+      case "Conflict":
+      case "WrongGuess":
+        return this.beginAfter(ending, transaction.engine.contenderOf(transaction).afterLoss(attempt, ending))
+      case "Restart":
+        if (++this.restarts > maxRestarts) return Exit.fail(tooManyRestarts(attempt.label, ending.reason, maxRestarts))
+        // The cast is right, because this fiber has the services of the caller.
+        return this.beginAfter(ending, (ending.first ?? Effect.void) as Effect.Effect<void, StoreError>)
+      case "Refused":
+        return Exit.die(ending.defect)
+    }
+  }
+
+  /** Finds out whether a changed read is a real conflict. */
+  private causeOf(attempt: Attempt, conflict: Loss): Abort {
+    for (const participant of this.transaction.participants) {
+      const restart = participant.onConflict?.(conflict)
+      if (restart !== undefined) return restart
+    }
+    if (this.hasGuessedWrong || attempt.engine.reader.hasGuessed?.(attempt, conflict) !== true) return conflict
+    this.hasGuessedWrong = true
+    return { ...conflict, _tag: "WrongGuess" }
+  }
+
+  private waitForChange(attempt: Attempt): Rest<A, R> {
+    const { engine } = attempt
+    // If the attempt has read from a commit that fails, no change of the store would wake it.
+    return Effect.flatMap(engine.reader.awaitDependencies?.(attempt) ?? Effect.void, () => {
+      if (attempt.ending !== undefined) return this.afterAbort(attempt, attempt.ending)
+      engine.stats.waits++
+      this.startAfresh()
+      return this.beginAfter(wait, engine.waitForChange(attempt))
+    })
+  }
+
+  /** Goes on as `afterBody`, but from now on a transient error starts another attempt. */
+  private outliveOutages(attempt: Attempt, exit: BodyExit<A, E>): Rest<A, R> {
+    const { transaction } = this
+    transaction.patience = "active"
+    let hasFailed = false
+    const rest = Effect.suspend(() => (hasFailed ? this.begin() : this.afterBody(attempt, exit)))
+    return transaction.engine.outages.retry(rest, (error) => {
+      // An external transaction may fail after its commit.
+      hasFailed = isTransient(error) && transaction.attempt!.isDecided !== true
+      if (!hasFailed) return false
+      transaction.endAttempt()
+      transaction.committedAt = -1
+      transaction.result = undefined
+      this.startAfresh()
+      return true
+    })
+  }
+
+  /** A transaction that waits for a change or for its store does not starve, and no other one must wait for it. */
+  private startAfresh(): void {
+    this.transaction.contender?.reset()
+    this.restarts = 0
+    this.hasGuessedWrong = false
+  }
+
+  private beginAfter(ending: Ending, pause: Effect.Effect<void, unknown>): Rest<A, R> {
+    const { transaction } = this
+    const wrapped = transaction.participants.reduceRight(
+      (inner, participant) => participant.aroundWait?.(inner, ending) ?? inner,
+      pause
+    )
+    return Effect.flatMap(wrapped, () => {
+      transaction.lastEnding = ending
+      return this.begin()
+    })
+  }
+}

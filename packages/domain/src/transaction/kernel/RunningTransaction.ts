@@ -1,0 +1,151 @@
+/** The state of a transaction over all its attempts. */
+import * as Cause from "effect/Cause"
+import * as Clock from "effect/Clock"
+import type * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
+import { unobservedClock } from "../../backend/time/hostClock.ts"
+import type { Committed } from "../../core/commits/Commit.ts"
+import type { Version } from "../../core/commits/Version.ts"
+import { Attempt } from "./Attempt.ts"
+import type { Ending } from "./Ending.ts"
+import type { Contender, EngineParts, Guard } from "./EngineParts.ts"
+import { labelOf, type OperationSpec } from "./OperationSpec.ts"
+import type { Participant } from "./Participant.ts"
+import type { TransactOptions } from "./TransactOptions.ts"
+
+const nobody: Array<Participant> = []
+
+export class RunningTransaction {
+  declare readonly engine: EngineParts
+  declare readonly guard: Guard
+  declare readonly fiber: Fiber.Fiber<any, any>
+  /** The caller's context, which doesn't contain the transaction. */
+  declare readonly context: Context.Context<never>
+  declare readonly options: TransactOptions
+  /** Set if the body is one operation that was called outside `Tx.transact`. The transaction has only one fiber then. */
+  declare readonly operation: OperationSpec<unknown> | undefined
+  /** Orders the transactions of an engine by their age. */
+  declare readonly startNumber: number
+  /** Only `join` changes this list. */
+  participants = nobody
+  /** Most transactions never compete with another, and so get none. */
+  contender: Contender | undefined = undefined
+  /** Whether the transaction has queued for a key, or must not. Otherwise it queues for the first key that it reads. */
+  hasQueued = false
+  attempt: Attempt | undefined = undefined
+  /** Number of the current attempt, from 1. */
+  number = 0
+  /** The ending of the attempt before. */
+  lastEnding: Ending | undefined = undefined
+  /** Set if the transaction outlives outages. `wanted` becomes `active` when its attempts run under the retry. */
+  patience: "wanted" | "active" | undefined = undefined
+  /** The reads and commits that all its attempts have sent to the store. */
+  roundTrips = 0
+  /** The outcome, once it is final. A time limit that ends later must not say that nothing was written. */
+  result: Exit.Exit<unknown, unknown> | undefined = undefined
+  /** Version of the commit once it is known. The stamps of appended cells contain the same version. */
+  committedAt: Version = -1
+  /** The reply to the commit, with its sums and the cells that it has taken. */
+  reply: Committed | undefined = undefined
+
+  constructor(
+    engine: EngineParts,
+    guard: Guard,
+    fiber: Fiber.Fiber<any, any>,
+    options: TransactOptions,
+    operation: OperationSpec<unknown> | undefined
+  ) {
+    this.engine = engine
+    this.guard = guard
+    this.fiber = fiber
+    this.context = fiber.context
+    this.options = options
+    this.operation = operation
+    this.startNumber = engine.nextStartNumber()
+  }
+
+  /** Name for messages: the given label, or that of the only operation. */
+  get label(): string | undefined {
+    return this.operation === undefined ? this.options.label : labelOf(this.operation)
+  }
+
+  get isOneOperation(): boolean {
+    return this.operation !== undefined
+  }
+
+  /**
+   * The first attempt of a single operation calls it directly, which saves building a context. A later one runs the
+   * operation as an effect, because a new epoch may require its `Opening` again.
+   */
+  get directOperation(): OperationSpec<unknown> | undefined {
+    return this.number === 1 ? this.operation : undefined
+  }
+
+  clock(): Clock.Clock {
+    return unobservedClock(this.fiber.getRef(Clock.Clock))
+  }
+
+  join<P extends Participant>(participant: P): P {
+    if (this.participants === nobody) this.participants = [participant]
+    else this.participants.push(participant)
+    return participant
+  }
+
+  /** Returns the participant of a class, if one has joined. `is` comes from `core/typeId.ts`. */
+  find<P extends Participant>(is: (value: unknown) => value is P): P | undefined {
+    const { participants } = this
+    for (let i = 0; i < participants.length; i++) {
+      const participant = participants[i]
+      if (is(participant)) return participant
+    }
+    return undefined
+  }
+
+  beginAttempt(): Attempt {
+    this.endAttempt()
+    this.number++
+    return (this.attempt = new Attempt(this))
+  }
+
+  /** Ends the current attempt. Its view can't be used any more, and its snapshot is closed. */
+  endAttempt(): void {
+    const { attempt } = this
+    if (attempt === undefined || !attempt.active) return
+    attempt.active = false
+    this.engine.reader.closeSnapshot(attempt.snapshot)
+  }
+
+  /** Takes the fiber out of the attempt, so that what follows is outside the transaction. */
+  restoreContext(): void {
+    if (this.fiber.context !== this.context) this.fiber.setContext(this.context)
+  }
+
+  /** Runs the effects given to `onCommit` once, uninterruptibly. They can't fail the transaction, which has committed. */
+  runHooks(): Effect.Effect<void> {
+    const attempt = this.attempt!
+    const { hooks } = attempt
+    attempt.hooks = undefined
+    if (hooks === undefined) return Effect.void
+    const log = (cause: Cause.Cause<never>) => {
+      this.engine.noteFailure(`onCommit of ${this.label ?? "(no name)"}`, cause)
+      return Effect.logError(
+        "An effect given to Tx.onCommit failed; the transaction has committed",
+        Cause.squash(cause)
+      )
+    }
+    return Effect.uninterruptible(
+      Effect.forEach(hooks, ({ effect }) => Effect.catchCause(effect, log), { discard: true })
+    )
+  }
+
+  /** Releases all that the transaction holds. */
+  end(exit: Exit.Exit<unknown, unknown>): void {
+    const { participants } = this
+    this.restoreContext()
+    this.endAttempt()
+    this.contender?.releaseAll()
+    for (let i = 0; i < participants.length; i++) participants[i]!.afterEnd?.(exit)
+  }
+}

@@ -1,0 +1,115 @@
+/**
+ * The state of the store that an attempt sees. Only the methods of this class change it. docs/internals/READS.md has a
+ * diagram of its states.
+ */
+import type { Version } from "../../core/commits/Version.ts"
+
+/** When data was read. */
+export interface ReadPoint {
+  /** The store's version. */
+  readonly version: Version
+  /**
+   * The data includes all commits of this process up to this position. Later commits may have changed the data, unless
+   * they are part of `version`.
+   */
+  readonly position: number
+}
+
+/**
+ * - `empty`: the attempt has read nothing.
+ * - `stored`: a version that was the store's newest at some time during the attempt.
+ * - `held`: the same, and a store in memory keeps this version readable until the attempt ends.
+ * - `cached`: a version from the memory of this process. It may have been outdated before the attempt began.
+ * - `speculative`: a version plus the pending commits of this process, which may still fail.
+ */
+export type SnapshotState = "empty" | "stored" | "held" | "cached" | "speculative"
+
+export class Snapshot implements ReadPoint {
+  // Each transaction makes a snapshot, and V8 defines and sets `#private` fields slowly until it has optimized fully.
+  private ownState: SnapshotState = "empty"
+  private ownVersion: Version = -1
+  private ownPosition = -1
+  private ownLineage: object | undefined = undefined
+
+  get state(): SnapshotState {
+    return this.ownState
+  }
+
+  /** The store's version in this snapshot. -1 while the snapshot is empty. */
+  get version(): Version {
+    return this.ownVersion
+  }
+
+  get position(): number {
+    return this.ownPosition
+  }
+
+  /** Identifies the unbroken series of commits that a speculative snapshot has read from. */
+  get lineage(): object | undefined {
+    return this.ownLineage
+  }
+
+  /** Whether the store must confirm the reads before a result without writes is returned. */
+  get needsCheck(): boolean {
+    return this.ownState === "cached" || this.ownState === "speculative"
+  }
+
+  /**
+   * Changes the state to `stored`, at a version that the store has just named. All reads of the attempt must be
+   * valid at that version.
+   */
+  moveToStored(version: Version, position: number): void {
+    this.ownState = "stored"
+    this.ownVersion = version
+    this.ownPosition = position
+    this.ownLineage = undefined
+  }
+
+  /** Changes the state from `stored` to `held`. */
+  hold(version: Version): void {
+    this.ownState = "held"
+    this.ownVersion = version
+  }
+
+  /** Changes the state from `held` to `stored`. */
+  release(): void {
+    this.ownState = "stored"
+  }
+
+  /**
+   * Moves the snapshot to a version that this process knows from memory. An empty snapshot becomes `cached`. Any other
+   * snapshot keeps its state, and may only move over commits of this process that have changed none of its reads.
+   */
+  advance(version: Version, position: number): void {
+    if (this.ownState === "empty") this.ownState = "cached"
+    this.ownVersion = version
+    this.ownPosition = position
+  }
+
+  /** Changes the state to `speculative`. The snapshot must be at the newest state of the lineage. */
+  speculate(lineage: object): void {
+    this.ownState = "speculative"
+    this.ownLineage = lineage
+  }
+
+  /**
+   * Changes the state from `cached` to `stored`. Called when the version is known to be current, or its age does not
+   * matter.
+   */
+  confirm(): void {
+    if (this.ownState === "cached") this.ownState = "stored"
+  }
+
+  /** The attempt relies on something that it has seen at a later version, so its reads need a check. */
+  doubt(): void {
+    if (this.ownState === "stored") this.ownState = "cached"
+  }
+
+  /**
+   * Called when the attempt uses data that was fetched at an earlier position. Commits of this process since then may
+   * have changed that data. Lowering the position makes the next move compare them with the read set.
+   */
+  include({ position }: ReadPoint): void {
+    if (position < this.ownPosition) this.ownPosition = position
+  }
+}

@@ -1,0 +1,531 @@
+/**
+ * Reads for transactions on stores that answer asynchronously. Operations of collections are synchronous, so this reader
+ * answers from memory only. If a value is not there, the read throws `suspend`. The `Fetcher` then gets it, and the
+ * operation runs again.
+ *
+ * An attempt begins by reading only what the store has acknowledged. When the attempt reads a key that a pending commit
+ * of this process writes, the stored value would lead to a conflict. So the attempt switches to speculative reads, and
+ * sees the writes of all pending commits from then on. docs/internals/READS.md has the whole picture.
+ */
+import * as Effect from "effect/Effect"
+import type { ReadCache } from "../../backend/Backend.ts"
+import { rangeName } from "../../backend/rangeName.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { monotonicMillis } from "../../backend/time/StoreClock.ts"
+import type { Cell, Entry, Range } from "../../core/commits/Commit.ts"
+import type { JournalEntry } from "../../core/commits/Journal.ts"
+import { rangeOf, readPartOf, type Reads } from "../../core/commits/Reads.ts"
+import { epochOf, type Version } from "../../core/commits/Version.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import { typeId } from "../../core/typeId.ts"
+import type { GroupCommit } from "../commits/GroupCommit.ts"
+import { dependencyOf, overwrittenBy, type PendingCommit } from "../commits/PendingCommit.ts"
+import type { SpeculativeReads } from "../commits/SpeculativeReads.ts"
+import { openObstacleOf } from "../commits/UnacknowledgedWrites.ts"
+import { type ContendedEngine, takeFirstKey } from "../contention/Contender.ts"
+import type { Attempt } from "../kernel/Attempt.ts"
+import type { Abort, Loss } from "../kernel/Ending.ts"
+import type { Reader } from "../kernel/EngineParts.ts"
+import { type AsyncAttempt, AsyncSnapshot, isAsync } from "./AsyncSnapshot.ts"
+import { expectedAfter, maxExpectedRanges } from "./expectedReads.ts"
+import { type Origin } from "./Fetched.ts"
+import { Fetcher, firstAfter, knownPartOf } from "./Fetcher.ts"
+
+/**
+ * How many pending commits an attempt may wait for because their writes can't be read yet. One more wait counts as a
+ * conflict (`awaitUnreadable`).
+ */
+const maxAwaitedCommits = 8
+
+/** On a store on this host, a prefetch of up to so many ranges leaves them to the reads. */
+const maxNearRanges = 2
+
+export class AsyncReader implements Reader {
+  static readonly is = typeId(this, "AsyncReader")
+  /** Keys that `getUsuallyAbsent` has found absent. */
+  readonly absentKeys = new Set<Key>()
+  readonly fetcher: Fetcher
+  private readonly engine: ContendedEngine
+  private readonly readCache: ReadCache | undefined
+  private readonly groupCommit: GroupCommit
+  readonly speculativeReads: SpeculativeReads
+
+  constructor(engine: ContendedEngine, groupCommit: GroupCommit) {
+    this.fetcher = new Fetcher(engine, groupCommit)
+    this.engine = engine
+    this.readCache = engine.backend.readCache
+    this.groupCommit = groupCommit
+    this.speculativeReads = groupCommit.speculativeReads
+  }
+
+  /** The first request of a retry also fetches all that the `last` attempt has read. */
+  openSnapshot(last: AsyncAttempt | undefined): AsyncSnapshot {
+    const snapshot = new AsyncSnapshot()
+    if (last === undefined) return snapshot
+    snapshot.fetched.expected = expectedAfter(last)
+    snapshot.distrustsCache = last.ending !== undefined && this.distrustsCacheAfter(last.ending)
+    return snapshot
+  }
+
+  private distrustsCacheAfter(ending: Abort): boolean {
+    if (ending._tag === "Restart" || ending._tag === "Refused") return true
+    // The last attempt lost to another process, so the read cache probably has outdated values of the same keys. A store on
+    // this host is an exception, because its cache has caught up by now.
+    return ending.local ? ending._tag === "WrongGuess" : this.engine.backend.capabilities.reach !== "host"
+  }
+
+  closeSnapshot(): void {}
+
+  hasGuessed({ journal, snapshot }: AsyncAttempt, { cause, keys, local }: Loss): boolean {
+    if (cause !== undefined) return false
+    if (snapshot.hasAssumptions || keys.some(({ key }) => this.absentKeys.has(key))) return true
+    // `local` is an estimate. But a commit of this process that has overwritten a read is a conflict for certain.
+    return snapshot.needsCheck && (!local || this.speculativeReads.findOverwritten(journal, snapshot) === undefined)
+  }
+
+  awaitDependencies(attempt: Attempt): Effect.Effect<void, StoreError> {
+    return attempt.snapshot.state === "speculative" && isAsync(attempt)
+      ? this.fetcher.returnToStore(attempt)
+      : Effect.void
+  }
+
+  /** Returns the version at which the store has confirmed an attempt's reads, or `undefined` if one has changed. */
+  check(attempt: Attempt): Effect.Effect<Version | undefined, StoreError> {
+    // The cast is right, because this reader has opened the snapshots of all attempts of its engine.
+    return this.fetcher.check(attempt as AsyncAttempt)
+  }
+
+  /** Checks that what an attempt has read from the cache is still current. If not, aborts the attempt. */
+  checkCached(attempt: AsyncAttempt): Effect.Effect<void, StoreError> {
+    return this.fetcher.checkCached(attempt)
+  }
+
+  /**
+   * Called before each read. Suspends the operation while a request of this attempt is in flight, or while other
+   * transactions are ahead in the queue of its first key.
+   *
+   * The read cache answers best at its own version. If commits of this process have moved the cache past the attempt's
+   * snapshot, this moves the snapshot there, too.
+   */
+  private beginRead(attempt: AsyncAttempt, key: Key): void {
+    const { snapshot } = attempt
+    const { fetch } = snapshot
+    if (fetch?.isSent === true) attempt.suspend(fetch.ended)
+    if (snapshot.state === "empty") {
+      const queued = takeFirstKey(this.engine, attempt.transaction, key)
+      if (queued !== undefined) attempt.suspend(queued)
+      snapshot.firstReadMillis ??= monotonicMillis(this.engine.clock)
+      return
+    }
+    // If the snapshot is newer than the lineage, another process may have committed, and `noticeVersion` then ends the
+    // lineage. Pending writes of an ended lineage are not readable, so this must happen before the caller looks at
+    // them.
+    if (snapshot.version > this.speculativeReads.version) this.groupCommit.noticeVersion(snapshot.version)
+    const { version } = this.speculativeReads
+    if (version > snapshot.version && this.readCache?.version() === version) this.moveToNewest(attempt)
+  }
+
+  // Keys -------------------------------------------------------------------------------------------------------------
+
+  cell(attempt: AsyncAttempt, entry: JournalEntry): void {
+    const { key } = entry
+    this.beginRead(attempt, key)
+    const { speculativeReads } = this
+    const written = speculativeReads.unacknowledged.get(key)
+    const unreadable =
+      speculativeReads.unacknowledged.deletesRangeWith(key) ??
+      (written === undefined || speculativeReads.isReadable(written.pending)
+        ? openObstacleOf(written)
+        : written.pending)
+    const isSpeculative = attempt.snapshot.state === "speculative"
+    const shouldSpeculate =
+      isSpeculative || (unreadable === undefined && (written !== undefined || this.startsWithRows(attempt, key)))
+    if (shouldSpeculate && this.speculate(attempt)) {
+      if (unreadable !== undefined) this.awaitUnreadable(attempt, unreadable, rangeOf(key))
+      entry.base = written?.isKnown === true ? written.cell : this.speculativeCell(attempt, key)
+      entry.dependsOn = written?.pending.asDependency()
+      // The cell is a counter, and its value is the sum of all pending additions. `dependsOn` names only the last of
+      // them, so a failure of an earlier addition would go unnoticed. Recording the key as a range makes the store
+      // check every writer of the key.
+      if (written?.delta !== undefined) {
+        const entries = entry.base === undefined ? [] : [{ key, cell: entry.base }]
+        attempt.journal.addRange({ ...rangeOf(key), entries })
+      }
+    } else {
+      const writer = unreadable ?? written?.pending
+      const stored = isSpeculative ? "unknown" : this.storedCell(attempt, key, writer !== undefined)
+      if (stored === "unknown") this.fetcher.fetch(attempt, { keys: [key], ranges: [] }, writer)
+      entry.base = stored
+      entry.dependsOn = undefined
+    }
+    entry.known = true
+  }
+
+  /**
+   * Returns the stored cell of a key at the snapshot's version, from what the attempt has fetched or from the read
+   * cache. Returns `"unknown"` if the store must be asked. `isWritten` says that a pending commit overwrites the key.
+   */
+  private storedCell(attempt: AsyncAttempt, key: Key, isWritten: boolean): Cell | undefined | "unknown" {
+    const fetched = attempt.snapshot.fetchedIfAny?.cells.get(key)
+    if (fetched !== undefined && this.useFetched(attempt, rangeOf(key), fetched.origin, isWritten)) return fetched.cell
+    if (isWritten) return "unknown"
+    const version = this.cacheVersion(attempt)
+    const confirmations = this.readCache?.confirmations?.()
+    const cached = this.cachedCell(attempt, key, version)
+    if (cached !== "unknown") this.useCache(attempt, version, confirmations)
+    return cached
+  }
+
+  private speculativeCell(attempt: AsyncAttempt, key: Key): Cell | undefined {
+    const { rows, unacknowledged } = this.speculativeReads
+    if (unacknowledged.get(key) === undefined) {
+      const cached = this.cachedCell(attempt, key, this.cacheVersion(attempt))
+      if (cached !== "unknown") return cached
+    }
+    if (!this.hasRow(attempt, key)) this.awaitRows(attempt, key, rangeOf(key))
+    return rows.get(key)?.cell
+  }
+
+  /**
+   * Whether the rows that all speculative attempts share have a key. If they lack the key, first tries to add it from
+   * what this attempt has fetched, or from the read cache.
+   */
+  private hasRow(attempt: AsyncAttempt, key: Key): boolean {
+    const { speculativeReads } = this
+    const { rows } = speculativeReads
+    if (rows.has(key)) return true
+    const { fetched, version } = attempt.snapshot
+    const since = (fetched.overflows ??= rows.overflows)
+    const own = fetched.cells.get(key)
+    if (own !== undefined) {
+      speculativeReads.addCell(key, own.cell, this.newestVersionOf(rangeOf(key), own.origin), since)
+      if (rows.has(key)) return true
+    }
+    const cached = this.cachedCell(attempt, key, this.cacheVersion(attempt))
+    if (cached !== "unknown") speculativeReads.addCell(key, cached, version, since)
+    return rows.has(key)
+  }
+
+  awaitVersion(attempt: AsyncAttempt, entry: JournalEntry): void {
+    const dependency = dependencyOf(entry)
+    if (dependency === undefined) return
+    if (!dependency.isResolved) this.awaitUnreadable(attempt, dependency, rangeOf(entry.key))
+    if (dependency.status === "failed") attempt.abandon(overwrittenBy(entry))
+  }
+
+  // Ranges -----------------------------------------------------------------------------------------------------------
+
+  range(attempt: AsyncAttempt, range: Range): ReadonlyArray<Entry> {
+    this.beginRead(attempt, range.reverse === true ? range.end : range.start)
+    const asked = (attempt.snapshot.rangesAsked ??= [])
+    if (asked.length < maxExpectedRanges) asked.push(range)
+    const { speculativeReads } = this
+    const isSpeculative = attempt.snapshot.state === "speculative"
+    let isWritten = false
+    if (!isSpeculative && !this.startsWithRows(attempt, range)) {
+      const found = this.storedRange(attempt, range, false)
+      if (found === "written") isWritten = true
+      else if (found !== undefined) return found
+      else if (speculativeReads.unacknowledged.writes(range.start, range.end)) isWritten = true
+      else this.fetcher.fetch(attempt, { keys: [], ranges: [range] })
+    }
+    if (!this.speculate(attempt)) {
+      const found = isSpeculative ? undefined : this.storedRange(attempt, range, true)
+      if (typeof found === "object") return found
+      const writer = isWritten ? this.groupCommit.openUpTo(Number.POSITIVE_INFINITY) : undefined
+      this.fetcher.fetch(attempt, { keys: [], ranges: [range] }, writer)
+    }
+    const found = this.rowsOf(attempt, range) ?? this.awaitRows(attempt, undefined, range)
+    const { end, start } = readPartOf(range, found)
+    const appender = speculativeReads.unacknowledged.writesUnknownKeys(start, end, speculativeReads.version)
+    if (appender !== undefined) this.awaitUnreadable(attempt, appender, { start, end })
+    return found
+  }
+
+  /**
+   * Returns the stored entries of a range at the snapshot's version, or `undefined` if they are not in memory.
+   *
+   * Returns `"written"` if a pending commit writes in the part that is read, so that the caller tries a speculative
+   * read. If no speculative read is possible, the caller passes `cantSpeculate`. This method then returns the entries
+   * of an earlier fetch, provided that `useFetched` allows them.
+   */
+  private storedRange(
+    attempt: AsyncAttempt,
+    range: Range,
+    cantSpeculate: boolean
+  ): ReadonlyArray<Entry> | "written" | undefined {
+    const fetched = attempt.snapshot.fetchedIfAny?.ranges.get(rangeName(range))
+    if (fetched !== undefined) {
+      const part = readPartOf(range, fetched.entries)
+      const isWritten = this.speculativeReads.isWritten(part.start, part.end)
+      if (isWritten && !cantSpeculate) return "written"
+      if (this.useFetched(attempt, part, fetched.origin, isWritten)) return fetched.entries
+    }
+    const version = this.cacheVersion(attempt)
+    const confirmations = this.readCache?.confirmations?.()
+    const cached = this.cachedRange(attempt, range, version)
+    if (cached === undefined) return undefined
+    const { end, start } = readPartOf(range, cached)
+    if (this.speculativeReads.isWritten(start, end)) return "written"
+    this.useCache(attempt, version, confirmations)
+    return cached
+  }
+
+  /**
+   * Returns a range from the rows that all speculative attempts share. Fills their gaps from what this attempt has
+   * fetched, and from the read cache. Returns `undefined` if a gap remains.
+   */
+  private rowsOf(attempt: AsyncAttempt, range: Range): ReadonlyArray<Entry> | undefined {
+    const { speculativeReads } = this
+    const { rows } = speculativeReads
+    let found = rows.range(range)
+    if (found !== undefined) return found
+    const { fetched, version } = attempt.snapshot
+    const since = (fetched.overflows ??= rows.overflows)
+    const own = fetched.ranges.get(rangeName(range))
+    if (own !== undefined) {
+      const part = readPartOf(range, own.entries)
+      speculativeReads.addRows(part, own.entries, this.newestVersionOf(part, own.origin), since)
+    }
+    const cacheVersion = this.cacheVersion(attempt)
+    while ((found = rows.range(range)) === undefined) {
+      const missing = this.fetcher.missingPart(range)
+      if (speculativeReads.findUnreadable(missing.start, missing.end) !== undefined) return undefined
+      const cached = this.cachedRange(attempt, missing, cacheVersion)
+      if (cached === undefined) return undefined
+      const after = firstAfter(missing, this.engine.user)
+      const next = this.cachedRange(attempt, after, cacheVersion)
+      const part = next === undefined ? readPartOf(missing, cached) : knownPartOf(missing, cached, after, next)
+      speculativeReads.addRows(part, cached, version, since)
+    }
+    return found
+  }
+
+  // Fetched and cached data ------------------------------------------------------------------------------------------
+
+  /**
+   * Whether the attempt may use data that it has fetched earlier. A commit of this process may have overwritten the
+   * data since the fetch. An attempt that reads such data and then writes ends in a conflict, so the data is usually
+   * refused. The exception is data that an operation has waited for, while the snapshot is still at the version of that
+   * fetch (`Origin.wasAwaited`).
+   */
+  private useFetched({ snapshot }: AsyncAttempt, range: Range, origin: Origin, isWritten: boolean): boolean {
+    const { position, version, wasAwaited } = origin
+    const isSafe = version === snapshot.version && (wasAwaited || (!isWritten && this.engine.lastVersion <= version))
+    if (!isSafe && this.speculativeReads.mayHaveChanged(range, version, position)) return false
+    snapshot.include(origin)
+    return true
+  }
+
+  /**
+   * Returns the newest version at which a fetched range is known to be valid. That is the lineage's version if no
+   * commit of this process has touched the range since the fetch, and else the version of the fetch. The caller has
+   * moved the snapshot to the newest speculative state.
+   */
+  private newestVersionOf(range: Range, { position, version }: Origin): Version {
+    const { speculativeReads } = this
+    const isSame = version === speculativeReads.version || !speculativeReads.mayHaveChanged(range, version, position)
+    return isSame ? speculativeReads.version : version
+  }
+
+  /**
+   * Returns the version of the read cache, or -1 if the attempt must not use the cache: there is none, it is too old,
+   * or the attempt is a retry that must ask the store first.
+   */
+  private cacheVersion({ snapshot }: AsyncAttempt): Version {
+    if (this.readCache === undefined || (snapshot.distrustsCache && snapshot.state === "empty")) return -1
+    const version = this.readCache.version()
+    return version < this.engine.changedVersion || version < snapshot.version ? -1 : version
+  }
+
+  /**
+   * Returns a cell from the read cache, whose version is `version`. The cache may be newer than the snapshot. A cached
+   * cell is still right for the snapshot if it was last written at or before the snapshot's version.
+   */
+  private cachedCell({ snapshot }: AsyncAttempt, key: Key, version: Version): Cell | undefined | "unknown" {
+    if (version < 0) return "unknown"
+    const cell = this.readCache!.cell(key)
+    if (snapshot.state === "empty" || version === snapshot.version) return cell
+    const isOlder = typeof cell === "object" && cell.version <= snapshot.version
+    return isOlder && epochOf(version) === epochOf(snapshot.version) ? cell : "unknown"
+  }
+
+  private cachedRange({ snapshot }: AsyncAttempt, range: Range, version: Version): ReadonlyArray<Entry> | undefined {
+    const isUsable = version >= 0 && (snapshot.state === "empty" || version === snapshot.version)
+    return isUsable ? this.readCache!.range(range) : undefined
+  }
+
+  /**
+   * Called after the attempt has read from the read cache. The attempt's first read fixes the snapshot at the cache's
+   * version.
+   *
+   * `confirmations` is the cache's count before this read. If the count has risen, the cache has asked the store and
+   * found its version current. The snapshot then needs no further check.
+   */
+  private useCache(attempt: AsyncAttempt, version: Version, confirmations: number | undefined): void {
+    const { snapshot } = attempt
+    if (snapshot.state === "empty") {
+      snapshot.advance(version, this.speculativeReads.position)
+      this.groupCommit.noticeVersion(version)
+      this.restartInNewEpoch(attempt)
+    }
+    if (version === snapshot.version && this.readCache!.confirmations?.() !== confirmations) snapshot.confirm()
+  }
+
+  private restartInNewEpoch(attempt: AsyncAttempt): void {
+    this.fetcher.leaveOldEpoch(attempt, attempt.version)
+    if (attempt.ending !== undefined) attempt.abandon(attempt.ending)
+  }
+
+  // Speculative reads ------------------------------------------------------------------------------------------------
+
+  /**
+   * Whether a retry can make its first read from the speculative rows. Other transactions may be queued for its keys,
+   * and a fetch would make all of them wait for a round trip.
+   */
+  private startsWithRows(attempt: AsyncAttempt, first: Key | Range): boolean {
+    if (attempt.snapshot.state !== "empty" || attempt.transaction.number === 1 || attempt.snapshot.distrustsCache)
+      return false
+    const { rows } = this.speculativeReads
+    return typeof first === "string" ? rows.has(first) : rows.range(first) !== undefined
+  }
+
+  /**
+   * Moves the snapshot forward over the commits of this process, and abandons the attempt if one of them overwrites a
+   * read. Returns `false` if the snapshot can't move, usually because another process has committed in between.
+   */
+  private moveToNewest(attempt: AsyncAttempt): boolean {
+    const reached = this.speculativeReads.moveToNewest(attempt)
+    if (typeof reached === "object") attempt.abandon(overwrittenBy(reached))
+    return reached === "moved"
+  }
+
+  /** Moves the snapshot to the newest speculative state. Returns `false` if the attempt must ask the store instead. */
+  private speculate(attempt: AsyncAttempt): boolean {
+    const { groupCommit, speculativeReads } = this
+    // A read has shown the attempt a version beyond the lineage. That may be the version of a commit of this process
+    // whose reply is still on its way. The outcome of that commit will tell.
+    const unanswered = groupCommit.mayHaveMade(attempt.version)
+    if (unanswered !== undefined) this.awaitOutcome(attempt, unanswered)
+    if (!this.moveToNewest(attempt)) return false
+    attempt.snapshot.speculate(speculativeReads.lineage)
+    this.restartInNewEpoch(attempt)
+    return true
+  }
+
+  /**
+   * Suspends the operation until the speculative rows may have a range. Waits for a pending commit that hides the rows,
+   * or joins a request that loads them, or sends a request. `key` is set if the range is a single key.
+   */
+  private awaitRows(attempt: AsyncAttempt, key: Key | undefined, range: Range): never {
+    const missing = this.fetcher.missingPart(range)
+    const unreadable = this.speculativeReads.findUnreadable(missing.start, missing.end)
+    if (unreadable !== undefined) this.awaitUnreadable(attempt, unreadable, missing)
+    const loading = this.fetcher.requestFor(missing)
+    if (loading !== undefined) attempt.suspend(loading.ended)
+    this.fetcher.fetch(attempt, key === undefined ? { keys: [], ranges: [range] } : { keys: [key], ranges: [] })
+  }
+
+  /**
+   * Suspends the operation until a pending commit has an outcome, because only the store can tell what that commit
+   * writes in a range, or at which version.
+   *
+   * Beside a busy writer, the next such commit is pending by then, and the reader could wait for ever. So too many
+   * waits count as a conflict. Conflicts earn the reader priority, and priority stops the writers.
+   */
+  private awaitUnreadable(attempt: AsyncAttempt, pending: PendingCommit, { end, start }: Range): never {
+    const awaited = (attempt.snapshot.awaitedCommits ??= new Set()).add(pending.position)
+    if (awaited.size > maxAwaitedCommits && attempt.transaction.contender?.isPrioritized !== true)
+      attempt.abandon(overwrittenBy({ start, end }))
+    this.awaitOutcome(attempt, pending)
+  }
+
+  private awaitOutcome(attempt: AsyncAttempt, pending: PendingCommit): never {
+    attempt.suspend(this.groupCommit.awaitOutcome(pending))
+  }
+
+  // Prefetching ------------------------------------------------------------------------------------------------------
+
+  /**
+   * Like `prefetch`, before the only operation of a transaction has run. Leaves to the operation what may need no call:
+   * a key that a pending commit writes, and all reads of a store on this host.
+   */
+  fetchFirst<A>(
+    attempt: AsyncAttempt,
+    reads: Reads,
+    next: () => Effect.Effect<A, StoreError>
+  ): Effect.Effect<A, StoreError> {
+    const { keys, ranges } = reads
+    const first = keys[0] ?? ranges[0]?.start
+    if (first === undefined || this.engine.backend.capabilities.reach === "host") return next()
+    const { unacknowledged } = this.speculativeReads
+    if (keys.some((key) => (unacknowledged.get(key) ?? unacknowledged.deletesRangeWith(key)) !== undefined))
+      return next()
+    const queued = takeFirstKey(this.engine, attempt.transaction, first)
+    if (queued !== undefined) return Effect.flatMap(queued, next)
+    const version = this.cacheVersion(attempt)
+    const isCached =
+      keys.every((key) => this.cachedCell(attempt, key, version) !== "unknown") &&
+      ranges.every((range) => this.cachedRange(attempt, range, version) !== undefined)
+    return isCached ? next() : this.fetcher.readFirst(attempt, reads, next)
+  }
+
+  /** Fetches in one round trip those of the keys and ranges that are not in memory yet. */
+  prefetch(attempt: AsyncAttempt, keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>): void {
+    const { journal, snapshot } = attempt
+    const { unacknowledged } = this.speculativeReads
+    const unread = keys.filter((key) => journal.find(key)?.known !== true && unacknowledged.get(key)?.isKnown !== true)
+    const first = unread[0] ?? ranges[0]?.start
+    if (first === undefined) return
+    this.beginRead(attempt, first)
+    const missing =
+      snapshot.state === "speculative" && this.speculate(attempt)
+        ? this.missingRows(attempt, unread, ranges)
+        : this.missingStored(attempt, unread, ranges)
+    if (missing.keys.length + missing.ranges.length === 0) return
+    // If this is the attempt's first read, it also asks for what the read cache has. All its data then comes from the
+    // store, so a transaction that only reads needs no second round trip to check cached values.
+    this.fetcher.fetch(attempt, snapshot.state === "empty" ? { keys: unread, ranges } : missing)
+  }
+
+  private missingStored(attempt: AsyncAttempt, keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>): Reads {
+    const { rows, unacknowledged } = this.speculativeReads
+    // A speculative attempt gets here only if its lineage has ended. The data in memory may not match its snapshot
+    // then, so everything is missing.
+    if (attempt.snapshot.state === "speculative") return { keys, ranges }
+    const fetched = attempt.snapshot.fetchedIfAny
+    const version = this.cacheVersion(attempt)
+    // The cache of a file reads a range from the file, and keeps no result. Asking it here would read the range twice.
+    // If it fails later, the operation runs again, which is cheap for a few ranges.
+    const isNear = version >= 0 && this.engine.backend.capabilities.reach === "host" && ranges.length <= maxNearRanges
+    const isKnown = (range: Range) =>
+      isNear ||
+      fetched?.ranges.has(rangeName(range)) === true ||
+      (unacknowledged.writes(range.start, range.end) && rows.range(range) !== undefined) ||
+      this.cachedRange(attempt, range, version) !== undefined
+    return {
+      keys: keys.filter(
+        (key) => fetched?.cells.has(key) !== true && this.cachedCell(attempt, key, version) === "unknown"
+      ),
+      ranges: ranges.filter((range) => !isKnown(range))
+    }
+  }
+
+  /**
+   * Returns the keys and ranges that the speculative rows lack. Leaves out those that a pending commit makes
+   * unreadable: fetching them would not help, because their read must wait for that commit.
+   */
+  private missingRows(attempt: AsyncAttempt, keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>): Reads {
+    const version = this.cacheVersion(attempt)
+    const isLoadable = ({ end, start }: Range) => this.speculativeReads.findUnreadable(start, end) === undefined
+    return {
+      keys: keys.filter(
+        (key) =>
+          this.cachedCell(attempt, key, version) === "unknown" && !this.hasRow(attempt, key) && isLoadable(rangeOf(key))
+      ),
+      ranges: ranges.filter(
+        (range) => this.rowsOf(attempt, range) === undefined && isLoadable(this.fetcher.missingPart(range))
+      )
+    }
+  }
+}

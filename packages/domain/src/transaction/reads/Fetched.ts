@@ -1,0 +1,110 @@
+/** What an attempt has fetched from the store, and what it expects to read but doesn't have. */
+import { rangeName } from "../../backend/rangeName.ts"
+import type { Cell, Entry, Range, ReadReply } from "../../core/commits/Commit.ts"
+import { concat, noReads, readPartOf, type Reads } from "../../core/commits/Reads.ts"
+import { type Channel, channelsOfReads } from "../../core/keys/Channels.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import type { ReadPoint } from "../kernel/Snapshot.ts"
+
+/** How data was fetched. */
+export interface Origin extends ReadPoint {
+  /**
+   * Whether an operation has waited for this data, which was not just fetched ahead. The operation then uses the data
+   * even if a commit of this process has overwritten it meanwhile. Otherwise a reader beside a busy writer might fetch
+   * for ever.
+   */
+  readonly wasAwaited: boolean
+}
+
+export interface FetchedCell {
+  readonly cell: Cell | undefined
+  readonly origin: Origin
+}
+
+export interface FetchedRange {
+  readonly range: Range
+  readonly entries: ReadonlyArray<Entry>
+  readonly origin: Origin
+}
+
+export class Fetched {
+  readonly cells = new Map<Key, FetchedCell>()
+  /** The fetched ranges, each under its `rangeName`. */
+  readonly ranges = new Map<string, FetchedRange>()
+  /**
+   * What the attempt will probably read: the reads of earlier attempts, and fetched data that a move of the snapshot
+   * has invalidated. The next request fetches these, too.
+   */
+  expected: Reads = noReads
+  /**
+   * The value of `KnownRows.overflows` when the attempt first lacked a speculative row. `KnownRows.addRead` compares
+   * it, to notice that the attempt needs more rows than the cache holds.
+   */
+  overflows: number | undefined = undefined
+  #channels: Set<Channel> | undefined = undefined
+
+  /**
+   * Keeps the part of a reply that answers some keys and ranges. That part begins at the indexes `firstCell` and
+   * `firstRange` of the reply.
+   */
+  add({ keys, ranges }: Reads, reply: ReadReply, firstCell: number, firstRange: number, origin: Origin): void {
+    if (this.#channels !== undefined) for (const each of channelsOfReads({ keys, ranges })) this.#channels.add(each)
+    for (let i = 0; i < keys.length; i++) this.cells.set(keys[i]!, { cell: reply.cells[firstCell + i], origin })
+    for (let i = 0; i < ranges.length; i++) {
+      const range = ranges[i]!
+      this.ranges.set(rangeName(range), { range, entries: reply.ranges[firstRange + i]!, origin })
+    }
+  }
+
+  /** All keys and ranges that were fetched or are expected. */
+  get all(): Reads {
+    const { keys, ranges } = this.expected
+    return {
+      keys: [...this.cells.keys(), ...keys],
+      ranges: [...Array.from(this.ranges.values(), ({ range }) => range), ...ranges]
+    }
+  }
+
+  /** Channels that together have all that was fetched. As in `Journal.readChannels`, only the first use looks at all. */
+  get channels(): ReadonlySet<Channel> {
+    return (this.#channels ??= channelsOfReads(this.all))
+  }
+
+  /** Returns the fetched keys and ranges that contain one of the `changed` keys. */
+  among(changed: ReadonlyArray<Key>): Reads {
+    const ranges: Array<Range> = []
+    for (const { entries, range } of changed.length === 0 ? [] : this.ranges.values()) {
+      const { end, start } = readPartOf(range, entries)
+      if (changed.some((key) => start <= key && key < end)) ranges.push(range)
+    }
+    return { keys: changed.filter((key) => this.cells.has(key)), ranges }
+  }
+
+  /**
+   * Drops the fetched data that contains a `changed` key, or all data if the keys are not known. What is dropped
+   * becomes `expected`, so the next request fetches it again.
+   */
+  invalidate(changed: ReadonlyArray<Key> | undefined): void {
+    if (this.cells.size + this.ranges.size === 0) return
+    if (changed === undefined) {
+      this.expected = this.all
+      this.cells.clear()
+      this.ranges.clear()
+      return
+    }
+    const dropped = this.among(changed)
+    for (const key of dropped.keys) this.cells.delete(key)
+    for (const range of dropped.ranges) this.ranges.delete(rangeName(range))
+    this.expected = concat(this.expected, dropped)
+  }
+}
+
+/** Returns each key and range once, and none that is in `known`. */
+export const distinct = ({ keys, ranges }: Reads, known: Reads = noReads): Reads => {
+  const keySet = new Set(keys)
+  for (const key of known.keys) keySet.delete(key)
+  if (ranges.length === 0) return { keys: [...keySet], ranges }
+  const byName = new Map(ranges.map((range) => [rangeName(range), range]))
+  for (const range of known.ranges) byName.delete(rangeName(range))
+  return { keys: [...keySet], ranges: [...byName.values()] }
+}

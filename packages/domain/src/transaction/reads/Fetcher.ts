@@ -1,0 +1,521 @@
+/**
+ * Sends the reads of attempts to the store, and moves their snapshots by the replies.
+ *
+ * An attempt has one request at a time. The request has all reads that the attempt's fibers ask for in one turn of the
+ * scheduler, and those that the attempt is expected to make.
+ *
+ * A reply may move the snapshot, which is right only for the read set that the request was made for. So the attempt
+ * reads nothing new while its request is in flight.
+ */
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type { ReadReply, ReadRequest } from "../../backend/Backend.ts"
+import { rangeName } from "../../backend/rangeName.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { monotonicMillis } from "../../backend/time/StoreClock.ts"
+import type { Range, RecentKeys } from "../../core/commits/Commit.ts"
+import type { Journal, JournalEntry, RangeRead } from "../../core/commits/Journal.ts"
+import { concat, noReads, rangeOf, readPartOf, type Reads, sizeOf } from "../../core/commits/Reads.ts"
+import { isSame, isSameCell, readsAmong } from "../../core/commits/sameReads.ts"
+import type { Version } from "../../core/commits/Version.ts"
+import { type Channel, channelsOfReads } from "../../core/keys/Channels.ts"
+import { type Key, prefixEnd } from "../../core/keys/Key.ts"
+import { typeBytes } from "../../core/keys/KeyCodec.ts"
+import type { StoreClient } from "../client/StoreClient.ts"
+import type { GroupCommit } from "../commits/GroupCommit.ts"
+import { dependencyOf, isBatchRefused, overwrittenBy, type PendingCommit } from "../commits/PendingCommit.ts"
+import { lastKey, type SpeculativeReads } from "../commits/SpeculativeReads.ts"
+import { type ChangedReads, conflictOn } from "../kernel/Ending.ts"
+import type { AsyncAttempt } from "./AsyncSnapshot.ts"
+import { Fetch } from "./Fetch.ts"
+import { distinct } from "./Fetched.ts"
+
+/** A request takes the reads of further fibers until it has so many keys and ranges. */
+const maxGatheredReads = 10_000
+
+export class Fetcher {
+  private readonly engine: StoreClient
+  private readonly groupCommit: GroupCommit
+  private readonly speculativeReads: SpeculativeReads
+  /** Requests for speculative rows, by `loadName`. All attempts that miss the same rows wait for one request. */
+  private readonly loading = new Map<string, Fetch>()
+  /**
+   * The store may refuse a shared request because of one read: a corrupted cell, or too large a reply. Only the
+   * operation that made this read should fail. So after each refusal, the attempt's requests hold half as many
+   * operations. This map has that limit for each such attempt.
+   */
+  private readonly maxOperations = new WeakMap<AsyncAttempt, number>()
+
+  constructor(engine: StoreClient, groupCommit: GroupCommit) {
+    this.engine = engine
+    this.groupCommit = groupCommit
+    this.speculativeReads = groupCommit.speculativeReads
+  }
+
+  // Gathering --------------------------------------------------------------------------------------------------------
+
+  /**
+   * Adds reads to the attempt's request, and suspends the running operation until the store has answered. If the
+   * pending commit `behind` is given, the request is sent only after its outcome.
+   */
+  fetch(attempt: AsyncAttempt, wanted: Reads, behind?: PendingCommit): never {
+    let own: Fetch | undefined
+    const joined = Effect.suspend(() => {
+      const open = attempt.snapshot.fetch
+      if (open === undefined) {
+        own = attempt.snapshot.fetch = new Fetch()
+        own.add(wanted, behind)
+        return this.gatherThenSend(attempt, own)
+      }
+      const hasCapacity =
+        sizeOf(open) < maxGatheredReads && open.operations < (this.maxOperations.get(attempt) ?? Infinity)
+      if (!open.isSent && hasCapacity) open.add(wanted, behind)
+      return open.ended
+    })
+    attempt.suspend(Effect.onExitPrimitive(joined, (exit) => void (own !== undefined && this.end(attempt, own, exit))))
+  }
+
+  /** Returns the request in flight that loads these speculative rows, for any attempt. */
+  requestFor(missing: Range): Fetch | undefined {
+    return this.loading.size === 0 ? undefined : this.loading.get(loadName(missing))
+  }
+
+  private gatherThenSend(attempt: AsyncAttempt, fetch: Fetch): Effect.Effect<void, StoreError> {
+    // Usually the request waits a turn, so that other fibers of the attempt can add their reads. A transaction of one
+    // operation has no other fibers. A store on this host answers at once, and the wait would only let other
+    // transactions run in between and cause conflicts.
+    if (attempt.transaction.isOneOperation || this.engine.backend.capabilities.reach === "host")
+      return this.send(attempt, fetch)
+    const { operations } = fetch
+    return Effect.flatMap(Effect.yieldNow, () =>
+      fetch.operations > operations ? this.gatherThenSend(attempt, fetch) : this.send(attempt, fetch)
+    )
+  }
+
+  private send(attempt: AsyncAttempt, fetch: Fetch): Effect.Effect<void, StoreError> {
+    fetch.isSent = true
+    const { behind } = fetch
+    if (behind?.isResolved === false)
+      return Effect.flatMap(this.groupCommit.awaitOutcome(behind), () => this.send(attempt, fetch))
+    if (attempt.ending !== undefined || !attempt.active) return Effect.void
+    const isOwnReadsOnly = fetch.operations === 1 && this.maxOperations.has(attempt)
+    return Effect.catch(this.read(attempt, fetch), (error) => {
+      const { cells, expected, ranges } = attempt.snapshot.fetched
+      const isShared = fetch.operations > 1 || sizeOf(expected) + cells.size + ranges.size > 0
+      if (!isBatchRefused(error) || isOwnReadsOnly || !isShared) return Effect.fail(error)
+      this.maxOperations.set(attempt, Math.ceil(fetch.operations / 2))
+      return Effect.void
+    })
+  }
+
+  private end(attempt: AsyncAttempt, fetch: Fetch, exit: Exit.Exit<void, StoreError>): void {
+    attempt.snapshot.fetch = undefined
+    for (const name of fetch.loads) if (this.loading.get(name) === fetch) this.loading.delete(name)
+    // The fiber that sent the request may have been interrupted, or the store may have refused its read. That must not
+    // fail the other fibers. They run their operations again, and one of them sends the next request.
+    const error = Exit.findErrorOption(exit)
+    const isInterrupted = Exit.hasInterrupts(exit)
+    fetch.exit = isInterrupted || (error._tag === "Some" && isBatchRefused(error.value)) ? Exit.void : exit
+    // A race interrupts its losing branches one after the other, and the sender may be the first of them. If the next
+    // loser resumed at once, it could finish and merge its writes. So after an interruption the others yield first.
+    for (const resume of fetch.waiters) resume(isInterrupted ? Effect.yieldNow : fetch.exit)
+  }
+
+  // Reading ----------------------------------------------------------------------------------------------------------
+
+  private request({ transaction }: AsyncAttempt, request: ReadRequest): Effect.Effect<ReadReply, StoreError> {
+    transaction.roundTrips++
+    // Others wait for a transaction with priority, so its reads must not wait.
+    const isContended = transaction.contender?.isContended === true && !transaction.contender.isPrioritized
+    return this.engine.backend.read(isContended ? { ...request, isContended } : request)
+  }
+
+  /** Fixes an empty snapshot by these reads, and keeps their data. The attempt must have only one fiber. */
+  readFirst<A>(
+    attempt: AsyncAttempt,
+    reads: Reads,
+    next: () => Effect.Effect<A, StoreError>
+  ): Effect.Effect<A, StoreError> {
+    const { keys, ranges } = reads
+    const position = this.groupCommit.settledPosition
+    const lastQueued = this.speculativeReads.position
+    attempt.snapshot.firstReadMillis = monotonicMillis(this.engine.clock)
+    return Effect.flatMap(this.request(attempt, reads), (reply) => {
+      this.groupCommit.noticeVersion(reply.version)
+      attempt.snapshot.moveToStored(reply.version, position)
+      this.leaveOldEpoch(attempt, reply.version)
+      // A commit that was queued meanwhile may write these keys. An operation that missed it and wrote would conflict.
+      if (this.speculativeReads.position !== lastQueued) {
+        this.keep(attempt, reads, noReads, reply, noReads, position)
+        return next()
+      }
+      for (let i = 0; i < keys.length; i++) attempt.journal.addRead(keys[i]!, reply.cells[i])
+      if (ranges.length > 0) this.keep(attempt, { keys: [], ranges }, noReads, reply, noReads, position)
+      return next()
+    })
+  }
+
+  private read(attempt: AsyncAttempt, fetch: Fetch): Effect.Effect<void, StoreError> {
+    const { snapshot, transaction } = attempt
+    const isFar = this.engine.backend.capabilities.reach !== "host"
+    // This first attempt needs a second round trip, and may need many more. All transactions in the queue of its key
+    // would wait for them, so the attempt releases its keys. A retry keeps them, because it fetches all its reads at
+    // once.
+    if (isFar && snapshot.state !== "empty" && transaction.number === 1) transaction.contender?.releaseKeys()
+    const wanted = fetch.operations > 1 ? distinct(fetch) : { keys: fetch.keys, ranges: fetch.ranges }
+    // Moves the snapshot over the commits of this process first, so that the request doesn't fetch data that they have
+    // overwritten.
+    const reached = snapshot.state === "empty" ? "moved" : this.speculativeReads.moveToNewest(attempt)
+    if (typeof reached === "object") {
+      // A commit of this process has overwritten a read, so this attempt can't commit. On a distant store the attempt
+      // still goes on at its old version. The retry then knows all reads, and fetches them in one round trip.
+      if (isFar && snapshot.state !== "speculative" && fetch.behind === undefined)
+        return this.readAtSnapshot(attempt, wanted, this.speculativeReads.positionAt(snapshot.version))
+      snapshot.fetched.expected = concat(snapshot.fetched.expected, wanted)
+      attempt.abort(overwrittenBy(reached))
+      return Effect.void
+    }
+    if (snapshot.state === "speculative")
+      return reached === "moved" ? this.loadRows(attempt, fetch, wanted) : this.returnToStore(attempt, wanted)
+    return reached === "impossible" && (fetch.behind !== undefined || this.isOverwritten(attempt, wanted))
+      ? Effect.asVoid(this.check(attempt, wanted))
+      : this.readAtSnapshot(attempt, wanted)
+  }
+
+  /**
+   * Whether the attempt has writes, and this process has changed some of the wanted data since the snapshot. Reading
+   * that data at the snapshot would end in a conflict.
+   */
+  private isOverwritten({ journal, snapshot: { position, version } }: AsyncAttempt, { keys, ranges }: Reads): boolean {
+    if (!journal.hasWrites || this.engine.lastVersion <= version) return false
+    const hasChanged = (range: Range) => this.speculativeReads.mayHaveChanged(range, version, position)
+    return keys.some((key) => hasChanged(rangeOf(key))) || ranges.some(hasChanged)
+  }
+
+  /**
+   * Returns what to fetch ahead: the `expected` reads that the attempt has not made yet, and that are not `wanted`
+   * anyway.
+   */
+  private ahead(attempt: AsyncAttempt, expected: Reads, wanted: Reads): Reads {
+    if (sizeOf(expected) === 0 || this.maxOperations.has(attempt)) return noReads
+    return distinct(unread(attempt.journal, expected), wanted)
+  }
+
+  /**
+   * Fetches `wanted` and the expected reads at the snapshot's version. If the snapshot is empty, the reply fixes it.
+   *
+   * `position` is that of the last commit of this process that the reply includes. By default these are all commits
+   * with an outcome. An attempt that stays at an old snapshot passes the position of that snapshot. The commit that has
+   * overwritten its read may still fail, and the snapshot must then be compared with all commits since.
+   */
+  private readAtSnapshot(
+    attempt: AsyncAttempt,
+    wanted: Reads,
+    position = this.groupCommit.settledPosition
+  ): Effect.Effect<void, StoreError> {
+    const { snapshot } = attempt
+    const { fetched, version } = snapshot
+    const ahead = this.ahead(attempt, fetched.expected, wanted)
+    const { keys, ranges } = concat(wanted, ahead)
+    const at = snapshot.state === "empty" ? undefined : version
+    return Effect.flatMap(this.request(attempt, { keys, ranges, at }), (reply) => {
+      this.groupCommit.noticeVersion(reply.version)
+      // The body has ended while this fiber waited, so the reply is of no use.
+      if (!attempt.active || snapshot.version !== version) return Effect.void
+      const changed =
+        at === undefined || reply.version === at ? [] : this.changedSince(attempt, { keys, ranges }, reply)
+      if (changed === "unknown") return Effect.asVoid(this.check(attempt, wanted))
+      fetched.expected = noReads
+      if (at === undefined) snapshot.moveToStored(reply.version, position)
+      else if (reply.version !== at) this.followChanges(attempt, { keys, ranges }, reply, changed, position)
+      this.leaveOldEpoch(attempt, reply.version)
+      this.keep(attempt, wanted, ahead, reply, noReads, position)
+      return Effect.void
+    })
+  }
+
+  /**
+   * Returns the keys that have changed between the snapshot and a newer reply. A read cache may know only some channels.
+   * That is enough if they have all that the attempt has read or fetched.
+   */
+  private changedSince(attempt: AsyncAttempt, request: Reads, reply: ReadReply): ReadonlyArray<Key> | "unknown" {
+    if (typeof reply.changed === "object") return reply.changed
+    const { fetched, version } = attempt.snapshot
+    const channels = new Set([...attempt.journal.readChannels(), ...fetched.channels, ...channelsOfReads(request)])
+    const commits = this.recentKeys(version, reply.version, [...channels])
+    return commits.length === 0 ? "unknown" : [...new Set(commits.flat())]
+  }
+
+  private recentKeys(from: Version, to: Version, channels: ReadonlyArray<Channel>): RecentKeys {
+    return to > from ? (this.engine.backend.readCache?.recentKeys?.(from, to, channels) ?? []) : []
+  }
+
+  /**
+   * Handles a reply at a newer version than the snapshot's, which names the keys that have changed in between.
+   * - If the attempt has neither read nor fetched a changed key, the snapshot moves. The next reply then names fewer
+   *   keys.
+   * - Otherwise, if the reply contains no changed key, it is valid at the old version, too. The snapshot stays.
+   * - Otherwise the snapshot must move. If the read set has a changed key, the attempt is aborted instead.
+   */
+  private followChanges(
+    attempt: AsyncAttempt,
+    request: Reads,
+    reply: ReadReply,
+    changed: ReadonlyArray<Key>,
+    position: number
+  ): void {
+    const { snapshot } = attempt
+    const read = readsAmong(attempt.journal, changed)
+    const losesData = read !== undefined || sizeOf(snapshot.fetched.among(changed)) > 0
+    if (losesData && !isAffected(request, reply, changed)) return
+    if (read === undefined) snapshot.moveToStored(reply.version, position, changed)
+    else attempt.abort(conflictOn(read, this.groupCommit.isLocalSince(snapshot.version, reply.version)))
+  }
+
+  /**
+   * Keeps the data for `wanted` and `ahead`. The reply first answers the reads in the fifth argument, which are
+   * skipped.
+   */
+  private keep(
+    { snapshot: { fetched, version } }: AsyncAttempt,
+    wanted: Reads,
+    ahead: Reads,
+    reply: ReadReply,
+    { keys, ranges }: Reads,
+    position: number
+  ): void {
+    fetched.add(wanted, reply, keys.length, ranges.length, { version, position, wasAwaited: true })
+    if (sizeOf(ahead) === 0) return
+    const origin = { version, position, wasAwaited: false }
+    fetched.add(ahead, reply, keys.length + wanted.keys.length, ranges.length + wanted.ranges.length, origin)
+  }
+
+  /**
+   * Aborts the attempt if the store has begun a new epoch since the attempt began. The store may have lost the
+   * Schemas of the open collections, and the next attempt opens them again. `version` is any version that the store has
+   * just reported.
+   */
+  leaveOldEpoch(attempt: AsyncAttempt, version: Version): void {
+    this.engine.noticeEpoch(version)
+    attempt.checkEpoch()
+  }
+
+  // Speculative rows -------------------------------------------------------------------------------------------------
+
+  /** Loads rows that the speculative state lacks. All attempts can read them afterwards. */
+  private loadRows(attempt: AsyncAttempt, fetch: Fetch, wanted: Reads): Effect.Effect<void, StoreError> {
+    const { rows, unacknowledged } = this.speculativeReads
+    const { fetched } = attempt.snapshot
+    // A single key is loaded as a range, because ranges come with the first row after them. That row proves that all
+    // keys in between are absent. So a series of inserts with rising keys needs only one request.
+    const own = sizeOf(wanted) === 1 ? { keys: [], ranges: [...wanted.keys.map(rangeOf), ...wanted.ranges] } : wanted
+    const all = concat(own, this.ahead(attempt, fetched.expected, wanted))
+    const keys = all.keys.filter((key) => !rows.has(key) && unacknowledged.get(key)?.isKnown !== true)
+    const missing = all.ranges
+      .filter((range) => rows.range(range) === undefined)
+      .map((range) => this.missingPart(range))
+    if (keys.length + missing.length === 0) return Effect.void
+    for (const range of [...keys.map(rangeOf), ...missing]) {
+      const name = loadName(range)
+      fetch.loads.push(name)
+      this.loading.set(name, fetch)
+    }
+    const since = (fetched.overflows ??= rows.overflows)
+    const after = missing.map((range) => firstAfter(range, this.engine.user))
+    const add = (reply: ReadReply): Effect.Effect<void> => {
+      const { groupCommit, speculativeReads } = this
+      const { version } = reply
+      groupCommit.noticeVersion(version)
+      // The reply is newer than the lineage, perhaps because it includes a batch in flight. Pending additions would
+      // then count twice. So the rows are added only after that batch has its outcome.
+      const sent = groupCommit.mayHaveMade(version)
+      if (sent !== undefined) return Effect.flatMap(groupCommit.awaitOutcome(sent), () => add(reply))
+      keys.forEach((key, i) => speculativeReads.addCell(key, reply.cells[i], version, since))
+      missing.forEach((range, i) => {
+        const found = reply.ranges[i]!
+        speculativeReads.addRows(
+          knownPartOf(range, found, after[i]!, reply.ranges[missing.length + i]!),
+          found,
+          version,
+          since
+        )
+      })
+      return Effect.void
+    }
+    return Effect.flatMap(this.request(attempt, { keys, ranges: [...missing, ...after] }), add)
+  }
+
+  /** Returns the first part of a range that the speculative rows lack. */
+  missingPart(range: Range): Range {
+    // Asks for one more row for each pending commit. In a busy queue, about as many transactions will want the next
+    // rows soon.
+    const limit = range.limit === undefined ? undefined : range.limit + this.groupCommit.openCount
+    const { end, start } = this.speculativeReads.rows.firstUnknownPart(range)
+    return { start, end, limit, reverse: range.reverse }
+  }
+
+  // Checking ---------------------------------------------------------------------------------------------------------
+
+  /**
+   * Ends the speculation of an attempt. Waits for the outcomes of all commits that the attempt may have read from, and
+   * then has the store `check` its reads.
+   */
+  returnToStore(attempt: AsyncAttempt, wanted: Reads = noReads): Effect.Effect<void, StoreError> {
+    return Effect.suspend(() => {
+      const { position, state } = attempt.snapshot
+      const open = state === "speculative" ? this.groupCommit.openUpTo(position) : undefined
+      return open === undefined
+        ? Effect.asVoid(this.check(attempt, wanted))
+        : Effect.flatMap(this.groupCommit.awaitOutcome(open), () => this.returnToStore(attempt, wanted))
+    })
+  }
+
+  /**
+   * Checks that what an attempt has read from the read cache is still current, by asking the store for its version.
+   * Aborts the attempt if a read has changed.
+   */
+  checkCached(attempt: AsyncAttempt): Effect.Effect<void, StoreError> {
+    const { backend } = this.engine
+    // The version alone would not tell whether the reads have changed.
+    if (backend.readCache?.willHear?.([...attempt.journal.readChannels()]) === false)
+      return Effect.asVoid(this.check(attempt))
+    return Effect.flatMap(this.request(attempt, noReads), ({ version }) => {
+      const before = attempt.version
+      if (version !== before) {
+        // In a busy store the version has nearly always moved. If this process knows the keys of the commits in
+        // between, it compares them with the read set. Otherwise it needs a second round trip to read everything again.
+        const commits = this.recentKeys(before, version, [...attempt.journal.readChannels()])
+        if (commits.length === 0) return Effect.asVoid(this.check(attempt))
+        this.groupCommit.noticeVersion(version)
+        const read = readsAmong(attempt.journal, commits.flat())
+        if (read !== undefined) {
+          attempt.abort(conflictOn(read, this.groupCommit.isLocalSince(before, version)))
+          return Effect.void
+        }
+      }
+      attempt.snapshot.confirm()
+      return Effect.void
+    })
+  }
+
+  /**
+   * Reads everything that the attempt has read again, together with `wanted`, and moves the snapshot to that version.
+   * Returns the version, or aborts the attempt if something has changed. All commits that the attempt has read from
+   * must have an outcome.
+   */
+  check(attempt: AsyncAttempt, wanted: Reads = noReads): Effect.Effect<Version | undefined, StoreError> {
+    return Effect.suspend(() => {
+      const { journal, snapshot } = attempt
+      const entries = journal.reads()
+      const reads = journal.ranges?.slice() ?? []
+      const readSet = readSetOf(attempt)
+      // Moving the snapshot drops all that was fetched. If the body is still running, it may need that data, so the
+      // request fetches it again.
+      const ahead = sizeOf(wanted) === 0 ? noReads : this.ahead(attempt, snapshot.fetched.all, wanted)
+      const before = snapshot.version
+      const position = this.groupCommit.settledPosition
+      return Effect.flatMap(
+        this.request(attempt, concat(readSet, concat(wanted, ahead))),
+        (reply): Effect.Effect<Version | undefined, StoreError> => {
+          const { version } = reply
+          this.groupCommit.noticeVersion(version)
+          // A fiber that has outlived the body has read more while the request was in flight. The reply does not cover
+          // those reads, so the check starts over.
+          if (snapshot.version !== before || readCount(journal) !== sizeOf(readSet)) return this.check(attempt, wanted)
+          this.leaveOldEpoch(attempt, version)
+          const changed = changedReads(entries, reads, reply)
+          if (changed !== undefined) attempt.abort(conflictOn(changed, this.groupCommit.isLocalSince(before, version)))
+          if (attempt.ending !== undefined) {
+            snapshot.fetched.expected = concat(snapshot.fetched.expected, wanted)
+            return Effect.succeed(undefined)
+          }
+          entries.forEach((entry, i) => {
+            entry.base = reply.cells[i]
+            entry.dependsOn = undefined
+          })
+          snapshot.moveToStored(version, position)
+          if (sizeOf(wanted) > 0) {
+            snapshot.fetched.expected = noReads
+            this.keep(attempt, wanted, ahead, reply, readSet, position)
+          }
+          return Effect.succeed(version)
+        }
+      )
+    })
+  }
+}
+
+/**
+ * Compares what an attempt has read with a `reply` that has read the same keys and ranges again. Returns those that
+ * have changed, or `undefined`.
+ */
+export const changedReads = (
+  entries: ReadonlyArray<JournalEntry>,
+  reads: ReadonlyArray<RangeRead>,
+  reply: ReadReply
+): ChangedReads | undefined => {
+  const keys = entries
+    .map((entry, i) => ({ entry, now: reply.cells[i] }))
+    .filter(({ entry, now }) => dependencyOf(entry)?.status === "failed" || !isSameCell(now, entry.base))
+    .map(({ entry: { base, key }, now }) => ({ key, expected: base?.version ?? 0, actual: now?.version ?? 0 }))
+  const ranges = reads.filter((read, i) => !isSame(reply.ranges[i]!, read))
+  return keys.length + ranges.length > 0 ? { keys, ranges } : undefined
+}
+
+const readCount = ({ entries, ranges }: Journal): number =>
+  entries.reduce((count, entry) => (entry.read ? count + 1 : count), ranges?.length ?? 0)
+
+const readSetOf = ({ journal }: AsyncAttempt): Reads => ({
+  keys: journal.reads().map(({ key }) => key),
+  ranges: journal.ranges?.map(({ end, start }) => ({ start, end })) ?? []
+})
+
+const loadName = ({ end, reverse, start }: Range): string => rangeName({ start, end, reverse })
+
+/**
+ * Returns the range that finds the first row after `range`. A server would deny a user's read of other collections, so
+ * for a user the search ends with the collection of `range`.
+ */
+export const firstAfter = ({ end, start }: Range, user: string | undefined): Range => {
+  if (user === undefined) return { start: end, end: lastKey, limit: 1 }
+  const nameLength = start.charCodeAt(0) === typeBytes.string ? start.indexOf("\0") + 1 : 0
+  const bound = nameLength === 0 ? end : prefixEnd(start.slice(0, nameLength))
+  return { start: end, end: bound > end ? bound : end, limit: 1 }
+}
+
+/**
+ * Returns the range in which all rows are known, from the reply to `range` and to its `firstAfter`. If `range` was not
+ * cut at its limit, that reaches up to the next row. Ranges that are read repeatedly often end a little later each
+ * time, like the due items of a queue. They then need no further request.
+ */
+export const knownPartOf = (
+  range: Range,
+  found: ReadReply["ranges"][number],
+  after: Range,
+  [next]: typeof found
+): Range => {
+  if (found.length >= (range.limit ?? Infinity)) return readPartOf(range, found)
+  const end = next?.key ?? after.end
+  return { start: range.start, end: end > range.end ? end : range.end }
+}
+
+/** Whether a changed key is part of the reply to a request. */
+const isAffected = ({ keys, ranges }: Reads, reply: ReadReply, changed: ReadonlyArray<Key>): boolean => {
+  const keySet = new Set(keys)
+  const parts = ranges.map((range, i) => readPartOf(range, reply.ranges[i]!))
+  return changed.some((key) => keySet.has(key) || parts.some(({ end, start }) => key >= start && key < end))
+}
+
+/**
+ * Returns the keys and ranges that the journal has not read yet. The journal cuts a range at its last returned row, so
+ * ranges are compared only by the end at which their reading begins.
+ */
+const unread = (journal: Journal, { keys, ranges }: Reads): Reads => {
+  const read = ranges.length === 0 ? [] : (journal.ranges ?? [])
+  const starts = new Set(read.map(({ start }) => start))
+  const ends = new Set(read.map(({ end }) => end))
+  return {
+    keys: keys.filter((key) => journal.find(key)?.read !== true),
+    ranges: ranges.filter(({ end, reverse, start }) => !(reverse === true ? ends.has(end) : starts.has(start)))
+  }
+}
