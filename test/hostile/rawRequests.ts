@@ -11,7 +11,7 @@ import { jsonValue } from "@weft/domain/core/values/JsonValue"
 import { fromCounter, Value } from "@weft/domain/core/values/Value"
 import { encodeString } from "@weft/domain/core/values/ValueCodec"
 import type { Prng } from "@weft/domain/testing/Prng"
-import { requestCodec } from "../../packages/server/src/protocol/wireValues.ts"
+import { requestCodec } from "../../packages/server/src/protocol/store/wireValues.ts"
 import { canary } from "./world.ts"
 
 export const oddNumbers = [-1, 0, 0.5, 1.5, 2 ** 31, 2 ** 53, Number.NaN, Number.POSITIVE_INFINITY]

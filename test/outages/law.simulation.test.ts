@@ -5,7 +5,8 @@ import { Catalog, Migrations } from "@weft/domain"
 import type { StoreOptions } from "@weft/domain/Store"
 import { Collections } from "@weft/server"
 import { planOf } from "../../packages/server/src/collections/plan.ts"
-import { waits } from "../../packages/server/src/protocol/Mode.ts"
+import { waits } from "../../packages/server/src/protocol/calls/Mode.ts"
+import { inChunks } from "../../packages/server/src/protocol/store/readChunks.ts"
 import {
   away,
   busy,
@@ -19,7 +20,6 @@ import {
   unknown
 } from "./stage.ts"
 import { numbers, type Row, table } from "./table.ts"
-import { inChunks } from "../../packages/server/src/protocol/readChunks.ts"
 import { isFullScale } from "@weft/domain/testing/scale"
 
 const tagOf = (name: string) => name.replaceAll(/\W+/g, "_")

@@ -1,5 +1,5 @@
 /** The view "Hot keys" of the web page: the keys on which attempts lose, who loses there, and what helps. */
-import type { HotKey } from "../src/protocol/ReportAnswers.ts"
+import type { HotKey } from "../src/protocol/operators/ReportAnswers.ts"
 import { usePoll } from "./client.ts"
 import { count } from "./format.ts"
 import { Spans, spanOf } from "./History.tsx"

@@ -1,7 +1,7 @@
 /** The view "Data" of the web page. It lists the store's collections, and shows the contents of one as a table. */
 import * as Effect from "effect/Effect"
 import { useEffect, useRef } from "preact/hooks"
-import type { By, Collection, Section, Row, Rows, Status } from "../src/protocol/AdminAnswers.ts"
+import type { By, Collection, Section, Row, Rows, Status } from "../src/protocol/operators/AdminAnswers.ts"
 import { usePoll } from "./client.ts"
 import { EntryPanel } from "./EntryPanel.tsx"
 import { count, duration, isTime, text } from "./format.ts"

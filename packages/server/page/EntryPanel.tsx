@@ -1,7 +1,7 @@
 /** One entry of a map on the web page, with a form to edit it. */
 import type * as Schema from "effect/Schema"
 import { useState } from "preact/hooks"
-import type { Entry, Section } from "../src/protocol/AdminAnswers.ts"
+import type { Entry, Section } from "../src/protocol/operators/AdminAnswers.ts"
 import { call, usePoll } from "./client.ts"
 import { isRecord, isTime, text, time } from "./format.ts"
 import { Action, Alert, Empty, Facts, Loaded, notify, Panel } from "./parts.tsx"

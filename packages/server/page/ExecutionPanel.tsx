@@ -5,7 +5,7 @@ import type {
   ExecutionDetail,
   ExecutionEvent,
   Workflow
-} from "../src/protocol/AdminAnswers.ts"
+} from "../src/protocol/operators/AdminAnswers.ts"
 import { type Call, usePoll } from "./client.ts"
 import { count, duration, relative, storeTime, text, time } from "./format.ts"
 import { Failures, Json, moment } from "./JobPanel.tsx"

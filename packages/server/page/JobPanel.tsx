@@ -1,5 +1,5 @@
 /** One job on the web page: its value, its flow, and why each attempt has failed. */
-import type { Attempt, JobAction, JobDetail, Queue } from "../src/protocol/AdminAnswers.ts"
+import type { Attempt, JobAction, JobDetail, Queue } from "../src/protocol/operators/AdminAnswers.ts"
 import { type Call, usePoll } from "./client.ts"
 import { count, duration, relative, time } from "./format.ts"
 import { Action, Badge, Empty, Facts, Loaded, Panel, Table, type Tone } from "./parts.tsx"

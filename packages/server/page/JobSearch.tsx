@@ -1,6 +1,6 @@
 /** The jobs of one list of a queue, the search among them, and the buttons that change all that were found. */
 import { useEffect, useRef } from "preact/hooks"
-import type { Job, JobAction, JobList, Jobs, JobSearch, Queue } from "../src/protocol/AdminAnswers.ts"
+import type { Job, JobAction, JobList, Jobs, JobSearch, Queue } from "../src/protocol/operators/AdminAnswers.ts"
 import { usePoll } from "./client.ts"
 import { count, some, summary } from "./format.ts"
 import { Action, Badge, type Column, Loaded, Pages, Table, When } from "./parts.tsx"

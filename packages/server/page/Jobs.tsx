@@ -1,8 +1,8 @@
 /** The view "Jobs" of the web page: all queues, and the jobs and schedules of one. */
 import { useState } from "preact/hooks"
 import { otherNames } from "@weft/domain/core/reports/Stats"
-import { JobList, type Queue, type Status } from "../src/protocol/AdminAnswers.ts"
-import type { NameStats, Stats } from "../src/protocol/ReportAnswers.ts"
+import { JobList, type Queue, type Status } from "../src/protocol/operators/AdminAnswers.ts"
+import type { NameStats, Stats } from "../src/protocol/operators/ReportAnswers.ts"
 import { usePoll } from "./client.ts"
 import { count, duration, summary, time } from "./format.ts"
 import { figureColumns, RunsPlot, useStats } from "./History.tsx"

@@ -1,7 +1,7 @@
 /** The view "Load" of the web page. It shows how busy the store and this server are, and the members of a cluster. */
 import * as Effect from "effect/Effect"
 import { useRef } from "preact/hooks"
-import type { Cluster, Overview as State } from "../src/protocol/AdminRpcs.ts"
+import type { Cluster, Overview as State } from "../src/protocol/operators/AdminRpcs.ts"
 import { usePoll } from "./client.ts"
 import { bytes, count, duration, shortNumber } from "./format.ts"
 import { Alert, Card, Empty, Heading, Loaded, Table } from "./parts.tsx"

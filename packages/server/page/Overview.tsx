@@ -1,6 +1,6 @@
 /** The first screen of the web page: is anything wrong? */
-import type { ExecutionState, Problem, Status } from "../src/protocol/AdminAnswers.ts"
-import { headline } from "../src/protocol/problemLine.ts"
+import type { ExecutionState, Problem, Status } from "../src/protocol/operators/AdminAnswers.ts"
+import { headline } from "../src/protocol/operators/problemLine.ts"
 import { Collections } from "./Data.tsx"
 import { some } from "./format.ts"
 import { RunsPlot, useStats } from "./History.tsx"

@@ -1,5 +1,5 @@
 /** The views "Locks", "Clients" and "Tuples" of the web page. They show who holds what, and who waits. */
-import type { Client, LockRequest, Status } from "../src/protocol/AdminAnswers.ts"
+import type { Client, LockRequest, Status } from "../src/protocol/operators/AdminAnswers.ts"
 import { usePoll } from "./client.ts"
 import { count, duration } from "./format.ts"
 import { Action, Alert, Badge, Card, type Column, Empty, Heading, Loaded, Table, When } from "./parts.tsx"

@@ -1,5 +1,5 @@
 /** The view "Transactions" of the web page: the figures of each named transaction, function and query, in all processes. */
-import type { NameStats } from "../src/protocol/ReportAnswers.ts"
+import type { NameStats } from "../src/protocol/operators/ReportAnswers.ts"
 import { count } from "./format.ts"
 import { CallsPlot, figureColumns, timesOf, useStats } from "./History.tsx"
 import { Card, type Column, Empty, Facts, Heading, Table } from "./parts.tsx"

@@ -1,6 +1,6 @@
 /** The view "Workflows" of the web page: all workflows, and the executions of one. */
 import { useState } from "preact/hooks"
-import { type Execution, ExecutionState, type Status, type Workflow } from "../src/protocol/AdminAnswers.ts"
+import { type Execution, ExecutionState, type Status, type Workflow } from "../src/protocol/operators/AdminAnswers.ts"
 import { usePoll } from "./client.ts"
 import { ExecutionPanel, StateBadge, waitsOf } from "./ExecutionPanel.tsx"
 import { count, some, summary } from "./format.ts"

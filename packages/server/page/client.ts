@@ -15,7 +15,7 @@ import type * as RpcGroup from "effect/rpc/RpcGroup"
 import * as RpcSerialization from "effect/rpc/RpcSerialization"
 import { useEffect, useState } from "preact/hooks"
 import { StoreError } from "@weft/domain/StoreError"
-import { AdminRpcs } from "../src/protocol/AdminRpcs.ts"
+import { AdminRpcs } from "../src/protocol/operators/AdminRpcs.ts"
 
 class Admin extends Context.Service<Admin, RpcClient.RpcClient<RpcGroup.Rpcs<typeof AdminRpcs>, RpcClientError>>()(
   "@weft/server/page/Admin"

@@ -1,7 +1,7 @@
 /** The web page of a Weft store. Has the navigation, and chooses the view by the page's address. */
 import * as Effect from "effect/Effect"
 import { type ComponentChildren, render } from "preact"
-import type { Status } from "../src/protocol/AdminAnswers.ts"
+import type { Status } from "../src/protocol/operators/AdminAnswers.ts"
 import { usePoll } from "./client.ts"
 import { Conflicts } from "./Conflicts.tsx"
 import { Data } from "./Data.tsx"

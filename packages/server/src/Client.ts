@@ -7,8 +7,8 @@
  */
 import * as Layer from "effect/Layer"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { LoginOptions } from "./client/ClientLogin.ts"
 import type { Remote, RemoteOptions } from "./client/Remote.ts"
+import type { LoginOptions } from "./client/transport/ClientLogin.ts"
 import { layerRemote } from "./Collections.ts"
 import type { Check } from "./collections/kinds.ts"
 import * as RemoteStore from "./RemoteStore.ts"

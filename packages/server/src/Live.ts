@@ -11,10 +11,10 @@
  */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { LiveClient } from "./client/LiveTypes.ts"
+import type { LiveClient } from "./client/live/LiveTypes.ts"
 import { currentRemote, type Remote } from "./client/Remote.ts"
 
-export type { LiveClient, LiveQuery, Snapshot } from "./client/LiveTypes.ts"
+export type { LiveClient, LiveQuery, Snapshot } from "./client/live/LiveTypes.ts"
 
 /**
  * The live queries of the present connection. The streams of `query.live` come from the same snapshots.

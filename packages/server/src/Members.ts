@@ -12,9 +12,9 @@ import type * as Scope from "effect/Scope"
 import type * as RpcClient from "effect/rpc/RpcClient"
 import { commitUnknown } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { Cluster } from "./protocol/AdminRpcs.ts"
-import { checkMember, MemberRpcs } from "./protocol/MemberRpcs.ts"
-import { connect } from "./client/connection.ts"
+import { connect } from "./client/calls/connection.ts"
+import type { Cluster } from "./protocol/operators/AdminRpcs.ts"
+import { checkMember, MemberRpcs } from "./protocol/operators/MemberRpcs.ts"
 
 export type { Cluster }
 

@@ -35,7 +35,7 @@ import type * as Tokens from "./auth/Tokens.ts"
 import { openAudit, withAuditLog } from "./auth/withAuditLog.ts"
 import { withOwnIds } from "./auth/withOwnIds.ts"
 import { withRights } from "./auth/withRights.ts"
-import { AdminRpcs } from "./protocol/AdminRpcs.ts"
+import { AdminRpcs } from "./protocol/operators/AdminRpcs.ts"
 import { openCredentials } from "./serve/net/credentials.ts"
 import { keepOpen } from "./serve/net/httpLimits.ts"
 

@@ -14,7 +14,7 @@
  * their results change.
  */
 import * as Schema from "effect/Schema"
-import { withUnchangedRows } from "./client/unchanged.ts"
+import { withUnchangedRows } from "./client/live/unchanged.ts"
 
 /** The part of a range that one page has. Pass it to `page` of a map or an index. */
 export interface Span {

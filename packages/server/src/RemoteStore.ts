@@ -14,12 +14,17 @@ import * as Settings from "@weft/backends/Settings"
 import type { Backend } from "@weft/domain/Backend"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { LoginOptions } from "./client/ClientLogin.ts"
-import { layerProtocol } from "./client/failover.ts"
-import { type Certificates, checkCertificates, nodeWebSocketTransport, tcpTransport } from "./client/nodeTransports.ts"
 import * as RemoteBackend from "./client/RemoteBackend.ts"
-import { invalidAddress, parseAddress } from "./protocol/address.ts"
-import { checkFailover } from "./protocol/pings.ts"
+import type { LoginOptions } from "./client/transport/ClientLogin.ts"
+import { layerProtocol } from "./client/transport/failover.ts"
+import {
+  type Certificates,
+  checkCertificates,
+  nodeWebSocketTransport,
+  tcpTransport
+} from "./client/transport/nodeTransports.ts"
+import { invalidAddress, parseAddress } from "./protocol/connection/address.ts"
+import { checkFailover } from "./protocol/connection/pings.ts"
 
 export interface Options extends RemoteBackend.Options {
   /**

@@ -18,11 +18,11 @@ import type * as RpcClient from "effect/rpc/RpcClient"
 import * as RpcServer from "effect/rpc/RpcServer"
 import { SocketServer } from "effect/socket/SocketServer"
 import type { StoreError } from "@weft/domain/StoreError"
-import { layerProtocol } from "./client/failover.ts"
-import { type Certificates, tcpTransport } from "./client/nodeTransports.ts"
 import { checkSafety } from "./auth/safety.ts"
+import { layerProtocol } from "./client/transport/failover.ts"
+import { type Certificates, tcpTransport } from "./client/transport/nodeTransports.ts"
+import { layerSerialization } from "./protocol/store/StoreRpcs.ts"
 import { listen, type ListenOptions } from "./serve/net/listen.ts"
-import { layerSerialization } from "./protocol/StoreRpcs.ts"
 
 export interface ServerOptions extends ListenOptions {
   /** 0: any free port. */

@@ -4,7 +4,7 @@ import { Clock, Deferred, Effect, Fiber, Option, Schedule, Schema } from "effect
 import { TestClock } from "effect/testing"
 import { DJobs, DMap, DQueue, Store, Tx } from "@weft/domain"
 import { rollUpReports, InspectHistory } from "@weft/domain/internal"
-import { maxMoveBytes, reserveBytes } from "../../src/internal/redis/luaFull.ts"
+import { maxMoveBytes, reserveBytes } from "../../src/internal/redis/lua/luaFull.ts"
 import * as RedisBackend from "../../src/RedisBackend.ts"
 import { value } from "../file/support.ts"
 import { withRedis } from "../services/onRedis.ts"

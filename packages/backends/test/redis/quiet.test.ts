@@ -1,6 +1,6 @@
 /** What the client does for years while nothing changes in the store. No server is needed. */
 import { assert, it } from "vitest"
-import { Health } from "../../src/internal/redis/Health.ts"
+import { Health } from "../../src/internal/redis/connections/Health.ts"
 
 it("a server that cannot rewrite its file is not asked to do it again and again", async () => {
   let rewrites = 0

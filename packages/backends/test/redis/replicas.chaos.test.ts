@@ -1,7 +1,7 @@
 /** What a copy of a server has, what its acknowledgements are worth, and what the store says of it. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber } from "effect"
-import { discover } from "../../src/internal/redis/topology.ts"
+import { discover } from "../../src/internal/redis/topology/topology.ts"
 import { until } from "../services/kit.ts"
 import { onRedis } from "../services/onRedis.ts"
 import { addressOf, ask, type Client, follow, nextChange, open, refusal, serverOf } from "./support.ts"

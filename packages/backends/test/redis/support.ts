@@ -6,14 +6,14 @@ import type { Backend } from "@weft/domain/Backend"
 import type { Change, CommitRequest, Reply, Write } from "@weft/domain/core/commits/Commit"
 import * as Version from "@weft/domain/core/commits/Version"
 import type { StoreError } from "@weft/domain/StoreError"
-import { connect } from "../../src/internal/redis/Connection.ts"
+import { connect } from "../../src/internal/redis/connections/Connection.ts"
 import { keysOf } from "../../src/internal/redis/keys.ts"
-import { discover } from "../../src/internal/redis/topology.ts"
+import { discover } from "../../src/internal/redis/topology/topology.ts"
 import * as RedisBackend from "../../src/RedisBackend.ts"
+import { textOf, value } from "../file/support.ts"
 import { until } from "../services/kit.ts"
 import { type RedisServer, startRedis } from "../services/redis.ts"
 import { startSentinel } from "../services/sentinel.ts"
-import { textOf, value } from "../file/support.ts"
 
 export type Store = Backend["Service"]
 

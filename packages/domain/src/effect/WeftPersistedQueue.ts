@@ -28,8 +28,8 @@ import type * as DJobs from "../jobs/DJobs.ts"
 import { Store } from "../store/Store.ts"
 import * as Operation from "../transaction/run/Operation.ts"
 import * as Tx from "../transaction/Tx.ts"
-import { prefixes } from "../workflows/entries.ts"
-import { itemQueue, takenItems, TakeOverItem } from "../workflows/items.ts"
+import { prefixes } from "../workflows/stored/entries.ts"
+import { itemQueue, takenItems, TakeOverItem } from "../workflows/stored/items.ts"
 
 export interface Options {
   /** Prefix of the job queues. Default `effect/queue`. The queue `mails` is the `DJobs` called `effect/queue/mails`. */

@@ -11,7 +11,7 @@ import * as LockCells from "../core/locks/LockCells.ts"
 import * as Cells from "../core/sessions/SessionCells.ts"
 import { settleTake } from "../core/sessions/TupleRules.ts"
 import type { Value } from "../core/values/Value.ts"
-import { fractionOf, JobStates } from "../jobs/stored/JobStates.ts"
+import { fractionOf, JobStates } from "../jobs/stored/states/JobStates.ts"
 import type { TxView } from "../transaction/kernel/TxView.ts"
 import { requeueTuple } from "./tupleCleanup.ts"
 

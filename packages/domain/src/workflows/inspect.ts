@@ -5,10 +5,10 @@ import * as Option from "effect/Option"
 import type * as DJobs from "../jobs/DJobs.ts"
 import { innermostOf } from "../observe/faults.ts"
 import * as Tx from "../transaction/Tx.ts"
-import { type Ref, unnamedDebts } from "./entries.ts"
-import { Executions, maxBackoffMillis, now, type Suspension, together } from "./Executions.ts"
-import { Journal } from "./Journal.ts"
-import { awaited, describe, type Entries, resultOf, timelineOf, unpaid } from "./timeline.ts"
+import { type Ref, unnamedDebts } from "./stored/entries.ts"
+import { Executions, maxBackoffMillis, now, type Suspension, together } from "./stored/Executions.ts"
+import { Journal } from "./stored/Journal.ts"
+import { awaited, describe, type Entries, resultOf, timelineOf, unpaid } from "./stored/timeline.ts"
 
 /**
  * `ready`: it waits for a worker. `stalled`: its last run has failed, and is retried. `failed`: it waits for `resume` or

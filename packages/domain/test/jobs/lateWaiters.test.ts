@@ -5,7 +5,7 @@ import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { DJobs } from "../../src/index.ts"
 import { JobCells } from "../../src/jobs/stored/JobCells.ts"
 import { keysAfter } from "../../src/jobs/stored/JobKeys.ts"
-import { maxOutcomes } from "../../src/jobs/stored/outcomes.ts"
+import { maxOutcomes } from "../../src/jobs/stored/states/outcomes.ts"
 import { OnWait } from "../../src/transaction/waiting/OnWait.ts"
 import * as FarStore from "../../testing/FarStore.ts"
 

@@ -2,7 +2,7 @@
 import { assert, it } from "@effect/vitest"
 import { Effect, Latch } from "effect"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
-import { expireSome } from "../../src/workflows/expiry.ts"
+import { expireSome } from "../../src/workflows/stored/expiry.ts"
 import { openProcess, remote } from "../../testing/FarStore.ts"
 import { Sim } from "../../testing/Sim.ts"
 import { executions } from "../../testing/workflows/support.ts"

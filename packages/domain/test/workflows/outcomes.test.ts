@@ -3,7 +3,7 @@ import { assert, it } from "@effect/vitest"
 import { Cause, Effect, Exit, Layer, Schema } from "effect"
 import { Activity, Workflow } from "effect/workflow"
 import { Store } from "../../src/store/Store.ts"
-import { decodeExit, encodeExit, jsonCodec, stalls } from "../../src/workflows/outcomes.ts"
+import { decodeExit, encodeExit, jsonCodec, stalls } from "../../src/workflows/stored/outcomes.ts"
 import * as WeftWorkflow from "../../src/workflows/WeftWorkflow.ts"
 
 const values: ReadonlyArray<readonly [string, Schema.Codec<unknown, unknown>, unknown]> = [

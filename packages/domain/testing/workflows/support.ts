@@ -18,7 +18,7 @@ import { WorkflowEngine, type WorkflowInstance } from "effect/workflow/WorkflowE
 import * as DCounter from "../../src/collections/DCounter.ts"
 import type { Store } from "../../src/store/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
-import { Executions } from "../../src/workflows/Executions.ts"
+import { Executions } from "../../src/workflows/stored/Executions.ts"
 import * as WeftWorkflow from "../../src/workflows/WeftWorkflow.ts"
 import { until } from "../until.ts"
 

@@ -1,7 +1,7 @@
 /** Turns what a person searches for into a filter of jobs. Listing and changing use the same one. Pure. */
 import * as Predicate from "effect/Predicate"
 import type * as Schema from "effect/Schema"
-import type { JobList, JobSearch } from "../protocol/AdminAnswers.ts"
+import type { JobList, JobSearch } from "../protocol/operators/AdminAnswers.ts"
 import type { EntryOf } from "./Viewer.ts"
 
 const isNested = (json: unknown): json is Readonly<Record<string, unknown>> => Predicate.isObjectOrArray(json)

@@ -4,7 +4,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Metric from "effect/Metric"
-import type { Load } from "../protocol/AdminRpcs.ts"
+import type { Load } from "../protocol/operators/AdminRpcs.ts"
 
 type Snapshot = Metric.Metric.Snapshot
 

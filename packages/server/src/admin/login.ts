@@ -15,8 +15,8 @@ import { monotonicMillis } from "@weft/domain/internal"
 import { isLoopback } from "@weft/raft/internal"
 import type { Authenticator, Identity } from "../auth/Authenticator.ts"
 import { notOffered } from "../auth/rawStore.ts"
-import { hashOf, presented } from "../protocol/tokenProof.ts"
 import { type Refused, refusals } from "../auth/refusals.ts"
+import { hashOf, presented } from "../protocol/connection/tokenProof.ts"
 import { LoginLimit, maxWrongTokens } from "./LoginLimit.ts"
 
 type Response = HttpServerResponse.HttpServerResponse

@@ -6,7 +6,7 @@ import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
 import { InspectProcesses, monotonicMillis } from "@weft/domain/internal"
-import { maxRows } from "../protocol/AdminAnswers.ts"
+import { maxRows } from "../protocol/operators/AdminAnswers.ts"
 import type { Read } from "./Viewer.ts"
 
 /** After one lease, any process that lives would remove the session. */

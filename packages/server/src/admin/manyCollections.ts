@@ -5,7 +5,7 @@
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Catalog from "@weft/domain/Catalog"
-import { type Collection, pageRows } from "../protocol/AdminAnswers.ts"
+import { type Collection, pageRows } from "../protocol/operators/AdminAnswers.ts"
 import { withoutPatterns } from "./Viewer.ts"
 
 /** Collections that are read at once. A remote store gets their reads in a few calls, so 1,000 cost few round trips. */

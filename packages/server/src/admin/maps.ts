@@ -15,7 +15,7 @@ import type { Bounds, Part } from "@weft/domain/Key"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
-import { type By, type Entry, pageRows, type Row, type Rows } from "../protocol/AdminAnswers.ts"
+import { type By, type Entry, pageRows, type Row, type Rows } from "../protocol/operators/AdminAnswers.ts"
 import { cellOf, fieldsBy, fromId, isTime, timeFieldsOf } from "./columns.ts"
 import { type EntryOf, type Read } from "./Viewer.ts"
 

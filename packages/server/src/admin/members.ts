@@ -9,7 +9,7 @@ import { commitUnknown, unavailable } from "@weft/domain/internal/errors"
 import * as StoreError from "@weft/domain/StoreError"
 import type { RaftError } from "@weft/raft/RaftError"
 import { currentCaller } from "../auth/Caller.ts"
-import { checkMember, MemberRpcs, refuse } from "../protocol/MemberRpcs.ts"
+import { checkMember, MemberRpcs, refuse } from "../protocol/operators/MemberRpcs.ts"
 import { clusterOf } from "./overview.ts"
 
 /** Answers administrators, if the store of the context is a Raft cluster. */

@@ -12,8 +12,8 @@ import * as Version from "@weft/domain/core/commits/Version"
 import { monotonicMillis, storeNow } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import type * as RaftNode from "@weft/raft/RaftNode"
-import type { Cluster, Load, Member, Overview } from "../protocol/AdminRpcs.ts"
 import { problemsOf } from "../monitoring/problems.ts"
+import type { Cluster, Load, Member, Overview } from "../protocol/operators/AdminRpcs.ts"
 
 /** Seconds of which a server remembers the state, for pages that are opened later. */
 const maxPast = 300

@@ -11,7 +11,7 @@ import { endSession as end, InspectCollections, InspectProcesses } from "@weft/d
 import { denied } from "@weft/domain/internal/errors"
 import { Store } from "@weft/domain/Store"
 import * as SpaceStatus from "@weft/tuplespace/internal/SpaceStatus"
-import { type Client, type LockRequest, maxRows, type Space } from "../protocol/AdminAnswers.ts"
+import { type Client, type LockRequest, maxRows, type Space } from "../protocol/operators/AdminAnswers.ts"
 import { may, mayRead, type Read, type Viewer } from "./Viewer.ts"
 
 export const maySee = (viewer: Viewer, { isTree, path, tree }: InspectProcesses.LockRequest): boolean => {

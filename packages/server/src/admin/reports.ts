@@ -5,8 +5,8 @@ import { format } from "@weft/domain/core/keys/KeyDecode"
 import { type Stats, sumByName } from "@weft/domain/core/reports/Stats"
 import * as Histogram from "@weft/domain/core/reports/Histogram"
 import type { InspectHistory } from "@weft/domain/internal"
-import { maxRows } from "../protocol/AdminAnswers.ts"
-import type * as Answers from "../protocol/ReportAnswers.ts"
+import { maxRows } from "../protocol/operators/AdminAnswers.ts"
+import type * as Answers from "../protocol/operators/ReportAnswers.ts"
 import { curesOf, keyInWords } from "@weft/domain/core/keyNames"
 
 type History = InspectHistory.History

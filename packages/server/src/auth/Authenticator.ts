@@ -7,7 +7,7 @@ import { TLSSocket } from "node:tls"
 import * as Effect from "effect/Effect"
 import * as Redacted from "effect/Redacted"
 import * as StoreError from "@weft/domain/StoreError"
-import type { TokenCheck } from "../protocol/tokenProof.ts"
+import type { TokenCheck } from "../protocol/connection/tokenProof.ts"
 import * as Tokens from "./Tokens.ts"
 
 export interface Identities {

@@ -2,7 +2,7 @@
 import { randomBytes } from "node:crypto"
 import * as Effect from "effect/Effect"
 import * as Redacted from "effect/Redacted"
-import { hashOf } from "../protocol/tokenProof.ts"
+import { hashOf } from "../protocol/connection/tokenProof.ts"
 
 /** The tokens that a server accepts of one client: one or several, each as it is or as its {@link hash}. */
 export type Accepted = Redacted.Redacted | ReadonlyArray<Redacted.Redacted>

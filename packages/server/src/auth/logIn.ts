@@ -7,12 +7,12 @@ import * as Cookies from "effect/http/Cookies"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { type Reason, StoreError, Unauthenticated, Unavailable } from "@weft/domain/StoreError"
-import type { Claims } from "../protocol/introduction.ts"
-import type { Refused } from "./refusals.ts"
+import type { Claims } from "../protocol/connection/introduction.ts"
 import { type Caller, endUserOf } from "./Caller.ts"
 import type { WatchSocket } from "./disconnects.ts"
 import type { Identity, Implementation, Request } from "./identity.ts"
 import type { LoginQueue } from "./LoginQueue.ts"
+import type { Refused } from "./refusals.ts"
 
 const isIdentity = Schema.is(
   Schema.Struct({

@@ -15,9 +15,9 @@ import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import { type Grace, inMillis, Lease, Renewals, SessionEnd, SessionLost } from "@weft/domain/internal/client"
 import { closed, unavailable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
-import { hasNoSession, type SessionName, sessionsTag } from "../protocol/sessionHeaders.ts"
+import { hasNoSession, type SessionName, sessionsTag } from "../protocol/calls/sessionHeaders.ts"
 import { background, type Fork } from "./background.ts"
-import { CallIds, RandomNames } from "./CallIds.ts"
+import { CallIds, RandomNames } from "./calls/CallIds.ts"
 import { steadyMillis } from "./callTimeouts.ts"
 
 /** The session whose name the calls of a fiber carry. */

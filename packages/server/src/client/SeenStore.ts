@@ -1,9 +1,9 @@
-/** What a client has seen of one store of its servers. Each call takes that along (`protocol/storeIdentity.ts`). */
+/** What a client has seen of one store of its servers. Each call takes that along (`protocol/store/storeIdentity.ts`). */
 import * as Effect from "effect/Effect"
 import { epochOf, type Version } from "@weft/domain/core/commits/Version"
 import type { Seen } from "@weft/domain/core/StoreIdentity"
 import { lossWarning } from "@weft/domain/internal/client"
-import { headerOf, type Identified } from "../protocol/storeIdentity.ts"
+import { headerOf, type Identified } from "../protocol/store/storeIdentity.ts"
 
 export class SeenStore {
   /** `undefined` until a server has said what it has. */

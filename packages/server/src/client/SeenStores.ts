@@ -1,11 +1,11 @@
 /** What a typed client has seen of the stores of its record. */
 import * as Effect from "effect/Effect"
 import type * as RpcClient from "effect/rpc/RpcClient"
+import { defaultStoreKey } from "../protocol/calls/sessionHeaders.ts"
+import { type Notice, noticeIn } from "../protocol/connection/versionNotices.ts"
 import { defectOf } from "../protocol/protocolError.ts"
-import { defaultStoreKey } from "../protocol/sessionHeaders.ts"
-import { type Identified, identityHeader } from "../protocol/storeIdentity.ts"
-import { type Notice, noticeIn } from "../protocol/versionNotices.ts"
-import type { Sent } from "./connection.ts"
+import { type Identified, identityHeader } from "../protocol/store/storeIdentity.ts"
+import type { Sent } from "./calls/connection.ts"
 import { SeenStore } from "./SeenStore.ts"
 
 interface Options {

@@ -8,7 +8,7 @@ import type * as Scope from "effect/Scope"
 import { RpcClientDefect, RpcClientError } from "effect/rpc/RpcClientError"
 import type { RequestEncoded, FromServerEncoded } from "effect/rpc/RpcMessage"
 import type * as RpcClient from "effect/rpc/RpcClient"
-import { isOrderOfMutation } from "../protocol/callOrder.ts"
+import { isOrderOfMutation } from "../protocol/calls/callOrder.ts"
 
 type Protocol = RpcClient.Protocol["Service"]
 

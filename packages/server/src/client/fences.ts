@@ -1,12 +1,12 @@
-/** Sends a call with the session that it runs under and the locks that fence it (`protocol/sessionHeaders.ts`). */
+/** Sends a call with the session that it runs under and the locks that fence it (`protocol/calls/sessionHeaders.ts`). */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import type { StoreError } from "@weft/domain/StoreError"
-import { type FenceName, fencesHeader, hasNoSession, sessionHeader } from "../protocol/sessionHeaders.ts"
-import { type ClientSession, type Connection, UnderSession } from "./ClientSession.ts"
-import type { Headers } from "./connection.ts"
+import { type FenceName, fencesHeader, hasNoSession, sessionHeader } from "../protocol/calls/sessionHeaders.ts"
 import { type FenceLost, isFenceLost } from "../protocol/protocolError.ts"
+import type { Headers } from "./calls/connection.ts"
+import { type ClientSession, type Connection, UnderSession } from "./ClientSession.ts"
 
 /** A lock that a client holds, as the calls under it name it. */
 export interface RemoteFence {

@@ -37,9 +37,9 @@ import type { JobsForClients } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { ClientSession } from "../client/ClientSession.ts"
 import { outsideRemoteLocks } from "../client/fences.ts"
+import { beginWait } from "../client/patiently.ts"
 import { currentRemote, Remote } from "../client/Remote.ts"
-import { RequestId } from "./locks/fields.ts"
-import { Name } from "../protocol/sessionHeaders.ts"
+import { Name } from "../protocol/calls/sessionHeaders.ts"
 import { Gap, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
 import { limitField } from "./fields.ts"
@@ -57,7 +57,7 @@ import {
 } from "./Kind.ts"
 import { KnownFields, knownField } from "./KnownFields.ts"
 import { Dropped, endCall, type Lease, leasing, remoteHandlers } from "./leases.ts"
-import { beginWait } from "../client/patiently.ts"
+import { RequestId } from "./locks/fields.ts"
 
 const ChildPage = Schema.Struct({
   after: Schema.optional(Schema.Struct({ index: Schema.Number })),

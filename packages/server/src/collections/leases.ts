@@ -26,13 +26,13 @@ import {
 import { StoreError } from "@weft/domain/StoreError"
 import { hasCode, isStoreFailure } from "@weft/domain/internal/errors"
 import type { ClientSession } from "../client/ClientSession.ts"
+import { beginWait, patiently } from "../client/patiently.ts"
 import { Remote, currentRemote } from "../client/Remote.ts"
-import { RequestId } from "./locks/fields.ts"
-import type { CallId } from "../protocol/callId.ts"
-import { hasNoSession } from "../protocol/sessionHeaders.ts"
+import type { CallId } from "../protocol/calls/callId.ts"
+import { hasNoSession } from "../protocol/calls/sessionHeaders.ts"
 import { omittable, type Wire } from "../protocol/Wire.ts"
 import type { Call } from "./Kind.ts"
-import { beginWait, patiently } from "../client/patiently.ts"
+import { RequestId } from "./locks/fields.ts"
 
 type Calling<A> = Effect.Effect<A, StoreError, Remote>
 

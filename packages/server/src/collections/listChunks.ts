@@ -7,7 +7,7 @@ import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 import * as Stream from "effect/Stream"
 import { JsonCodec } from "@weft/domain/internal"
-import { chunkBytes, inChunks } from "../protocol/readChunks.ts"
+import { chunkBytes, inChunks } from "../protocol/store/readChunks.ts"
 import { wire } from "../protocol/Wire.ts"
 import type { Call, Feed, Table } from "./Kind.ts"
 

@@ -1,8 +1,8 @@
-/** The calls that carry the live queries of a client (`protocol/liveFrames.ts`). Each store with queries has them. */
+/** The calls that carry the live queries of a client (`protocol/live/liveFrames.ts`). Each store with queries has them. */
 import * as Schema from "effect/Schema"
-import { upkeep } from "./locks/sessionTable.ts"
-import { Change, Frame, liveTag, Opening } from "../protocol/liveFrames.ts"
+import { Change, Frame, liveTag, Opening } from "../protocol/live/liveFrames.ts"
 import { feed, type Member, rpc } from "./Kind.ts"
+import { upkeep } from "./locks/sessionTable.ts"
 
 type Members = ReadonlyArray<readonly [tag: string, member: Member]>
 

@@ -9,8 +9,8 @@ import * as SchemaGetter from "effect/SchemaGetter"
 import { JsonCodec } from "@weft/domain/internal"
 import { sharedByCopies } from "@weft/domain/internal/copies"
 import type { StoreError } from "@weft/domain/StoreError"
-import { isEncoded } from "../client/fixedPayload.ts"
-import { outdated } from "../protocol/signatures.ts"
+import { isEncoded } from "../client/calls/fixedPayload.ts"
+import { outdated } from "../protocol/calls/signatures.ts"
 
 /** Returns the path of a field that `sent` has, and `kept` lacks. */
 const firstDropped = (sent: unknown, kept: unknown): string | undefined => {

@@ -5,13 +5,13 @@ import * as Schema from "effect/Schema"
 import type { StoreKey } from "@weft/domain/extension"
 import { JsonCodec } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
+import { patiently } from "../client/patiently.ts"
 import type { Remote } from "../client/Remote.ts"
-import { signatureOf } from "../protocol/signatures.ts"
+import { signatureOf } from "../protocol/calls/signatures.ts"
 import { wire } from "../protocol/Wire.ts"
 import { type Call, type Stub, kind, type KindTypes, type Member, type Table, type Types } from "./Kind.ts"
 import { argumentFields } from "./sentFields.ts"
 import { compareCall } from "./signatureTable.ts"
-import { patiently } from "../client/patiently.ts"
 
 /** The options of `ServerFunction.make` and of `ServerQuery.make`. `E`: errors that need no Schema. */
 export interface Options<

@@ -1,7 +1,7 @@
-/** The calls by which a client compares its declarations with those of its server (`protocol/signatures.ts`). */
+/** The calls by which a client compares its declarations with those of its server (`protocol/calls/signatures.ts`). */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
-import { Fit, signaturesTag } from "../protocol/signatures.ts"
+import { Fit, signaturesTag } from "../protocol/calls/signatures.ts"
 import { type Member, rpc } from "./Kind.ts"
 import { upkeep } from "./locks/sessionTable.ts"
 

@@ -18,7 +18,7 @@ import {
 import * as Lock from "@weft/domain/Lock"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { valueTest } from "../../src/admin/jobSearch.ts"
-import type { JobList, JobSearch } from "../../src/protocol/AdminAnswers.ts"
+import type { JobList, JobSearch } from "../../src/protocol/operators/AdminAnswers.ts"
 import { runWeft } from "../support/runWeft.ts"
 import { serve } from "../support/served.ts"
 import { client, served } from "./servedPage.ts"

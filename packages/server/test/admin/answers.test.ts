@@ -19,7 +19,7 @@ import { isFullScale } from "@weft/domain/testing/scale"
 import { awaitWorkers, watchWorkers } from "../../src/admin/lostWorkers.ts"
 import { statusOf } from "../../src/admin/status.ts"
 import { administrator } from "../../src/admin/Viewer.ts"
-import { maxRows } from "../../src/protocol/AdminAnswers.ts"
+import { maxRows } from "../../src/protocol/operators/AdminAnswers.ts"
 import { client, served } from "./servedPage.ts"
 
 const mails = DJobs.make("mails", { value: Schema.String })

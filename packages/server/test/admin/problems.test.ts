@@ -20,7 +20,7 @@ import { StoreTupleSpace } from "@weft/tuplespace"
 import { any } from "@weft/tuplespace/TupleSpace"
 import { statusOf } from "../../src/admin/status.ts"
 import { administrator } from "../../src/admin/Viewer.ts"
-import { problemLine } from "../../src/protocol/problemLine.ts"
+import { problemLine } from "../../src/protocol/operators/problemLine.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
 import * as ServerQuery from "../../src/ServerQuery.ts"
 

@@ -13,7 +13,7 @@ import * as Socket from "effect/socket/Socket"
 import { Backend, Store } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as Page from "../../src/Page.ts"
-import { AdminRpcs } from "../../src/protocol/AdminRpcs.ts"
+import { AdminRpcs } from "../../src/protocol/operators/AdminRpcs.ts"
 
 /** Closes no idle connection. After a stall, a request could otherwise meet one that is being closed. */
 const patientServer = () => createServer({ keepAliveTimeout: 0 })

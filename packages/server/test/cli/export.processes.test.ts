@@ -15,7 +15,7 @@ import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { Collection } from "@weft/domain/extension"
 import * as FileBackend from "@weft/backends/FileBackend"
-import { linesOf } from "../../src/cli/archive.ts"
+import { linesOf } from "../../src/cli/stores/archive.ts"
 import { runWeft } from "../support/runWeft.ts"
 
 const directory = fs.mkdtempSync(path.join(os.tmpdir(), "weft-export-"))

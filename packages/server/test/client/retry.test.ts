@@ -10,8 +10,8 @@ import { expect, it } from "vitest"
 import * as StoreError from "@weft/domain/StoreError"
 import { administrator, Caller } from "../../src/auth/Caller.ts"
 import { ReachesRawStore } from "../../src/auth/rawStore.ts"
+import { untilAnswered } from "../../src/client/calls/retry.ts"
 import { withoutDefects } from "../../src/serve/errors/defects.ts"
-import { untilAnswered } from "../../src/client/retry.ts"
 
 const refusal = StoreError.make(new StoreError.Unavailable({ message: "there is no leader" }))
 

@@ -1,6 +1,6 @@
 /** When a client concludes that a call waits on the server, and sends its further copies outside of its pipeline. */
 import { expect, it } from "vitest"
-import { SendQueue, type QueuedCall } from "../../src/client/SendQueue.ts"
+import { SendQueue, type QueuedCall } from "../../src/client/calls/SendQueue.ts"
 
 const twoCalls = () => {
   const sendQueue = new SendQueue({

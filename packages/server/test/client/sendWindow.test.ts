@@ -1,6 +1,6 @@
 /** How many bytes a client may have on their way, as its link gets faster and slower. */
 import { expect, it } from "vitest"
-import { SendWindow } from "../../src/client/SendWindow.ts"
+import { SendWindow } from "../../src/client/calls/SendWindow.ts"
 
 it("the window doubles while probes are fast, and halves while they are slow, down to 64 KiB", () => {
   const window = new SendWindow()

@@ -3,9 +3,9 @@ import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
 import * as Prng from "@weft/domain/testing/Prng"
+import { applyPatch } from "../../src/protocol/live/liveFrames.ts"
 import { encoderOf } from "../../src/serve/live/encodeResult.ts"
 import { ResultText } from "../../src/serve/live/ResultText.ts"
-import { applyPatch } from "../../src/protocol/liveFrames.ts"
 
 /** Checks the patch, and returns its length. */
 const lengthOfPatch = (before: unknown, after: unknown): number => {

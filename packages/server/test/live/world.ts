@@ -14,7 +14,7 @@ import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { until } from "@weft/domain/testing/until"
 import * as Client from "../../src/Client.ts"
 import * as Live from "../../src/Live.ts"
-import { maxHoldMillis } from "../../src/protocol/liveFrames.ts"
+import { maxHoldMillis } from "../../src/protocol/live/liveFrames.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
 import { patient } from "../support/patient.ts"
 

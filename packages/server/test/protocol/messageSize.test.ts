@@ -6,7 +6,7 @@ import { expect, it } from "vitest"
 import type { Change } from "@weft/domain/core/commits/Commit"
 import { Value } from "@weft/domain/core/values/Value"
 import { inMessages, maxFrameBytes } from "../../src/protocol/messageSize.ts"
-import { layerSerialization } from "../../src/protocol/StoreRpcs.ts"
+import { layerSerialization } from "../../src/protocol/store/StoreRpcs.ts"
 
 const value = new Value(new Uint8Array(50 * 1024 * 1024))
 

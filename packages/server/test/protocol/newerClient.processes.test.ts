@@ -21,7 +21,7 @@ import { run, serve } from "../support/served.ts"
  * names of our functions, so that these can change.
  */
 const changes: Readonly<Record<string, ReadonlyArray<readonly [find: RegExp, replace: string]>>> = {
-  "protocol/StoreRpcs.ts": [
+  "protocol/store/StoreRpcs.ts": [
     [/  Rpc\.make\("Store\.outcome"/, '  Rpc.make("Store.describe", { error: StoreError }),\n$&'],
     [/    writes: Schema\.Array\(/, "    urgency: Schema.Number,\n$&"]
   ],

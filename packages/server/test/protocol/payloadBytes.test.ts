@@ -1,6 +1,6 @@
 import { Chunk } from "effect"
 import { expect, it } from "vitest"
-import { payloadBytes } from "../../src/protocol/payloadBytes.ts"
+import { payloadBytes } from "../../src/protocol/calls/payloadBytes.ts"
 
 it("counts a Chunk, which has cycles, by its items", () => {
   const part = Chunk.of("x".repeat(10_000))

@@ -15,7 +15,7 @@ import * as CollectionSuite from "@weft/domain/testing/CollectionSuite"
 import { make as storeError, Undecodable } from "@weft/domain/StoreError"
 import * as Collections from "../../src/Collections.ts"
 import { planOf } from "../../src/collections/plan.ts"
-import { StoreRpcs } from "../../src/protocol/StoreRpcs.ts"
+import { StoreRpcs } from "../../src/protocol/store/StoreRpcs.ts"
 import { followedOf } from "../../src/protocol/Wire.ts"
 
 const json = Schema.toCodecJson(followedOf<string, number>(Schema.String, Schema.Int))

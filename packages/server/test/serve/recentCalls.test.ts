@@ -7,7 +7,7 @@ import { TestClock } from "effect/testing"
 import { expect, it } from "vitest"
 import { make as storeError, type StoreError, Unavailable } from "@weft/domain/StoreError"
 import { administrator, Caller } from "../../src/auth/Caller.ts"
-import { deduplicationMillis } from "../../src/protocol/callId.ts"
+import { deduplicationMillis } from "../../src/protocol/calls/callId.ts"
 import { RecentCalls } from "../../src/serve/calls/RecentCalls.ts"
 
 const run = <A, E>(test: Effect.Effect<A, E>) => Effect.runPromise(Effect.provideService(test, Caller, administrator))

@@ -2,7 +2,7 @@
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { TestClock } from "effect/testing"
-import { deduplicationMillis } from "../../src/protocol/callId.ts"
+import { deduplicationMillis } from "../../src/protocol/calls/callId.ts"
 import { aloneInPipeline, lastOfPipeline } from "../../src/serve/calls/RecentPipelines.ts"
 
 it.effect("a pipeline is forgotten when its client never comes back, but not while it is recent or has a call", () =>

@@ -2,9 +2,9 @@
 import { once } from "node:events"
 import { WebSocket } from "@effect/platform-node/NodeWS"
 import { Store } from "@weft/domain"
-import { liveTag } from "../../src/protocol/liveFrames.ts"
-import { protocols } from "../../src/protocol/protocols.ts"
-import { chunksOf } from "../../src/protocol/webSocketFrames.ts"
+import { protocols } from "../../src/protocol/connection/protocols.ts"
+import { chunksOf } from "../../src/protocol/connection/webSocketFrames.ts"
+import { liveTag } from "../../src/protocol/live/liveFrames.ts"
 
 /** No two queries have the same payload, so none is shared. */
 let next = 1

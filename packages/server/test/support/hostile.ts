@@ -6,7 +6,7 @@ import * as Effect from "effect/Effect"
 import { expect } from "vitest"
 import * as Prng from "@weft/domain/testing/Prng"
 import { isFullScale } from "@weft/domain/testing/scale"
-import { introduce } from "../../src/protocol/handshake.ts"
+import { introduce } from "../../src/protocol/connection/handshake.ts"
 
 const count = isFullScale ? 100_000 : 100
 const seed = Prng.chooseSeed()

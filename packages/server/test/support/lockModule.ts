@@ -6,8 +6,8 @@ import * as Coordination from "@weft/domain/Coordination"
 import * as DCounter from "@weft/domain/DCounter"
 import * as Lock from "@weft/domain/Lock"
 import * as Collections from "../../src/Collections.ts"
+import { noticeIn } from "../../src/protocol/connection/versionNotices.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
-import { noticeIn } from "../../src/protocol/versionNotices.ts"
 
 export const locks = {
   desk: Lock.make("desk"),

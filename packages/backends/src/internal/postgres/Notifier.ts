@@ -23,13 +23,13 @@ import type { Range } from "@weft/domain/core/commits/Commit"
 import type { Version } from "@weft/domain/core/commits/Version"
 import type { Channel } from "@weft/domain/core/keys/Channels"
 import { bytesOf } from "./columns.ts"
-import type { Connection, Endpoint } from "./Endpoint.ts"
-import { listenToInbox, type Relay } from "./inboxLocks.ts"
+import type { Connection, Endpoint } from "./connections/Endpoint.ts"
+import { type Server, withRealClock } from "./connections/Server.ts"
+import { listenToInbox, type Relay } from "./inbox/inboxLocks.ts"
 import { callFailed } from "./postgresError.ts"
-import { quoted } from "./schemaSql.ts"
-import { type Server, withRealClock } from "./Server.ts"
+import { registerListenerSql } from "./sql/listenersSql.ts"
+import { quoted } from "./sql/schemaSql.ts"
 import { inboxNameOf, listenNameOf, tagOf } from "./tags.ts"
-import { registerListenerSql } from "./listenersSql.ts"
 
 export interface Options {
   readonly server: Server

@@ -2,9 +2,9 @@
 import * as Effect from "effect/Effect"
 import { denied } from "@weft/domain/internal/errors"
 import { MayCreate, noStore } from "../shared/creation.ts"
+import type { Server } from "./connections/Server.ts"
 import { migrationAdvice, toStoreError } from "./postgresError.ts"
-import { installSql, quoted, schemaFormat } from "./schemaSql.ts"
-import type { Server } from "./Server.ts"
+import { installSql, quoted, schemaFormat } from "./sql/schemaSql.ts"
 
 /** Returns the format of a schema, or 0. It asks the catalog first, so that the server logs no error for a new one. */
 const installedFormat = Effect.fnUntraced(function* (server: Server, schema: string) {

@@ -7,7 +7,7 @@ import * as Data from "effect/Data"
 import type { SqlError } from "effect/sql/SqlError"
 import { corrupt, denied, hasCode, limitExceeded, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import { sqlStates } from "./openSql.ts"
+import { sqlStates } from "./sql/openSql.ts"
 
 /**
  * - `unreachable`: no connection, so nothing was sent

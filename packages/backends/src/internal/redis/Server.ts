@@ -13,8 +13,11 @@ import type { CacheRequest, ReadCache, StoreClock } from "@weft/domain/BackendKi
 import { epochOf, type Version } from "@weft/domain/core/commits/Version"
 import { StoreError } from "@weft/domain/StoreError"
 import type { OutageLog } from "@weft/domain/internal/client"
-import type { Connection, Script } from "./Connection.ts"
+import { KnownStore, type Opening } from "../shared/KnownStore.ts"
 import { Reader, Writer } from "../shared/msgpack.ts"
+import type { Connection, Script } from "./connections/Connection.ts"
+import { readOpened } from "./lua/luaEpoch.ts"
+import { beginList, status } from "./lua/scriptLayout.ts"
 import {
   toStoreError,
   failureOf,
@@ -25,9 +28,6 @@ import {
   textOf,
   type Failure
 } from "./redisError.ts"
-import { beginList, status } from "./scriptLayout.ts"
-import { KnownStore, type Opening } from "../shared/KnownStore.ts"
-import { readOpened } from "./luaEpoch.ts"
 
 export interface Options {
   /** How error messages name the store. */

@@ -3,7 +3,7 @@ import * as Effect from "effect/Effect"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { decodeAddress, withoutPassword } from "../shared/addressSecrets.ts"
-import { kindOfOwn, settingsOfOwn } from "./clients.ts"
+import { kindOfOwn, settingsOfOwn } from "./connections/clients.ts"
 import { keysOf } from "./keys.ts"
 import { type Certificates, nodeUrls, type OwnClient, RedisSettings, settingsOfAddress } from "./settings.ts"
 

@@ -2,12 +2,12 @@
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Stream } from "effect"
 import type { Write } from "@weft/domain/core/commits/Commit"
-import { QuietCalls } from "../../../src/internal/postgres/QuietCalls.ts"
+import { QuietCalls } from "../../../src/internal/postgres/connections/QuietCalls.ts"
 import type { Client } from "../../redis/support.ts"
 import { describeUnless } from "../../services/describeUnless.ts"
+import { untilTrue } from "../../services/kit.ts"
 import { withPostgres } from "../../services/onPostgres.ts"
 import { startPgBouncer, withoutPgBouncer } from "../../services/pgbouncer.ts"
-import { untilTrue } from "../../services/kit.ts"
 import {
   ask,
   networkTo,

@@ -10,7 +10,7 @@ import * as InboxCells from "../../core/InboxCells.ts"
 import { type Key, successor } from "../../core/keys/Key.ts"
 import { encode } from "../../core/keys/KeyCodec.ts"
 import { shared } from "../../core/SystemKeys.ts"
-import { retentionKey } from "../../jobs/stored/retention.ts"
+import { retentionKey } from "../../jobs/stored/states/retention.ts"
 import { noteOwnDrop, raiseGeneration } from "../../schema/generation.ts"
 import {
   keysBelow,

@@ -10,7 +10,7 @@ import type { KeyOf } from "../../schema/Key.ts"
 import { newerReads } from "../../schema/newerValues.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
 import type { StoredJob } from "../stored/JobKeys.ts"
-import type { JobStates } from "../stored/JobStates.ts"
+import type { JobStates } from "../stored/states/JobStates.ts"
 
 /** The parts that need no Schema. */
 export interface JobIds {

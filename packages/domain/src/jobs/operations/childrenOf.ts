@@ -1,9 +1,9 @@
 /** Reads the children of a job for `DJobs.childrenOf`: all of them, or a page. */
 import { wholeNumber } from "../../backend/input/numbers.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
-import * as Flows from "../stored/flows.ts"
 import { jobLimitExceeded } from "../stored/newJob.ts"
 import { maxPageBytes, pageOf } from "../stored/pages.ts"
+import * as Flows from "../stored/states/flows.ts"
 import type { DJobs, JobRef } from "../types/JobTypes.ts"
 
 /** Most bytes of all children, if the caller asks for no page: 64 MiB. */

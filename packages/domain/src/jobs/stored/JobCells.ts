@@ -20,7 +20,6 @@ import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import * as JobSchemas from "../types/JobSchemas.ts"
 import type { Job, State } from "../types/JobTypes.ts"
 import { CancelledRuns } from "./CancelledRuns.ts"
-import { FailureLog } from "./FailureLog.ts"
 import { firstPosition, idWithout } from "./generatedIds.ts"
 import { GroupCells } from "./GroupCells.ts"
 import { IdleWorkers } from "./IdleWorkers.ts"
@@ -36,6 +35,7 @@ import {
   type TimedState
 } from "./JobKeys.ts"
 import { decodeJob, type JobRecord, type ListPosition } from "./JobValue.ts"
+import { FailureLog } from "./outputs/FailureLog.ts"
 import { pageOf, readInSteps } from "./pages.ts"
 
 /**

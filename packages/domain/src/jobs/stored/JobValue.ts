@@ -15,8 +15,8 @@ import { Value } from "../../core/values/Value.ts"
 import { codecBytes, headerBytes, isAscii, writeText } from "../../core/values/ValueCodec.ts"
 import type * as JobSchemas from "../types/JobSchemas.ts"
 import type { FinishedState, JobRef, State } from "../types/JobTypes.ts"
-import type { Output } from "./outputCodec.ts"
-import type { StoredSchedule } from "./StoredSchedule.ts"
+import type { Output } from "./outputs/outputCodec.ts"
+import type { StoredSchedule } from "./times/StoredSchedule.ts"
 
 /** What is stored of a job beside its value. Times are in milliseconds since 1970. */
 export interface JobRecord {

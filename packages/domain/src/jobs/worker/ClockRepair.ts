@@ -17,11 +17,11 @@ import { futureTimesOf } from "../../due/FutureTimes.ts"
 import { inSmallSteps } from "../../store/StepLimit.ts"
 import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
-import { controlsKey, controlsOf, storedControls, writeControls } from "../stored/controls.ts"
 import { maxTimedJobs } from "../stored/JobCells.ts"
-import type { JobStates } from "../stored/JobStates.ts"
 import type { JobRecord } from "../stored/JobValue.ts"
-import { timeAfter, unlessFarAhead } from "../stored/StoredSchedule.ts"
+import { controlsKey, controlsOf, storedControls, writeControls } from "../stored/limits/controls.ts"
+import type { JobStates } from "../stored/states/JobStates.ts"
+import { timeAfter, unlessFarAhead } from "../stored/times/StoredSchedule.ts"
 
 /** What a round of the scheduler has read. */
 export interface Seen {

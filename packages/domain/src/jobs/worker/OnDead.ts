@@ -1,5 +1,5 @@
 /**
- * Runs the option `onDead` of a queue for each recorded death (`stored/Deaths.ts`). One transaction runs it and removes the
+ * Runs the option `onDead` of a queue for each recorded death (`stored/states/Deaths.ts`). One transaction runs it and removes the
  * death. So it takes effect once, and needs no lease.
  */
 import type * as Cause from "effect/Cause"
@@ -17,7 +17,7 @@ import { retry, type TxView } from "../../transaction/kernel/TxView.ts"
 import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
 import { despiteOutages } from "../../transaction/run/patiently.ts"
 import { transactWith } from "../../transaction/Tx.ts"
-import type { Death, Deaths } from "../stored/Deaths.ts"
+import type { Death, Deaths } from "../stored/states/Deaths.ts"
 
 /** The option `onDead`. */
 export type DeathHandler<A, R> = (value: A, job: Death["job"]) => Effect.Effect<unknown, unknown, R>

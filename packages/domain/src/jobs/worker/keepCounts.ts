@@ -14,7 +14,7 @@ import { inSmallSteps } from "../../store/StepLimit.ts"
 import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
 import { maxTimedJobs } from "../stored/JobCells.ts"
 import { keysAfter } from "../stored/JobKeys.ts"
-import type { JobStates } from "../stored/JobStates.ts"
+import type { JobStates } from "../stored/states/JobStates.ts"
 import type { FinishedState } from "../types/JobTypes.ts"
 
 /** The states whose number of jobs is limited, each with its limit. */

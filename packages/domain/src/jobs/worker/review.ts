@@ -1,11 +1,11 @@
 /** Applies the rules of a queue to a job that a worker has taken, and that waits for the call of its batch. */
 import type { TxView } from "../../transaction/kernel/TxView.ts"
-import { missesDeadline } from "../stored/deadlines.ts"
-import * as Gates from "../stored/gates.ts"
-import { firstOf } from "../stored/groups.ts"
 import { isDecided } from "../stored/JobCells.ts"
-import type { JobLimits } from "../stored/JobLimits.ts"
-import type { JobStates } from "../stored/JobStates.ts"
+import * as Gates from "../stored/limits/gates.ts"
+import { firstOf } from "../stored/limits/groups.ts"
+import type { JobLimits } from "../stored/limits/JobLimits.ts"
+import type { JobStates } from "../stored/states/JobStates.ts"
+import { missesDeadline } from "../stored/times/deadlines.ts"
 import type { ActiveJob } from "./ActiveJob.ts"
 
 /** A rate limit has counted the job at its take. If it started later than this, it would join the jobs of another period. */

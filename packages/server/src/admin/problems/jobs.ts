@@ -1,7 +1,7 @@
 /** Asks the two questions of a job queue, of each name of its jobs, and of its schedules. */
 import * as Effect from "effect/Effect"
 import { InspectJobs } from "@weft/domain/internal"
-import type { Problem, Queue } from "../../protocol/AdminAnswers.ts"
+import type { Problem, Queue } from "../../protocol/operators/AdminAnswers.ts"
 import { minutes, some } from "../words.ts"
 import { unreadable } from "./items.ts"
 import type { Look } from "./Look.ts"

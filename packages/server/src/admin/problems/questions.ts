@@ -7,7 +7,7 @@
  */
 import { minOverdueMillis } from "@weft/domain/core/reports/Course"
 import * as Histogram from "@weft/domain/core/reports/Histogram"
-import type { Problem } from "../../protocol/AdminAnswers.ts"
+import type { Problem } from "../../protocol/operators/AdminAnswers.ts"
 import { minutes, roughly, some } from "../words.ts"
 import { dayMillis, gapsOf, hourMillis, recentMillis, sumOf, type Track, usualRun } from "./Past.ts"
 

@@ -1,7 +1,7 @@
 /** The Schemas and options that the tables of lock trees and of coordination tools share. */
 import * as Schema from "effect/Schema"
 import { LockError } from "@weft/domain/internal/client"
-import { Name, RequestStamp } from "../../protocol/sessionHeaders.ts"
+import { Name, RequestStamp } from "../../protocol/calls/sessionHeaders.ts"
 
 export const RequestId = Schema.Struct({ series: Name, sequence: Schema.Int })
 

@@ -8,10 +8,10 @@ import type { ClientLocks, ClientSessions } from "@weft/domain/internal"
 import type { CoordinationDescription, TreeDescription } from "@weft/domain/internal/client"
 import type { LockError, LockStatus } from "@weft/domain/Lock"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { CallId } from "../../protocol/callId.ts"
+import type { CallId } from "../../protocol/calls/callId.ts"
+import type { Identified } from "../../protocol/store/storeIdentity.ts"
 import type { Grant, LockRequest } from "./fields.ts"
 import type { Answer, Question } from "./modeAnswers.ts"
-import type { Identified } from "../../protocol/storeIdentity.ts"
 
 type Handled<A> = Effect.Effect<A, StoreError, any>
 

@@ -1,10 +1,10 @@
 /** The calls that open, renew and close the session of a client (`client/ClientSession.ts`). Each store has them. */
 import * as Schema from "effect/Schema"
-import { type Member, rpc, type ServerCall } from "../Kind.ts"
-import { Name, RecordKind, sessionsTag } from "../../protocol/sessionHeaders.ts"
+import { Name, RecordKind, sessionsTag } from "../../protocol/calls/sessionHeaders.ts"
+import { Identified } from "../../protocol/store/storeIdentity.ts"
 import { omittable } from "../../protocol/Wire.ts"
+import { type Member, rpc, type ServerCall } from "../Kind.ts"
 import { RequestId } from "./fields.ts"
-import { Identified } from "../../protocol/storeIdentity.ts"
 
 /** These calls and releases are idempotent, check rights by themselves, and are not refused under overload. */
 export const upkeep = { runs: "standalone", right: "own", isUpkeep: true } as const
@@ -13,7 +13,7 @@ const Opened = Schema.Struct({ version: Schema.Int, leaseMillis: Schema.Finite }
 const State = Schema.Literals(["open", "gone", "outdated"])
 
 const sessionTable = () => ({
-  /** See `protocol/storeIdentity.ts`. */
+  /** See `protocol/store/storeIdentity.ts`. */
   identity: rpc("read", {}, Identified, (_, { sessions }) => sessions.identity, upkeep),
   open: rpc(
     "read",

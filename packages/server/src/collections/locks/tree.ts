@@ -17,11 +17,12 @@ import {
 import type * as Lock from "@weft/domain/Lock"
 import { StoreError } from "@weft/domain/StoreError"
 import { outsideRemoteLocks } from "../../client/fences.ts"
+import { beginWait } from "../../client/patiently.ts"
 import { Remote } from "../../client/Remote.ts"
-import { type Stub, kind, type KindTypes, type Member, rpc, type Types } from "../Kind.ts"
-import type { CallId } from "../../protocol/callId.ts"
-import { RequestStamp } from "../../protocol/sessionHeaders.ts"
+import type { CallId } from "../../protocol/calls/callId.ts"
+import { RequestStamp } from "../../protocol/calls/sessionHeaders.ts"
 import { omittable } from "../../protocol/Wire.ts"
+import { type Stub, kind, type KindTypes, type Member, rpc, type Types } from "../Kind.ts"
 import { Grant, requestFields, RequestId, requesting, withOwnRights } from "./fields.ts"
 import {
   afterReleases,
@@ -33,7 +34,6 @@ import {
   type RemoteHold
 } from "./RemoteHold.ts"
 import { handlersIn, releaseCall, upkeep } from "./sessionTable.ts"
-import { beginWait } from "../../client/patiently.ts"
 
 const pathFields = { read: Schema.Array(Schema.String), write: Schema.Array(Schema.String) }
 type WirePaths = Schema.Struct.Type<typeof pathFields>

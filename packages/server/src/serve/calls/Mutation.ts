@@ -1,5 +1,5 @@
 /**
- * Gives each mutation of a page one turn, in the order of its queue (`protocol/mutations.ts`). In its turn, a mutation
+ * Gives each mutation of a page one turn, in the order of its queue (`protocol/live/mutations.ts`). In its turn, a mutation
  * succeeds, fails or begins to wait. Each of the three commits its number.
  *
  * A page retries whatever was refused for now, on any server. So no connection knows whether an earlier mutation will come
@@ -14,10 +14,10 @@ import { currentCaller } from "../../auth/Caller.ts"
 import { reserved } from "../../auth/needs.ts"
 import { visibleCaller } from "../../auth/visibleCaller.ts"
 import type { QueryBody } from "../../collections/Kind.ts"
-import { deduplicationMillis } from "../../protocol/callId.ts"
-import { includes, maxWaitingMutations, mutationExpiryMillis, type Progress } from "../../protocol/mutations.ts"
+import { deduplicationMillis } from "../../protocol/calls/callId.ts"
+import { Name } from "../../protocol/calls/sessionHeaders.ts"
+import { includes, maxWaitingMutations, mutationExpiryMillis, type Progress } from "../../protocol/live/mutations.ts"
 import { isTooEarly, OutOfTurn } from "../../protocol/protocolError.ts"
-import { Name } from "../../protocol/sessionHeaders.ts"
 import type { AnyEffect, PipelinedCall } from "./PipelinedCall.ts"
 import { type PipelineEntry, readEntry, writeEntry } from "./pipelineEntries.ts"
 

@@ -1,5 +1,5 @@
 /**
- * Commits the calls of a pipeline (`protocol/callOrder.ts`) in their order.
+ * Commits the calls of a pipeline (`protocol/calls/callOrder.ts`) in their order.
  *
  * One call after the other would cost a round trip to the store for each. So all run at once, and each checks the entry
  * of its pipeline at the end of its transaction. The entry has the number of the last call. A transaction sees the
@@ -36,7 +36,7 @@ import { unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { callerOf, currentCaller } from "../../auth/Caller.ts"
-import type { Order } from "../../protocol/callOrder.ts"
+import type { Order } from "../../protocol/calls/callOrder.ts"
 import { readEntry, writeEntry } from "./pipelineEntries.ts"
 import { aloneInPipeline, lastOfPipeline } from "./RecentPipelines.ts"
 

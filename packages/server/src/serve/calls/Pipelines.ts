@@ -7,12 +7,12 @@ import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import type { ServerClient } from "effect/rpc/Rpc"
 import { StoreError } from "@weft/domain/StoreError"
-import { defaultMaxCalls } from "../../protocol/callLimits.ts"
-import type { Order } from "../../protocol/callOrder.ts"
+import { defaultMaxCalls } from "../../protocol/calls/callLimits.ts"
+import type { Order } from "../../protocol/calls/callOrder.ts"
 import { isClockSkew } from "../../protocol/protocolError.ts"
 import { type AnyEffect, type Pipeline, PipelinedCall } from "./PipelinedCall.ts"
 
-/** Whether the client sends a call again by itself after this error (`client/retry.ts`). */
+/** Whether the client sends a call again by itself after this error (`client/calls/retry.ts`). */
 const mayComeAgain = (error: unknown): boolean => {
   if (!StoreError.is(error)) return isClockSkew(error)
   const { reason } = error

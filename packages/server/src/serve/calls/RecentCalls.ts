@@ -12,8 +12,8 @@ import * as Option from "effect/Option"
 import { heldFor } from "@weft/domain/core/sessions/SessionCells"
 import { monotonicMillis } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { Permit } from "../../auth/permitted.ts"
 import { callerOf } from "../../auth/Caller.ts"
+import type { Permit } from "../../auth/permitted.ts"
 import type { Done } from "../../collections/Kind.ts"
 import {
   type CallId,
@@ -22,9 +22,9 @@ import {
   maxAgeMillis,
   maxLeadMillis,
   clockSkew
-} from "../../protocol/callId.ts"
-import { finalErrorOf, type Outcome } from "./outcomes.ts"
+} from "../../protocol/calls/callId.ts"
 import type { ClockSkew } from "../../protocol/protocolError.ts"
+import { finalErrorOf, type Outcome } from "./outcomes.ts"
 
 /** The last call of a series. */
 interface LastCall {

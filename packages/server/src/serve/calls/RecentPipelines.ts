@@ -9,7 +9,7 @@ import * as Exit from "effect/Exit"
 import * as Semaphore from "effect/Semaphore"
 import { monotonicMillis } from "@weft/domain/internal"
 import { sharedByCopies } from "@weft/domain/internal/copies"
-import { deduplicationMillis } from "../../protocol/callId.ts"
+import { deduplicationMillis } from "../../protocol/calls/callId.ts"
 
 interface Progress {
   readonly turn: Semaphore.Semaphore

@@ -7,7 +7,8 @@ import * as Schema from "effect/Schema"
 import { JsonCodec } from "@weft/domain/internal"
 import { commitUnknown, isRefusedBy, isStoreFailure } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
-import { type CallId, shownId } from "../../protocol/callId.ts"
+import { type CallId, shownId } from "../../protocol/calls/callId.ts"
+import { hasNoSession } from "../../protocol/calls/sessionHeaders.ts"
 import {
   failuresOf,
   isClockSkew,
@@ -15,7 +16,6 @@ import {
   isRetriesExhausted,
   isTransactionTimeout
 } from "../../protocol/protocolError.ts"
-import { hasNoSession } from "../../protocol/sessionHeaders.ts"
 import { wire } from "../../protocol/Wire.ts"
 import { decrypt, encrypt, hasRedacted } from "./secrets.ts"
 

@@ -10,8 +10,8 @@ import type { StoreKey } from "@weft/domain/extension"
 import { storeMillis } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import { reserved } from "../../auth/needs.ts"
-import { deduplicationMillis } from "../../protocol/callId.ts"
-import type { Progress } from "../../protocol/mutations.ts"
+import { deduplicationMillis } from "../../protocol/calls/callId.ts"
+import type { Progress } from "../../protocol/live/mutations.ts"
 
 export interface PipelineEntry extends Progress {
   readonly key: string

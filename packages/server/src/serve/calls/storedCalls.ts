@@ -7,9 +7,9 @@ import { heldFor } from "@weft/domain/core/sessions/SessionCells"
 import * as DMap from "@weft/domain/DMap"
 import { Operation, type StoreKey } from "@weft/domain/extension"
 import type { StoreError } from "@weft/domain/StoreError"
-import { reserved } from "../../auth/needs.ts"
 import { callerOf } from "../../auth/Caller.ts"
-import { deduplicationMillis } from "../../protocol/callId.ts"
+import { reserved } from "../../auth/needs.ts"
+import { deduplicationMillis } from "../../protocol/calls/callId.ts"
 import { digest } from "./secrets.ts"
 
 /** The last call of a series. */

@@ -1,5 +1,5 @@
 /**
- * Compares a client's signature of a function or a query with the server's (`protocol/signatures.ts`).
+ * Compares a client's signature of a function or a query with the server's (`protocol/calls/signatures.ts`).
  *
  * If the Schema of one side includes that of the other, a value that both accept means the same to both. It is then enough
  * to refuse single values. The result of a function is the exception, because it comes after the commit.
@@ -10,7 +10,7 @@ import type { Shape } from "@weft/domain/core/values/Shape"
 import { jsonDifferences } from "@weft/domain/core/values/ShapeDifference"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Member } from "../../collections/Kind.ts"
-import { type Fit, outdated, type Shapes, type Signature } from "../../protocol/signatures.ts"
+import { type Fit, outdated, type Shapes, type Signature } from "../../protocol/calls/signatures.ts"
 
 type Signed = Pick<Member, "name" | "signature">
 

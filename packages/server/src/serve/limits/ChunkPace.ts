@@ -8,7 +8,13 @@
 import type * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import { monotonicMillis } from "@weft/domain/internal"
-import { chunkBytes, chunksOf, fitsOneChunk, type ReadChunk, type ReadResponse } from "../../protocol/readChunks.ts"
+import {
+  chunkBytes,
+  chunksOf,
+  fitsOneChunk,
+  type ReadChunk,
+  type ReadResponse
+} from "../../protocol/store/readChunks.ts"
 
 /** The size while the speed is unknown, in bytes. A link of 256 kbit/s carries it in 2 seconds. */
 const minBytes = 64 * 1024

@@ -10,11 +10,11 @@ import { wholeOption } from "@weft/domain/extension"
 import { defaultMaxQueueMillis } from "@weft/domain/internal"
 import { overloaded } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import { defaultMaxCalls, tooManyCalls } from "../../protocol/callLimits.ts"
-import { Lane, type Policy, type Turn } from "./Lane.ts"
-import { CurrentAccount } from "./Memory.ts"
 import { nobody } from "../../auth/needs.ts"
 import { refusals } from "../../auth/refusals.ts"
+import { defaultMaxCalls, tooManyCalls } from "../../protocol/calls/callLimits.ts"
+import { Lane, type Policy, type Turn } from "./Lane.ts"
+import { CurrentAccount } from "./Memory.ts"
 
 export interface WorkLimits {
   /** Calls, waits and streams that each connection may have in flight. The next one fails with `Overloaded`. Default 10,000. */

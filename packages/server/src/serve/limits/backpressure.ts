@@ -12,7 +12,7 @@ import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
 import * as Stream from "effect/Stream"
 import * as Socket from "effect/socket/Socket"
-import { payloadBytes } from "../../protocol/payloadBytes.ts"
+import { payloadBytes } from "../../protocol/calls/payloadBytes.ts"
 import type { Account } from "./Memory.ts"
 
 /** Bytes of responses that may wait for one client, besides the last response. */

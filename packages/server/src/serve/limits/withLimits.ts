@@ -3,7 +3,7 @@ import * as Stream from "effect/Stream"
 import type { Backend } from "@weft/domain/Backend"
 import type { ChangesRequest, CommitRequest } from "@weft/domain/core/commits/Commit"
 import { isUpkeepCommit, isUpkeepRead } from "@weft/domain/core/sessions/upkeep"
-import { Open } from "../../protocol/callLimits.ts"
+import { Open } from "../../protocol/calls/callLimits.ts"
 import { bytesOfCommit, bytesOfRanges } from "../../protocol/messageSize.ts"
 import { InFlight, type LaneName, type Workload } from "./Workload.ts"
 

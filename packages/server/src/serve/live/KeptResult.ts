@@ -1,7 +1,7 @@
 /** Counts what the server keeps for one live query of one client. */
 import { limitExceeded } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { Wanted } from "../../protocol/liveFrames.ts"
+import type { Wanted } from "../../protocol/live/liveFrames.ts"
 import type { Account, Shared } from "../limits/Memory.ts"
 import type { Result, SharedQuery } from "./SharedQuery.ts"
 

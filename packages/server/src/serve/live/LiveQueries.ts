@@ -4,10 +4,12 @@ import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import type { StoreKey } from "@weft/domain/extension"
 import type { StoreError } from "@weft/domain/StoreError"
-import { requireRights } from "../../auth/permitted.ts"
 import { Caller, callerOf, currentCaller, isGranted } from "../../auth/Caller.ts"
+import { requireRights } from "../../auth/permitted.ts"
 import type { Member } from "../../collections/Kind.ts"
 import type { Plan } from "../../collections/plan.ts"
+import { outdated } from "../../protocol/calls/signatures.ts"
+import { pusher } from "../../protocol/connection/pushes.ts"
 import {
   type Change,
   type Frame,
@@ -15,16 +17,14 @@ import {
   liveHeader,
   type Opening,
   type Wanted
-} from "../../protocol/liveFrames.ts"
-import { progressTag } from "../../protocol/mutations.ts"
-import { pusher } from "../../protocol/pushes.ts"
-import { outdated } from "../../protocol/signatures.ts"
+} from "../../protocol/live/liveFrames.ts"
+import { progressTag } from "../../protocol/live/mutations.ts"
 import type { Call, Guards } from "../calls/middleware.ts"
-import { requireFit } from "../calls/verdicts.ts"
 import { progressQuery } from "../calls/Mutation.ts"
+import { requireFit } from "../calls/verdicts.ts"
+import { failForCaller } from "../errors/redactErrors.ts"
 import { Account, CurrentAccount, type Memory } from "../limits/Memory.ts"
 import { Upgraded } from "../net/Upgraded.ts"
-import { failForCaller } from "../errors/redactErrors.ts"
 import { behindError, JointRuns } from "./agreement.ts"
 import { Reader, type Surroundings } from "./Reader.ts"
 import { ServedQuery } from "./ServedQuery.ts"

@@ -18,11 +18,11 @@ import {
   type Update,
   valueMark,
   type Wanted
-} from "../../protocol/liveFrames.ts"
-import { textHash } from "../../protocol/textHash.ts"
+} from "../../protocol/live/liveFrames.ts"
+import { isProgressTag } from "../../protocol/live/mutations.ts"
+import { textHash } from "../../protocol/live/textHash.ts"
 import { Intake } from "../limits/Intake.ts"
 import type { Account } from "../limits/Memory.ts"
-import { isProgressTag } from "../../protocol/mutations.ts"
 import { agree, type Agreement } from "./agreement.ts"
 import { KeptResult } from "./KeptResult.ts"
 import type { ResultText } from "./ResultText.ts"

@@ -3,7 +3,7 @@
  * and the fields of its objects end. So a list travels as a difference wherever it is in the result, and a client needs
  * only to join strings.
  */
-import type { Patch } from "../../protocol/liveFrames.ts"
+import type { Patch } from "../../protocol/live/liveFrames.ts"
 
 /** An item of a list is one piece, unless it has more characters than this. */
 const maxItemLength = 1024

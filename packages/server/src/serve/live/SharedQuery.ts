@@ -25,7 +25,7 @@ import {
 import type { StoreError } from "@weft/domain/StoreError"
 import { isOutage } from "@weft/domain/internal/errors"
 import { withoutIdentity } from "../../auth/visibleCaller.ts"
-import { errorMark, maxHoldMillis } from "../../protocol/liveFrames.ts"
+import { errorMark, maxHoldMillis } from "../../protocol/live/liveFrames.ts"
 import type { ResultText } from "./ResultText.ts"
 import { type Outcome, type ServedQuery } from "./ServedQuery.ts"
 

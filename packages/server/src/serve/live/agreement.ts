@@ -12,7 +12,7 @@ import * as Fiber from "effect/Fiber"
 import { type InTurn, runQuery } from "@weft/domain/internal"
 import { unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import { maxHoldMillis } from "../../protocol/liveFrames.ts"
+import { maxHoldMillis } from "../../protocol/live/liveFrames.ts"
 import { Result, type SharedQuery } from "./SharedQuery.ts"
 
 export interface Agreement {

@@ -5,7 +5,7 @@
 import * as Effect from "effect/Effect"
 import * as FiberSet from "effect/FiberSet"
 import type { ServerClient } from "effect/rpc/Rpc"
-import { maxReadCalls, type ReadResponse } from "../../protocol/readChunks.ts"
+import { maxReadCalls, type ReadResponse } from "../../protocol/store/readChunks.ts"
 
 /** How long a response waits for a client that may have been interrupted, in milliseconds. */
 const heldMillis = 10_000

@@ -1,5 +1,5 @@
 /**
- * Compares what a client has seen with the store of this server (`protocol/storeIdentity.ts`). It reads the store once in
+ * Compares what a client has seen with the store of this server (`protocol/store/storeIdentity.ts`). It reads the store once in
  * each epoch, and for a client that has seen more than the server.
  */
 import * as Clock from "effect/Clock"
@@ -13,7 +13,7 @@ import { findStore, placeOf, reportLoss, storeMillis } from "@weft/domain/intern
 import { otherStore } from "@weft/domain/internal/client"
 import { sharedByCopies } from "@weft/domain/internal/copies"
 import type { StoreError } from "@weft/domain/StoreError"
-import { type Identified, seenIn } from "../../protocol/storeIdentity.ts"
+import { type Identified, seenIn } from "../../protocol/store/storeIdentity.ts"
 
 type Store = Backend["Service"]
 type Headers = Parameters<typeof seenIn>[0]

@@ -18,6 +18,7 @@ import * as FarStore from "@weft/domain/testing/FarStore"
 import { Prng } from "@weft/domain/testing/Prng"
 import { Sim } from "@weft/domain/testing/Sim"
 import { rights } from "../../../src/auth/Rights.ts"
+import { RandomNames } from "../../../src/client/calls/CallIds.ts"
 import * as Collections from "../../../src/Collections.ts"
 import { account, allRights, bank } from "./bank.ts"
 import { checkCalls, checkStreams } from "./check.ts"
@@ -29,7 +30,6 @@ import { type Cell, type Hold, Ledger } from "./Ledger.ts"
 import { Network } from "./Network.ts"
 import { type Activity, leaseMillis, User } from "./User.ts"
 import { World } from "./World.ts"
-import { RandomNames } from "../../../src/client/CallIds.ts"
 
 /** Faults begin within this time, in milliseconds. */
 const stormMillis = 1500

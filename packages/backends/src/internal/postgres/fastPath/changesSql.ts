@@ -5,14 +5,14 @@
 import { maxTakenBytes } from "@weft/domain/core/commits/Limits"
 import { commitParameters, commitResults, declared, field, isUsersParameter, settingFields } from "../commitCodec.ts"
 import { resolveTakenValues, sizeOf } from "../largeValues.ts"
-import { appendToLog, logVariables } from "../logSql.ts"
-import { epochShift, isIntact } from "../openSql.ts"
-import { firstPossibleKey, isUnchangedSince } from "../readSql.ts"
-import { counterValue, isNoCounter, readCounter, reportSum } from "../writesSql.ts"
+import { findCell, replaceCell } from "../sql/cellsSql.ts"
+import { appendToLog, logVariables } from "../sql/logSql.ts"
+import { epochShift, isIntact } from "../sql/openSql.ts"
+import { firstPossibleKey, isUnchangedSince } from "../sql/readSql.ts"
+import { beginBatch, endBatch, syncVariables } from "../sql/syncSql.ts"
+import { counterValue, isNoCounter, readCounter, reportSum } from "../sql/writesSql.ts"
 import { additionFields, assumptions, changeParameters } from "./Changes.ts"
 import { rangeKeyFields, rangeNumberFields, takeFields } from "./Takes.ts"
-import { beginBatch, endBatch, syncVariables } from "../syncSql.ts"
-import { findCell, replaceCell } from "../cellsSql.ts"
 
 const setting = field("settings", "1", settingFields)
 const addition = field("additions", "addition_at", additionFields)

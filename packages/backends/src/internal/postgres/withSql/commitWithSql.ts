@@ -1,7 +1,7 @@
 /** The SQL function that commits one request as the last statement of a user's transaction. */
 import { batchParameters, commitParameters, commitResults, declared, replyKinds } from "../commitCodec.ts"
 import { changeParameters } from "../fastPath/Changes.ts"
-import { requireReadCommitted, sqlStates } from "../openSql.ts"
+import { requireReadCommitted, sqlStates } from "../sql/openSql.ts"
 
 /** The SQLSTATEs that it raises. The detail of `notAccepted` is a `NotAccepted` as JSON. */
 export const withSqlStates = { notAccepted: "WF010", otherDatabase: "WF011" } as const

@@ -7,10 +7,10 @@
  */
 import * as Effect from "effect/Effect"
 import type { ExternalTransactions } from "@weft/domain/Backend"
-import { hasFenceSql } from "../inboxSql.ts"
-import { requireReadCommitted, requireSync, takeLock } from "../openSql.ts"
+import type { Server } from "../connections/Server.ts"
+import { hasFenceSql } from "../inbox/inboxSql.ts"
 import { toStoreError } from "../postgresError.ts"
-import type { Server } from "../Server.ts"
+import { requireReadCommitted, requireSync, takeLock } from "../sql/openSql.ts"
 
 export const fenceSql = (schema: string): string => `
 -- Tells add_job whether the store is being moved, and returns that.

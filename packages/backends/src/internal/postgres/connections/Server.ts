@@ -1,0 +1,233 @@
+/**
+ * A small pool of connections to one database, which all its stores share. A call is one statement in a transaction of its
+ * own, so it works through a pooler. It is sent again until the server answers, which the ids of commits make safe.
+ *
+ * The pool is never the user's: their transactions could hold all its connections while they wait for a read.
+ */
+import type * as PgConnection from "@effect/sql-pg/PgConnection"
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import * as Latch from "effect/Latch"
+import * as Pool from "effect/Pool"
+import { CallFailed, callFailed, transientMillis } from "../postgresError.ts"
+import { serverNameSql } from "../sql/openSql.ts"
+import { type Connection, type Endpoint, Silence } from "./Endpoint.ts"
+import { QuietCalls } from "./QuietCalls.ts"
+
+export interface Options {
+  readonly endpoint: Endpoint
+  readonly maxConnections: number
+  readonly patienceMillis: number
+}
+
+/** What a connection has found out about its server. */
+export interface Session {
+  readonly serverName: string
+  /** Whether no pooler is in between. A pooler may lose prepared statements and notifications. */
+  readonly isDirect: boolean
+  readonly isReadCommitted: boolean
+  /** Whether the server writes its commits to the disk. */
+  readonly isDurable: boolean
+}
+
+export interface Response<Row> {
+  readonly rows: ReadonlyArray<Row>
+  /** Whether an earlier attempt may have been committed. */
+  readonly isResent: boolean
+}
+
+export interface Server {
+  /**
+   * Runs a statement, and retries it for `patienceMillis`. The caller vouches for the type of its rows.
+   * `isOpening`: the caller has had no response yet, so it does not wait for a restore or a failover to end.
+   */
+  readonly query: <Row>(
+    sql: string,
+    params?: ReadonlyArray<unknown>,
+    isOpening?: boolean
+  ) => Effect.Effect<Response<Row>, CallFailed>
+  /** Of the newest connection. `undefined` before the first. */
+  readonly session: () => Session | undefined
+  /** Makes later calls use new connections. */
+  readonly reconnect: () => void
+}
+
+/** A server does not wait for the clock of a test. */
+export const withRealClock = Effect.provideService(Clock.Clock, Clock.Clock.defaultValue())
+
+/** Backoff between attempts, in milliseconds. */
+const minRetryMillis = 20
+const maxRetryMillis = 500
+
+/** How long to try to reach the server for the first time, in milliseconds. A failover may be in progress. */
+const maxOpenMillis = 10_000
+
+/** A transaction of `PostgresTx` keeps one connection of the pooler while it waits for a read, which needs another. */
+const poolerHint = ". Open transactions may hold all connections of the pooler, so give the store a pool of its own"
+
+/** A connection that no call has used for so long is closed, in milliseconds. */
+const maxIdleMillis = 60_000
+
+/** How often the pool looks for unused connections while it has several, in milliseconds. It closes all but one. */
+const spareMillis = 10_000
+
+const sessionSql = `select pg_backend_pid() as pid, current_setting('transaction_isolation') as isolation,
+  pg_is_in_recovery() as is_standby, current_setting('fsync') as fsync, ${serverNameSql} as server`
+
+/** A standby may lack commits, so it must not even answer reads. A primary that is set to read-only has them all. */
+const inspect = ({ driver, tag, watched }: Connection): Effect.Effect<Session, CallFailed> =>
+  watched(driver.query(tag + sessionSql, [], false)).pipe(
+    Effect.mapError((error) => callFailed(error, false)),
+    Effect.flatMap(({ rows: [row = {}] }) =>
+      row["is_standby"] === true
+        ? Effect.fail(new CallFailed({ kind: "standby", message: "it is a standby", mayHaveRun: false }))
+        : Effect.succeed({
+            serverName: String(row["server"]),
+            // A pooler makes up the number that it gives its clients.
+            isDirect: row["pid"] === driver.processId,
+            isReadCommitted: row["isolation"] === "read committed",
+            isDurable: row["fsync"] === "on"
+          })
+    )
+  )
+
+/**
+ * A statement must see what was committed while it waited for a lock. A database can have a default that hides that.
+ * A procedure can't commit within `BEGIN`, so it sets the level itself.
+ */
+const send = ({ driver, tag, watched }: Connection, session: Session, sql: string, params: ReadonlyArray<unknown>) => {
+  if (session.isReadCommitted || sql.startsWith("call "))
+    return watched(driver.query(tag + sql, params, session.isDirect))
+  const statements = [
+    { sql: `${tag}begin isolation level read committed` },
+    { sql: tag + sql, params },
+    { sql: `${tag}commit` }
+  ]
+  return Effect.map(watched(driver.batch(statements)), (results) => results[1]!)
+}
+
+type Attempt = Effect.Effect<PgConnection.Result, CallFailed>
+
+const makePool = Effect.fnUntraced(function* ({ endpoint, maxConnections }: Options) {
+  const runFork = Effect.runForkWith(yield* Effect.context<never>())
+  const open = new Set<Connection>()
+  /** Those on which a call has begun since the last look for spares. */
+  const used = new Set<Connection>()
+  /** The pool closes the connection once no call uses it. */
+  const retire = (connection: Connection): void => {
+    used.delete(connection)
+    if (open.delete(connection)) runFork(Pool.invalidate(pool, connection))
+  }
+  const hasSeveral = Latch.makeUnsafe()
+  const closeSpares = Effect.sync(() => {
+    for (const connection of open) if (open.size > 1 && !used.has(connection)) retire(connection)
+    used.clear()
+    if (open.size <= 1) hasSeveral.closeUnsafe()
+  })
+  const acquire = Effect.mapBoth(withRealClock(endpoint.connect({ onClose: retire })), {
+    onFailure: (error) => callFailed(error, false),
+    onSuccess: (connection) => {
+      if (open.add(connection).size > 1) hasSeveral.openUnsafe()
+      return connection
+    }
+  })
+  const pool: Pool.Pool<Connection, CallFailed> = yield* Pool.makeWithTTL({
+    acquire,
+    min: 0,
+    max: maxConnections,
+    timeToLive: maxIdleMillis
+  })
+  const retireAll = (except?: Connection): void => {
+    for (const connection of open) if (connection !== except) retire(connection)
+  }
+  // A NAT or a failover silences all connections at once. A call would otherwise wait on one after the other.
+  endpoint.onSilence.add(retireAll)
+  yield* Effect.forkScoped(Effect.forever(hasSeveral.whenOpen(Effect.delay(closeSpares, spareMillis))))
+  const quietCalls = new QuietCalls()
+  return {
+    retireAll,
+    invalidate: (connection: Connection) => Pool.invalidate(pool, connection),
+    use: <A>(call: (connection: Connection) => Effect.Effect<A, CallFailed>) =>
+      quietCalls.inTurn(
+        Pool.use(pool, (connection) => {
+          used.add(connection)
+          return call(connection)
+        })
+      )
+  }
+})
+
+/** Makes the pool. It connects at the first call. */
+export const make = Effect.fnUntraced(function* (options: Options) {
+  const pool = yield* withRealClock(makePool(options))
+  const sessions = new WeakMap<Connection, Session>()
+  let newest: Session | undefined
+  const sendOn = (connection: Connection, sql: string, params: ReadonlyArray<unknown>): Attempt => {
+    const known = sessions.get(connection)
+    if (known !== undefined)
+      return Effect.catch(send(connection, known, sql, params), (error) =>
+        onFailure(connection, callFailed(error, true))
+      )
+    return Effect.matchEffect(inspect(connection), {
+      onFailure: (failure) => onFailure(connection, failure),
+      onSuccess: (session) => {
+        sessions.set(connection, session)
+        // The address was switched, and the old server may still run. Commits there would be lost, and a listener would
+        // hear nothing.
+        if (newest !== undefined && newest.serverName !== session.serverName) {
+          pool.retireAll(connection)
+          options.endpoint.closeAll(connection)
+        }
+        newest = session
+        return sendOn(connection, sql, params)
+      }
+    })
+  }
+  const onFailure = (connection: Connection, failure: CallFailed): Effect.Effect<never, CallFailed> => {
+    const { cause, kind, mayHaveRun, message } = failure
+    if (kind === "busy" && sessions.get(connection)?.isReadCommitted === true) return Effect.fail(failure)
+    const hint = Silence.is(cause) && newest?.isDirect === false ? poolerHint : ""
+    const explained = new CallFailed({ kind, message: message + hint, cause, mayHaveRun })
+    // It may be within a failed transaction, or lead to a server that is no longer the primary.
+    return Effect.andThen(pool.invalidate(connection), Effect.fail(explained))
+  }
+  const server: Server = {
+    query: <Row>(sql: string, params: ReadonlyArray<unknown> = [], isOpening = newest === undefined) =>
+      Effect.suspend(() => {
+        const maxMillis = Math.min(options.patienceMillis, newest === undefined ? maxOpenMillis : Infinity)
+        const patienceMillis = (failure: CallFailed) => Math.min(maxMillis, transientMillis(failure, isOpening))
+        const attempt = () => pool.use((connection) => sendOn(connection, sql, params))
+        return retried<Row>(attempt, patienceMillis, options.endpoint)
+      }),
+    session: () => newest,
+    reconnect: pool.retireAll
+  }
+  return server
+})
+
+const retried = <Row>(
+  attempt: () => Attempt,
+  patienceMillis: (failure: CallFailed) => number,
+  { logs }: Endpoint
+): Effect.Effect<Response<Row>, CallFailed> => {
+  // Counts from the first failure, so that a process that was paused tries once more.
+  let sinceMillis: number | undefined
+  const next = (backoffMillis: number, isResent: boolean): Effect.Effect<Response<Row>, CallFailed> =>
+    Effect.matchEffect(attempt(), {
+      // The statement determines its columns.
+      onSuccess: ({ rows }) => Effect.succeed({ rows: rows as ReadonlyArray<Row>, isResent }),
+      onFailure: (failure) => {
+        const { cause, kind, message } = failure
+        const mayHaveRun = isResent || failure.mayHaveRun
+        sinceMillis ??= performance.now()
+        if (performance.now() - sinceMillis >= patienceMillis(failure))
+          return Effect.fail(new CallFailed({ kind, message, cause, mayHaveRun }))
+        // Each log probes the server, and a process may have a thousand tenants there. So one speaks for all.
+        const [log] = logs
+        log?.attemptFailed(`The last attempt on PostgreSQL has failed: ${message}`)
+        const backoff = withRealClock(Effect.sleep(backoffMillis))
+        return Effect.flatMap(backoff, () => next(Math.min(backoffMillis * 2, maxRetryMillis), mayHaveRun))
+      }
+    })
+  return next(minRetryMillis, false)
+}

@@ -1,0 +1,103 @@
+/**
+ * Reads the address of a PostgreSQL server as providers print it, and says how to connect. Pure.
+ *
+ * An application has one address for all its tools, so it has their parameters, too. Those that concern the connection
+ * mean what they mean in libpq, and the others are ignored. A name that is neither is probably a misspelled setting of
+ * Weft. It goes to `PostgresSettings`, which refuses it.
+ */
+import type { ConnectionOptions } from "node:tls"
+import * as Settings from "../../../Settings.ts"
+import { encodeCredentials, splitAddress } from "../../shared/addressSecrets.ts"
+
+/** Parameters of other tools. No setting of Weft has `_` or `-` in its name. `schema` is Prisma's. */
+const foreignName =
+  /^(\w+[_-][\w-]+|host|port|user|password|dbname|options|ssl|sslmode|sslaccept|sslnegotiation|sslsni|sslcompression|gssencmode|keepalives|uselibpqcompat|schema|currentSchema|pgbouncer|pool|supa|workaround|charset|serverVersion|timezone|TimeZone|prepare|prepareThreshold)=/
+
+/** Among these, what must not be ignored: protection that the driver lacks, and attempts to set something of Weft. */
+const refusedParameter = /^(gssencmode=require|require_auth=|ssl_m(in|ax)_protocol_version=|weft[_-])/
+
+const isForeign = (parameter: string): boolean =>
+  parameter === "sslrootcert=system" || (foreignName.test(parameter) && !refusedParameter.test(parameter))
+
+/** Parameters that are settings under another name. */
+const settingNames: Readonly<Record<string, string>> = {
+  weftSchema: "schema",
+  sslrootcert: "tls.ca",
+  sslcert: "tls.cert",
+  sslkey: "tls.key"
+}
+
+/**
+ * Reads `postgres://host/database?sslmode=require&namespace=desk`. The parameters of other tools stay in `url`.
+ * `PostgresSettings` checks the result.
+ */
+export const postgresFromText = (address: string): object => {
+  const { query } = splitAddress(address)
+  if (query === undefined) return { url: address }
+  const parameters = query.split("&").filter((parameter) => parameter !== "")
+  const foreign = parameters.filter(isForeign).join("&")
+  // For Prisma, `sslcert` is the authority of the server's certificate. A client's certificate would come with its key.
+  const names = /(^|&)(sslkey|tls\.key|sslrootcert)=/.test(query)
+    ? settingNames
+    : { ...settingNames, sslcert: "tls.ca" }
+  const own = parameters
+    .filter((parameter) => !isForeign(parameter))
+    .map((parameter) => parameter.replace(/^(ssl\w+|weftSchema)/, (name) => names[name] ?? name))
+  const url = address.slice(0, -query.length - 1) + (foreign === "" ? "" : `?${foreign}`)
+  return { ...Settings.fromQuery(own.join("&")), url }
+}
+
+/** Returns an address as a URL, or `undefined` if it is none of PostgreSQL. */
+export const urlOf = (address: string): URL | undefined => {
+  const { credentials, place, query, start } = splitAddress(address)
+  const user = credentials === undefined ? "" : `${encodeCredentials(credentials)}@`
+  // A URL with a user needs a host. The parameter `host` overrides it, as with a Unix socket.
+  const host = user !== "" && /^(\/|$)/.test(place) ? "localhost" : ""
+  const url = `${start}${user}${host}${place}${query === undefined ? "" : `?${query}`}`
+  return /^postgres(ql)?:/.test(start) ? (URL.parse(url) ?? undefined) : undefined
+}
+
+type Certificates = Pick<ConnectionOptions, "ca" | "cert" | "key">
+
+/** One way to connect: with these options of TLS, or without it. */
+type Way = ConnectionOptions | false
+
+/** The `sslmode` of an address. Other tools have words of their own for it, and certificates ask for a check. */
+const modeOf = (parameters: URLSearchParams, hasCertificates: boolean): string => {
+  // As in libpq, the last one counts. Postgres.js and asyncpg take any mode for `ssl`.
+  const [mode, ssl] = [parameters.getAll("sslmode").at(-1), parameters.getAll("ssl").at(-1)]
+  const named = mode ?? { true: "require", 1: "require", false: "disable", 0: "disable" }[ssl ?? ""] ?? ssl
+  if (named === "disable" || named === "verify-ca") return named
+  if (parameters.get("sslaccept") === "accept_invalid_certs")
+    return named === "require" ? "no-verify" : (named ?? "prefer")
+  // The driver has no channel binding. A check of the certificate also keeps out a server that is not the one named.
+  const asksForCheck =
+    parameters.get("channel_binding") === "require" ||
+    parameters.get("sslaccept") === "strict" ||
+    parameters.get("sslrootcert") === "system"
+  return asksForCheck ? "verify-full" : (named ?? (hasCertificates ? "verify-full" : "prefer"))
+}
+
+/**
+ * Returns the ways to connect that an address allows, in the order in which to try them. `undefined` for an unknown
+ * `sslmode`.
+ */
+export const waysOf = (url: URL, certificates: Certificates | undefined): ReadonlyArray<Way> | undefined => {
+  const { hostname, searchParams } = url
+  const full = { ...certificates }
+  // Anybody can get a certificate of a public authority for some name. So without an own one, the name counts.
+  const byAuthority = full.ca === undefined ? full : { ...full, checkServerIdentity: () => undefined }
+  const unchecked = { ...full, rejectUnauthorized: false }
+  const encrypted = full.ca === undefined ? unchecked : byAuthority
+  const ways = new Map<string, ReadonlyArray<Way>>([
+    ["disable", [false]],
+    ["allow", [false, encrypted]],
+    ["prefer", [encrypted, false]],
+    ["require", [encrypted]],
+    ["no-verify", [unchecked]],
+    ["verify-ca", [byAuthority]],
+    ["verify-full", [full]]
+  ]).get(modeOf(searchParams, certificates !== undefined))
+  // PostgreSQL has no TLS on a Unix socket, and libpq ignores the mode there.
+  return ways && (/^(\/|%2f)/i.test(searchParams.get("host") ?? hostname) ? [false] : ways)
+}

@@ -1,0 +1,129 @@
+/**
+ * Lets the reads of an inbox skip the rows that were relayed. The index keeps those while any old snapshot is open.
+ *
+ * `Fronts.ts` can't do that, because a row appears without a commit, and may appear late. But no row appears below the
+ * *low watermark*, the lowest position that an open transaction may have drawn (`inboxSql.ts`). So what a later read has found
+ * empty below it stays empty. That *gap* begins with the epoch, because imports and restores write rows before that.
+ */
+import * as Effect from "effect/Effect"
+import type { Entry, Range, ReadReply, ReadRequest } from "@weft/domain/core/commits/Commit"
+import { epochOf, type Version } from "@weft/domain/core/commits/Version"
+import * as InboxCells from "@weft/domain/core/InboxCells"
+import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
+import { encodePart } from "@weft/domain/core/keys/KeyCodec"
+import type { StoreError } from "@weft/domain/StoreError"
+import type { Server } from "../connections/Server.ts"
+
+/** The watermark costs a call. It is renewed after so many rows, or after so many commits and milliseconds. */
+const renewal = { rows: 64, commits: 64, millis: 1000 }
+
+/** A crash or an operator may set the sequence back without a new epoch. So a gap lasts only so many milliseconds. */
+const gapMillis = 60_000
+
+/** The result of `inbox_watermark`. The texts are the beginnings of positions. */
+interface Watermark {
+  readonly epoch_version: Version
+  readonly epoch_position: string
+  readonly low_position: string
+}
+
+interface Gap {
+  readonly start: Key
+  readonly end: Key
+}
+
+const waitingPart = encodePart("waiting")
+
+/** Whether a range has all waiting rows of a queue. */
+const isInbox = ({ end, start }: Range): boolean =>
+  start.startsWith(InboxCells.all.start) && start.endsWith(waitingPart) && end === prefixEnd(start)
+
+export class InboxFronts {
+  readonly #ask: Effect.Effect<void>
+  /** By the start of the range. */
+  readonly #gaps = new Map<Key, Gap>()
+  #clearedMillis = performance.now()
+  #epoch = -1
+  #watermark: Watermark | undefined
+  /** The last renewal, and the rows that were read since. */
+  #renewed: { readonly version: Version; readonly millis: number; rows: number } | undefined
+  #version: Version = -1
+
+  /** `schema` is quoted. */
+  constructor(server: Server, schema: string, namespace: string) {
+    // The read beside this call reports an error that lasts.
+    this.#ask = Effect.suspend(() =>
+      server.query<Watermark>(`select * from ${schema}.inbox_watermark($1)`, [namespace])
+    ).pipe(
+      Effect.map(({ rows }) => void (this.#watermark = rows[0])),
+      Effect.ignore
+    )
+  }
+
+  /** Returns the parts of a range that may have keys, in the order in which it is read. */
+  readonly partsOf = (range: Range): ReadonlyArray<Range> => {
+    const gap = isInbox(range) ? this.#gaps.get(range.start) : undefined
+    if (gap === undefined) return [range]
+    const parts = [
+      { ...range, end: gap.start },
+      { ...range, start: gap.end }
+    ]
+    return range.reverse === true ? parts.toReversed() : parts
+  }
+
+  /** Reads by `send`, without the gaps. */
+  read<Reply extends ReadReply>(
+    request: ReadRequest,
+    send: (request: ReadRequest) => Effect.Effect<Reply, StoreError>
+  ): Effect.Effect<Reply, StoreError> {
+    if (!request.ranges.some(isInbox)) return send(request)
+    const [watermark, epoch] = [this.#watermark, this.#epoch]
+    if (performance.now() - this.#clearedMillis > gapMillis) this.#clear()
+    const parts = request.ranges.map(this.partsOf)
+    const read = Effect.flatMap(send({ ...request, ranges: parts.flat() }), (reply) => {
+      if (epochOf(reply.version) !== this.#epoch) this.#clear()
+      this.#epoch = epochOf(reply.version)
+      this.#version = reply.version
+      // Relayed rows may be back in a new epoch.
+      if (this.#epoch !== epoch && reply.ranges.length > parts.length) return this.read(request, send)
+      let next = 0
+      const ranges = request.ranges.map((range, i) => {
+        const found = parts[i]!.flatMap(() => reply.ranges[next++]!).slice(0, range.limit)
+        if (isInbox(range)) this.#learn(range, found, watermark)
+        return found
+      })
+      return Effect.succeed({ ...reply, ranges })
+    })
+    if (!this.#isRenewalDue()) return read
+    this.#renewed = undefined
+    return Effect.zipWith(read, this.#ask, (reply) => reply, { concurrent: true })
+  }
+
+  #clear(): void {
+    this.#gaps.clear()
+    this.#clearedMillis = performance.now()
+  }
+
+  #isRenewalDue(): boolean {
+    if (this.#renewed === undefined) return false
+    const { millis, rows, version } = this.#renewed
+    return (
+      rows >= renewal.rows ||
+      (this.#version - version >= renewal.commits && performance.now() - millis >= renewal.millis)
+    )
+  }
+
+  /** `watermark` was known before the read was sent. */
+  #learn({ limit, reverse, start }: Range, found: ReadonlyArray<Entry>, watermark: Watermark | undefined): void {
+    this.#renewed ??= { version: this.#version, millis: performance.now(), rows: 0 }
+    this.#renewed.rows += found.length
+    if (watermark === undefined || epochOf(watermark.epoch_version) !== this.#epoch || reverse === true || limit === 0)
+      return
+    const [low, first] = [start + encodePart(watermark.low_position), found[0]?.key]
+    const gap = {
+      start: start + encodePart(watermark.epoch_position),
+      end: first !== undefined && first < low ? first : low
+    }
+    if (gap.start < gap.end) this.#gaps.set(start, gap)
+  }
+}

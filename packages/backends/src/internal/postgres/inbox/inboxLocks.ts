@@ -1,0 +1,96 @@
+/**
+ * Lets `add_job` notify only a relay that sleeps. PostgreSQL syncs the commits of notifying transactions one by one.
+ *
+ * | advisory lock | is held | by |
+ * | --- | --- | --- |
+ * | `sleepers`, of a queue | shared, by the session | each listener whose relay sleeps |
+ * | `silent`, of a queue | shared, by the transaction | each caller that has seen no sleeper |
+ * | `notifying`, of the database | by the transaction | one of the callers that notify |
+ *
+ * A listener takes `sleepers`, and then polls until `silent` is free. A caller takes `silent`, and then tests `sleepers`.
+ * So at least one of them notices the other. Nobody waits for a lock, and the lock of a dead process ends with its session.
+ *
+ * A lone caller loses nothing by its notification. A caller that can't get `notifying` says so in its payload. The listener
+ * then releases `sleepers`, and its relay polls while it finds rows.
+ */
+import * as Effect from "effect/Effect"
+import * as Queue from "effect/Queue"
+import type { Inbox } from "@weft/domain/Backend"
+import type { Connection } from "../connections/Endpoint.ts"
+
+export type Relay = Parameters<Inbox["watch"]>[1]
+
+/** The first key of each lock. */
+export const locks = { sleepers: 0x57_66_49_01, silent: 0x57_66_49_02, notifying: 0x57_66_49_03 }
+
+/** The server's table of locks is limited, so queues share 2^10 keys. A shared key only costs notifications. */
+const keyBits = 10
+
+/** `name` is an expression for the name that the relay listens to, which ends with a hash. */
+export const lockKeySql = (name: string): string => `('x' || right(${name}, 3))::bit(${keyBits})::int`
+
+/** The payload of a caller that notifies beside another one. */
+const contended = "contended"
+
+/** A relay stays asleep unless its last notification was so recent, in milliseconds. */
+const recentMillis = 1000
+
+/** Time between two reads of a relay that is awake, in milliseconds. */
+const awakePollMillis = 25
+
+/** A relay sleeps again after so many polls without a row. After `maxAwakePolls` it tests whether callers still contend. */
+const quietPolls = 8
+const maxAwakePolls = 200
+
+/** Longest time between two tests for the end of a silent caller, in milliseconds. */
+const maxSilentPollMillis = 1000
+
+/** The end of `add_job`. The test of `sleepers` is one expression, so that no cancel comes before its unlock. */
+export const wakeRelaySql = (name: string, key: string): string => {
+  const nobodySleeps = `(pg_try_advisory_lock(${locks.sleepers}, ${key}) and pg_advisory_unlock(${locks.sleepers}, ${key}))`
+  return `-- The first test keeps callers that notify from holding the lock for whose release a relay polls.
+  if not (${nobodySleeps}
+    and pg_try_advisory_xact_lock_shared(${locks.silent}, ${key})
+    and ${nobodySleeps}) then
+    perform pg_notify(${name}, case when pg_try_advisory_xact_lock(${locks.notifying}, 0) then '' else '${contended}' end);
+  end if;`
+}
+
+const stayAwake = Effect.fnUntraced(function* (relay: Relay) {
+  for (let [polls, quiet] = [0, 0]; polls < maxAwakePolls && quiet < quietPolls; polls++) {
+    yield* Effect.sleep(awakePollMillis)
+    quiet = relay.isBusy() ? 0 : quiet + 1
+    relay.wake()
+  }
+})
+
+/** Wakes a relay whenever its inbox may have a new row, until it is interrupted. */
+export const listenToInbox = Effect.fnUntraced(function* ({ driver, tag }: Connection, name: string, relay: Relay) {
+  const notifications = yield* driver.listen(name)
+  // An interrupted call would close the connection.
+  const call = (lockFunction: string, lock: number) =>
+    driver.query(`${tag}select ${lockFunction}(${lock}, ${lockKeySql("$1::text")}) as is_done`, [name]).pipe(
+      Effect.map(({ rows }) => rows[0]!["is_done"] === true),
+      Effect.uninterruptible
+    )
+  const untilContended = Effect.gen(function* () {
+    for (let lastMillis = Number.NEGATIVE_INFINITY; ; lastMillis = performance.now()) {
+      const { payload } = yield* Queue.take(notifications)
+      relay.wake()
+      if (payload === contended && performance.now() - lastMillis < recentMillis) return
+    }
+  })
+  const outwaitSilentCallers = Effect.gen(function* () {
+    for (let millis = awakePollMillis; ; millis = Math.min(1.25 * millis, maxSilentPollMillis)) {
+      const haveEnded = yield* call("pg_try_advisory_xact_lock", locks.silent)
+      relay.wake()
+      yield* haveEnded ? Effect.never : Effect.sleep(millis)
+    }
+  })
+  const sleep = Effect.acquireUseRelease(
+    call("pg_try_advisory_lock_shared", locks.sleepers),
+    (isHeld) => (isHeld ? Effect.raceFirst(untilContended, outwaitSilentCallers) : Effect.void),
+    (isHeld) => (isHeld ? Effect.asVoid(call("pg_advisory_unlock_shared", locks.sleepers)) : Effect.void)
+  )
+  return yield* Effect.forever(Effect.all([sleep, stayAwake(relay), Queue.clear(notifications)]))
+}, Effect.scoped)

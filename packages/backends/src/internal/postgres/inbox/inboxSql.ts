@@ -1,0 +1,180 @@
+/** The SQL by which any transaction adds a job: it inserts a row of the inbox (`core/InboxCells.ts`) into `cells`. */
+import type { Inbox } from "@weft/domain/Backend"
+import * as InboxCells from "@weft/domain/core/InboxCells"
+import type { Key } from "@weft/domain/core/keys/Key"
+import { encodePart, typeBytes } from "@weft/domain/core/keys/KeyCodec"
+import { sqlFence } from "@weft/domain/core/MoveCells"
+import { headerBytes } from "@weft/domain/core/values/ValueCodec"
+import { bytesOf, maxKeyBytes } from "../columns.ts"
+import { valueOf } from "../largeValues.ts"
+import { readSettings } from "../sql/planSql.ts"
+import { inboxNameSql, tagOf } from "../tags.ts"
+import { lockKeySql, wakeRelaySql } from "./inboxLocks.ts"
+
+/** The SQLSTATE of a call whose namespace has no store. */
+const noSuchStore = "WF020"
+
+/** The SQLSTATE of a call whose store moves to another place, or has moved. */
+const storeHasMoved = "WF021"
+
+/** The name of a queue is a part of each key. */
+const maxQueueBytes = 1000
+
+const literal = (bytes: Key | Uint8Array): string =>
+  `decode('${Buffer.from(typeof bytes === "string" ? bytesOf(bytes) : bytes).toString("hex")}', 'hex')`
+
+const stringStart = String.fromCharCode(typeBytes.string)
+
+/** What a key has before the name of its queue, and between that and the position of a waiting row. */
+const [beforeQueue, beforePosition] = [InboxCells.all.start + stringStart, `\0${encodePart("waiting")}${stringStart}`]
+
+const idValue = literal(InboxCells.idValue().bytes)
+
+/** Encodes a text as a part of a key. */
+const partOf = (text: string): string =>
+  `${literal(stringStart)} || convert_to(replace(${text}, chr(1), chr(1) || chr(2)), 'UTF8') || ${literal("\0")}`
+
+/** A commit must be able to name the key of an id cell. This is what `keyBytes` leaves for its queue and its id. */
+const maxNamesBytes =
+  maxKeyBytes - InboxCells.all.start.length - InboxCells.idsPart.length - InboxCells.positionLength - 2
+
+/** The value that `toSql` has encoded does not count for `maxInboxRowBytes`, up to so many bytes. */
+const maxEncodedBytes = 3 * InboxCells.maxInboxRowBytes
+
+/**
+ * Before a transaction draws its first position, it takes a shared advisory lock whose key has a lower number of the
+ * sequence. So `pg_locks` shows below which number no row can appear any more. The key's other bits stand for the schema.
+ */
+const numberBits = 48
+const lockPrefixOf = (schema: string): number => 0x7000 + Number.parseInt(tagOf(schema).slice(0, 3), 16)
+
+/** A setting that is on while a transaction has that lock. A rollback to a savepoint undoes both. */
+const hasLockSetting = (schema: string): string => `'weft.adds_${tagOf(schema)}'`
+
+export const hasFenceSql = (schema: string, store: string): string =>
+  `exists (select from ${schema}.cells c where c.store = ${store} and c.key = ${literal(sqlFence)})`
+
+export const inboxSequenceSql = (schema: string): string => `
+-- Orders the jobs that SQL adds, even if the clock is set back. It may start anew with each epoch, as after logical replication.
+create sequence ${schema}.inbox_order;
+`
+
+export const inboxViewSql = (schema: string): string => `
+-- The jobs that SQL has added, and that no worker has relayed yet. Those with an error were refused.
+create or replace view ${schema}.inbox as
+select head.name as namespace,
+  replace(convert_from(
+    substring(c.key from ${beforeQueue.length + 1} for length(c.key) - ${beforeQueue.length + beforePosition.length + InboxCells.positionLength + 1}), 'UTF8'
+  ), chr(1) || chr(2), chr(1)) as queue,
+  j->>'id' as id, j->'value' as value, (j #- '{options,encoded}')->'options' as options,
+  to_timestamp(floor((j->>'addedMillis')::float8) / 1000) as added_at,
+  j->>'error' as error
+from ${schema}.stores head, lateral (
+  -- "offset 0" keeps a condition of the caller from reading other cells as JSON.
+  select key, value from ${schema}.cells
+  where store = head.id and key >= ${literal(InboxCells.all.start)} and key < ${literal(InboxCells.all.end)}
+    and value <> ${idValue} offset 0
+) c, lateral (select convert_from(substring(${valueOf(schema, "c.value")} from ${headerBytes + 1}), 'UTF8')::jsonb as j offset 0) r;
+`
+
+/**
+ * `add_job` reads only `stores`, and takes no lock that a commit of the store takes. So it works at any isolation level, and
+ * two callers never conflict. The version of its cells is arbitrary, because no other cell ever has their keys.
+ * A position is the start of the epoch and a number of the sequence, in hex, and a UUID.
+ */
+const addJobSql = (schema: string): string => `
+-- Adds a job when the caller's transaction commits, and returns its id. The caller needs no right to the tables.
+create or replace function ${schema}.add_job(queue text, value jsonb, options jsonb = '{}', namespace text = 'default')
+returns text language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+declare
+  unique_id text := gen_random_uuid();
+  given jsonb := coalesce(jsonb_strip_nulls(options), '{}');
+  job_id text := coalesce(given->>'id', unique_id);
+  job bytea := convert_to(jsonb_build_object(
+    'id', job_id, 'addedMillis', round(extract(epoch from clock_timestamp()) * 1000, 3), 'options', given, 'value', value
+  )::text, 'UTF8');
+  queue_part bytea := ${partOf("queue")};
+  id_part bytea := ${partOf("job_id")};
+  job_bytes int := length(job) - least(coalesce(octet_length(given->>'encoded'), 0), ${maxEncodedBytes});
+  relay_name text := ${inboxNameSql(schema, "namespace", "queue")};
+  relay_key int := ${lockKeySql("relay_name")};
+  place text;
+  store_id int;
+  may_have_moved boolean;
+begin
+  if (octet_length(queue) between 1 and ${maxQueueBytes} and jsonb_typeof(given) = 'object') is not true then
+    raise 'A job of Weft needs the name of a queue, of at most ${maxQueueBytes} bytes, and an object as options. No job was added'
+      using errcode = 'invalid_parameter_value';
+  elsif job_bytes > ${InboxCells.maxInboxRowBytes} then
+    raise 'A job for the queue "%" has % bytes, and maxInboxRowBytes is ${InboxCells.maxInboxRowBytes}. No job was added. Pass the key of a row instead', queue, job_bytes
+      using errcode = 'program_limit_exceeded';
+  elsif length(queue_part) + length(id_part) > ${maxNamesBytes} then
+    raise 'A job for the queue "%" has an id of % bytes, which is too long for keyBytes. No job was added', queue, octet_length(job_id)
+      using errcode = 'program_limit_exceeded';
+  end if;
+  if current_setting(${hasLockSetting(schema)}, true) is distinct from 'on' then
+    perform pg_advisory_xact_lock_shared((${lockPrefixOf(schema)}::bigint << ${numberBits}) + nextval('${schema}.inbox_order')),
+      set_config(${hasLockSetting(schema)}, 'on', true);
+  end if;
+  select s.id, encode(int8send(s.epoch_start) || int8send(nextval('${schema}.inbox_order')), 'hex') || unique_id, s.has_fence
+  into store_id, place, may_have_moved from ${schema}.stores s where s.name = namespace;
+  if not found then
+    raise 'Weft has no store with the namespace "%". No job was added. Check the name, or start a worker first, which creates the store', namespace
+      using errcode = '${noSuchStore}';
+  elsif may_have_moved then
+    if ${hasFenceSql(schema, "store_id")} then
+      raise 'The store of Weft with the namespace "%" is being moved, or has moved. No job was added. Add it at the new place, or undo the move by "weft move --cancel"', namespace
+        using errcode = '${storeHasMoved}';
+    end if;
+  end if;
+  insert into ${schema}.cells values
+    (store_id, ${literal(InboxCells.all.start)} || queue_part || ${literal(encodePart("waiting"))} || ${partOf("place")},
+      1, ${literal(InboxCells.rowValue("").bytes)} || job),
+    (store_id, ${literal(InboxCells.all.start)} || queue_part || ${literal(InboxCells.idsPart)} || id_part || ${partOf("place")},
+      1, ${idValue});
+  ${wakeRelaySql("relay_name", "relay_key")}
+  return job_id;
+end $$;
+revoke all on function ${schema}.add_job from public;
+`
+
+const readInboxSql = (schema: string): string => `
+-- Where the positions of this epoch begin, and the lowest one at which a row may still appear.
+create or replace function ${schema}.inbox_watermark(namespace text)
+returns table (epoch_version float8, epoch_position text, low_position text)
+language plpgsql security definer set search_path = pg_catalog, pg_temp ${readSettings} as $$
+declare
+  -- This is read before the locks. Whoever has drawn a lower number has its lock by then, or has ended.
+  low bigint := (select last_value + is_called::int from ${schema}.inbox_order);
+begin
+  select least(low, min(((classid::bigint << 32) | objid::bigint) & ${2 ** numberBits - 1})) into low from pg_locks
+  where locktype = 'advisory' and objsubid = 1 and classid::bigint >> ${numberBits - 32} = ${lockPrefixOf(schema)}
+    and database = (select oid from pg_database where datname = current_database());
+  return query select s.epoch_start::float8, encode(int8send(s.epoch_start), 'hex'), encode(int8send(s.epoch_start) || int8send(low), 'hex')
+  from ${schema}.stores s where s.name = namespace;
+end $$;
+revoke all on function ${schema}.inbox_watermark from public;
+
+-- For processes that can't listen: whether each range of keys has a row.
+create or replace function ${schema}.read_inboxes(namespaces text[], starts bytea[], ends bytea[]) returns boolean[]
+language plpgsql stable ${readSettings} as $$
+begin
+  return array(
+    select (
+      select true from ${schema}.cells where store = (select id from ${schema}.stores where name = n.name)
+        and key >= n.start_key and key < n.end_key limit 1
+    ) is true
+    from unnest(namespaces, starts, ends) with ordinality n(name, start_key, end_key, position) order by n.position
+  );
+end $$;
+`
+
+export const inboxSql = (schema: string): string => addJobSql(schema) + readInboxSql(schema)
+
+/** Drivers differ in what they send for a parameter of the type `jsonb`, and some would quote the JSON again. So all are text. */
+export const callOf =
+  (schema: string, namespace: string): Inbox["call"] =>
+  (queue, value, options) => ({
+    strings: [`select ${schema}.add_job(`, "::text, ", "::text::jsonb, ", "::text::jsonb, ", "::text) as id"],
+    values: [queue, value, options, namespace]
+  })

@@ -1,0 +1,351 @@
+/**
+ * The procedure that validates and applies a batch of requests in one call. It repeats the rules of
+ * `core/commits/Apply.ts`, and `writesSql.ts` those of `Plan.ts`. The laws of the contract compare them.
+ *
+ * It works on cells in arrays (`slotsSql.ts`). A function that changes an array of its caller would copy it, so the parts
+ * below are strings, and not functions.
+ *
+ * `commitCodec.ts` writes the requests as a list of numbers, the *program*. It refers to keys by their slots, and to all
+ * other bytes by their index in `blobs`.
+ */
+import {
+  batchParameters,
+  commitParameters,
+  commitResults,
+  declared,
+  field,
+  isUsersParameter,
+  rangeFields,
+  readFields,
+  replyKinds,
+  requestFields,
+  settingFields
+} from "../commitCodec.ts"
+import { resolveTakenValues } from "../largeValues.ts"
+import { appendToLog, logVariables } from "./logSql.ts"
+import { epochShift, isIntact } from "./openSql.ts"
+import { loadCells, saveCells, saveCellsFrom, slotVariables } from "./slotsSql.ts"
+import { beginBatch, endBatch, syncVariables } from "./syncSql.ts"
+import { applyWrites, undoWrites, writeVariables } from "./writesSql.ts"
+
+const request = field("program", "request_at", requestFields)
+const read = field("program", "read_at", readFields)
+const range = field("program", "cursor_at", rangeFields)
+const setting = field("settings", "1", settingFields)
+
+const variables = (schema: string): string => `
+  -- The request: its number from 1 on, and where it begins in the program. "cursor_at" moves through its parts.
+  request int := 0;
+  request_at int;
+  request_client int;
+  request_sequence bigint;
+  request_base bigint;
+  next_request_at int := 1;
+  cursor_at int;
+  -- By request: the version at which it was committed, or null.
+  committed_at bigint[];
+  -- The client of the request, and its outcomes. "client_blob" is where "blobs" has its name.
+  client ${schema}.clients;
+  client_blob int := 0;
+  client_sequences bigint[];
+  client_outcomes bigint[];
+  -- No outcome of the client has a higher sequence.
+  max_sequence bigint;
+  is_client_used boolean := false;
+  must_forget boolean := false;
+  outcome bigint;
+  -- The checks that have failed, as the reply lists them, and the first request without effect that they depend on.
+  conflicts bigint[];
+  depends_on int;
+  expected bigint;
+  is_changed boolean;
+  start_key bytea;
+  end_key bytea;
+  -- By the blob of a checked range's start: the blob of its end, and how many of the batch's first changes are outside it.
+  range_ends int[];
+  changes_outside int[];
+  outside_count int;
+  -- The row for the log. "change_keys" and "change_versions" are also results.
+  commit_count int := 0;
+  commit_clients bytea[];
+  commit_sequences bigint[];
+  commit_times float8[];
+  change_count int := 0;
+  change_requests int[];
+  old_versions bigint[];
+  old_values bytea[];
+  new_values bytea[];${logVariables}`
+
+/**
+ * Each short process is a new client. Counting the clients takes milliseconds, and a stored count would be a busy row. So a
+ * store looks for clients to forget only about once in this part of its limit.
+ */
+const forgetParts = 64
+
+/** Replaces the row of the client. */
+const saveClient = (schema: string): string => `
+      if is_client_used then
+        with replaced as (
+          delete from ${schema}.clients where store = head.id and name = client.name and revision = client.revision
+        )
+        insert into ${schema}.clients
+        select head.id, blobs[client_blob], coalesce(client.revision, 0) + 1, clock_timestamp(),
+          client.sequence_watermark, client.first_sequence, client.version_watermark,
+          coalesce(array_agg(o.sequence), '{}'), coalesce(array_agg(o.outcome), '{}')
+        from unnest(client_sequences, client_outcomes) o(sequence, outcome) where o.sequence >= client.sequence_watermark;
+        if client.revision is null then
+          must_forget := must_forget or hashtext(encode(blobs[client_blob], 'hex')) % (${setting.clients} / ${forgetParts} + 1) = 0;
+          if not head.has_clients then
+            update ${schema}.stores set has_clients = true where id = head.id returning has_clients into head.has_clients;
+          end if;
+        end if;
+      end if;`
+
+/** Rules 2 and 3: answers a request whose id is known, or may have been forgotten. */
+const checkId = (schema: string): string => `
+    if request_client > 0 then
+      if request_client <> client_blob then
+        ${saveClient(schema)}
+        client_blob := request_client;
+        select * into client from ${schema}.clients
+        where store = head.id and name = blobs[client_blob] order by revision desc limit 1;
+        -- If the table was emptied, a request that is sent again would look new. So all its clients count as forgotten.
+        if client.revision is null and head.has_clients then
+          if not exists (select from ${schema}.clients where store = head.id) then
+            update ${schema}.stores set has_clients = false, version_watermark = head.version where id = head.id
+            returning has_clients, version_watermark into head.has_clients, head.version_watermark;
+          end if;
+        end if;
+        client_sequences := client.sequences;
+        client_outcomes := client.outcomes;
+        max_sequence := case when request_sequence <= any (client_sequences) then ${Number.MAX_SAFE_INTEGER} else request_sequence - 1 end;
+        is_client_used := false;
+      end if;
+      -- Nearly all requests have a new id, and skip the search.
+      if request_sequence <= max_sequence or request_sequence < client.sequence_watermark or request_base < head.version_watermark then
+        outcome := client_outcomes[array_position(client_sequences, request_sequence)];
+        if outcome is not null and request_sequence >= client.sequence_watermark then
+          -- The first copy may still wait for its standby. The write makes this reply wait, too. The lock keeps further copies
+          -- from using up the sessions of the server meanwhile.
+          is_client_used := true;
+          keeps_lock := true;
+          if outcome > 0 then
+            committed_at[request] := outcome - 1;
+            replies := replies || array[${replyKinds.repeated}, outcome - 1]::float8[];
+          else
+            replies := replies || array[${replyKinds.conflict}, current_version, 0, 0]::float8[];
+          end if;
+          continue;
+        end if;
+        if request_sequence < client.sequence_watermark
+          or (request_base < head.version_watermark and (request_sequence < client.first_sequence) is not false)
+        then
+          replies := replies || array[${replyKinds.tooOld}, current_version]::float8[];
+          continue;
+        end if;
+      end if;
+    end if;
+    if ${request.isSeal} = 0
+      and (request_base > current_version or request_base >> ${epochShift} <> current_version >> ${epochShift})
+    then
+      replies := replies || array[${replyKinds.tooOld}, current_version]::float8[];
+      continue;
+    end if;`
+
+/** Rule 5 for keys. */
+const checkReads = `
+    for read_at in cursor_at .. cursor_at + ${request.reads} * ${readFields.length} - 1 by ${readFields.length} loop
+      continue when ${read.after} = 0 and ${read.version} = cell_versions[${read.slot}];
+      expected := case
+        when ${read.after} = 0 then ${read.version}
+        when committed_at[${read.after}] is null then null
+        when ${read.version} in (1, -committed_at[${read.after}]) then committed_at[${read.after}]
+        else 0 end;
+      if expected is null then
+        depends_on := least(depends_on, ${read.after});
+      elsif expected <> cell_versions[${read.slot}] then
+        conflicts := conflicts || array[(read_at - cursor_at) / ${readFields.length} + 1, expected, cell_versions[${read.slot}]];
+      end if;
+    end loop;
+    cursor_at := cursor_at + ${request.reads} * ${readFields.length};`
+
+/**
+ * Whether a range has other entries than were read. The table must have the batch's writes in it. A range that depends on a
+ * request is compared with the store before the batch. The entries are joined as `commitCodec.ts` joins them.
+ */
+const hasOtherEntries = (schema: string): string => `${range.entries} = 0 or blobs[${range.entries}] <> (
+          select coalesce(string_agg(int4send(length(e.key)) || e.key || float8send(e.version), '' order by e.key), '')
+          from (
+            (select key, version from ${schema}.cells
+              where store = head.id and key >= start_key and key < end_key and (${range.after} = 0 or version <= head.version)
+              order by key limit ${range.entryCount} + 1)
+            union all
+            select change_keys[c], old_versions[c] from generate_series(1, change_count) c
+            where ${range.after} > 0 and old_versions[c] between 1 and head.version
+              and change_keys[c] >= start_key and change_keys[c] < end_key
+          ) e
+        )`
+
+/** Sets `outside_count`. Many requests may check the same range, so it goes on where it has stopped for the last of them. */
+const countChangesOutside = `
+          outside_count := case when range_ends[${range.start}] = ${range.end} then changes_outside[${range.start}] else 0 end;
+          while change_keys[outside_count + 1] < start_key or change_keys[outside_count + 1] >= end_key loop
+            outside_count := outside_count + 1;
+          end loop;
+          range_ends[${range.start}] := ${range.end};
+          changes_outside[${range.start}] := outside_count;`
+
+/** Rule 5 for ranges. */
+const checkRanges = (schema: string): string => `
+    for i in 1 .. ${request.ranges} loop
+      start_key := blobs[${range.start}];
+      end_key := blobs[${range.end}];
+      -- First the store before the batch. The changes of the batch after the version "expected" remain to be checked.
+      expected := ${range.version};
+      if expected < greatest(head.log_start, head.version - ${setting.recentCommits})
+        or expected > (case when ${range.after} = 0 then current_version else head.version end)
+      then${saveCellsFrom(schema, "start_key")}
+        is_changed := ${hasOtherEntries(schema)};
+        expected := current_version;
+      elsif expected < head.version then
+        is_changed := exists (
+          select from (
+            select unnest(l.keys) as key, unnest(l.versions) as version from ${schema}.log l
+            where l.store = head.id and l.version > expected
+          ) c where c.version > expected and c.key >= start_key and c.key < end_key
+        );
+      else
+        is_changed := false;
+      end if;
+      <<within_batch>>
+      begin
+        exit within_batch when is_changed;
+        for writer_at in cursor_at + ${rangeFields.length} .. cursor_at + ${rangeFields.length - 1} + ${range.writers} loop
+          if committed_at[program[writer_at]] is null then
+            depends_on := least(depends_on, program[writer_at]);
+            exit within_batch;
+          end if;
+        end loop;
+        if ${range.after} = 0 then
+          exit within_batch when expected = current_version;${countChangesOutside}
+          exit within_batch when outside_count = change_count;
+        end if;
+        for c in reverse change_count .. 1 loop
+          exit when case when ${range.after} = 0 then change_versions[c] <= expected else change_requests[c] <= ${range.after} end;
+          is_changed := change_keys[c] >= start_key and change_keys[c] < end_key;
+          exit when is_changed;
+        end loop;
+      end;
+      if is_changed then
+        conflicts := conflicts || array[-i, 0, 0]::bigint[];
+      end if;
+      cursor_at := cursor_at + ${rangeFields.length} + ${range.writers};
+    end loop;`
+
+/** Rule 7: gives the written cells the next version, and adds them to the row for the log. */
+const commitWrites = `
+        for w in first_write .. written_count loop
+          slot := written_slots[w];
+          continue when cell_versions[slot] = current_version + 1 or (cell_values[slot] is null and cell_versions[slot] = 0);
+          change_count := change_count + 1;
+          change_requests[change_count] := request;
+          change_keys[change_count] := keys[slot];
+          change_versions[change_count] := current_version + 1;
+          old_versions[change_count] := cell_versions[slot];
+          old_values[change_count] := overwritten[w];
+          new_values[change_count] := cell_values[slot];
+          cell_versions[slot] := case when cell_values[slot] is null then 0 else current_version + 1 end;
+        end loop;
+        if change_requests[change_count] = request then
+          current_version := current_version + 1;
+          commit_count := commit_count + 1;
+          commit_clients[commit_count] := blobs[request_client];
+          commit_sequences[commit_count] := request_sequence;
+          commit_times[commit_count] := times[request];
+        end if;
+        committed_at[request] := current_version;
+        replies := array_append(replies, ${replyKinds.committed}::float8);
+        replies := array_append(replies, current_version::float8);`
+
+const recordOutcome = `
+    if request_client > 0 then
+      is_client_used := true;
+      max_sequence := greatest(max_sequence, request_sequence);
+      client_sequences := array_append(client_sequences, request_sequence);
+      client_outcomes := array_append(client_outcomes, coalesce(committed_at[request] + 1, -1));
+      client.sequence_watermark := greatest(
+        client.sequence_watermark, ${request.resolvedBelow}, request_sequence - ${setting.outcomesPerClient} + 1, 0);
+      client.version_watermark := greatest(
+        client.version_watermark, current_version + case when change_requests[change_count] = request then 0 else 1 end);
+      if client.first_sequence is null then
+        client.first_sequence := case when head.version_watermark > 0 then request_sequence else 0 end;
+      end if;
+    end if;`
+
+/** The version watermark must not exceed the version, or new clients could not commit at all. */
+const forgetClients = (schema: string): string => `
+  if must_forget then
+    with forgotten as (
+      delete from ${schema}.clients c
+      where c.store = head.id and c.version_watermark <= current_version and c.name = any (array(
+        select name from ${schema}.clients where store = head.id order by used_at desc offset ${setting.clients}
+      ))
+      returning c.version_watermark
+    )
+    update ${schema}.stores s
+    set version_watermark = greatest(s.version_watermark, f.highest)
+    from (select count(*), max(version_watermark) as highest from forgotten) f where s.id = head.id and f.count > 0;
+  end if;`
+
+export const commitSql = (schema: string): string => `
+-- Validates and applies a batch of requests. The rules have the numbers that docs/internals/CONTRACT.md gives them.
+create or replace procedure ${schema}.commit_batch(
+  ${declared([...commitParameters, ...batchParameters, isUsersParameter], commitResults)}
+) language plpgsql as $$
+declare${syncVariables(schema)}${variables(schema)}${slotVariables}${writeVariables}
+begin
+  replies := '{}';${beginBatch(schema)}
+  if not ${isIntact} then
+    return;
+  end if;
+  current_version := head.version;
+  ${loadCells(schema, "unnest(keys) k(key)", "cell")}
+
+  while next_request_at <= cardinality(program) loop
+    request := request + 1;
+    request_at := next_request_at;
+    next_request_at := request_at + ${request.length};
+    -- Rule 1: the process has refused this request itself.
+    continue when next_request_at = request_at + 1;
+    request_client := ${request.client};
+    request_sequence := ${request.sequence};
+    request_base := ${request.base};
+
+    -- Rules 2 and 3: the id.${checkId(schema)}
+
+    -- Rules 4 and 5: a seal, and the checks of what was read.
+    cursor_at := request_at + ${requestFields.length};${checkReads}${checkRanges(schema)}
+    if ${request.isSeal} = 1 or conflicts is not null or depends_on is not null then
+      replies := replies || (
+        array[${replyKinds.conflict}, current_version, coalesce(depends_on, 0), coalesce(cardinality(conflicts), 0) / 3] || conflicts
+      )::float8[];
+      conflicts := null;
+      depends_on := null;
+    else
+      -- Rules 6 and 7: the writes.${applyWrites(schema)}
+      if refusal is null then${commitWrites}
+      else${undoWrites}
+        replies := replies || refusal::float8[];
+        refusal := null;
+      end if;
+      first_write := written_count + 1;
+    end if;${recordOutcome}
+  end loop;
+  ${saveClient(schema)}
+  if written_count > saved_count then${saveCells(schema)}
+  end if;
+  if change_count > 0 then${appendToLog(schema, "cell_values")}
+  end if;${resolveTakenValues(schema)}${forgetClients(schema)}
+  lowest_base := head.version_watermark;${endBatch(schema)}
+end $$;
+`

@@ -1,0 +1,74 @@
+/** The SQL that appends the row of a batch to the log, and trims the log. Both procedures that commit end with it. */
+import { field, settingFields } from "../commitCodec.ts"
+import { deleteLargeValues, saveLargeValues } from "../largeValues.ts"
+import { tagSql } from "../tags.ts"
+import { trimReceipts, waitsSince } from "./receiptsSql.ts"
+
+const setting = field("settings", "1", settingFields)
+
+/** Estimated bytes of a change in the log, besides its key and values. */
+const changeBytes = 36
+
+/** Whether the batch crosses the end of one of so many parts of a limit of the log. */
+const crosses = (parts: number): string => {
+  const [commits, bytes] = [setting.recentCommits, setting.recentBytes].map((limit) => `(${limit} / ${parts} + 1)`)
+  return `current_version / ${commits} > head.version / ${commits}
+      or (head.total_bytes + log_bytes) / ${bytes} > head.total_bytes / ${bytes}`
+}
+
+/**
+ * Whether no other process is likely to want the lock during the sync of this batch. A receipt would then only cost time: a
+ * second transaction, and after a pause a second sync, because an asynchronous commit wakes the WAL writer.
+ */
+const isAlone = `head.durable = head.version
+      and (head.writer = pg_backend_pid() or head.written < statement_timestamp() - interval '200 milliseconds')`
+
+const durableOnceVisible = "case when keeps_lock then current_version else head.durable end"
+
+/** Runs once in a sixteenth of each limit, so that few batches pay for it. The last row stays, and those that readers undo. */
+const trimLog = (schema: string): string => `
+    if ${crosses(16)} then${trimReceipts(schema)}
+      with trimmed as (
+        delete from ${schema}.log
+        where store = head.id and version > head.log_start and version <= ${durableOnceVisible} and version < (
+          select l.version from ${schema}.log l
+          where l.store = head.id and l.version > greatest(head.log_start, current_version - ${setting.recentCommits})
+            and l.total_bytes > head.total_bytes + log_bytes - ${setting.recentBytes}
+          order by l.version limit 1
+        )
+        returning version, freed
+      ), released as (
+        ${deleteLargeValues(schema, "select unnest(freed) from trimmed")}
+      )
+      update ${schema}.stores set log_start = t.version from (select max(version) as version from trimmed) t
+      where id = head.id and t.version is not null;
+    end if;`
+
+/**
+ * A process whose channels are quiet must read the log before it is trimmed beyond its position. So all listeners hear of
+ * each quarter of a limit. Only a few commits pay for a `NOTIFY` of their own.
+ */
+export const tellListeners = (schema: string): string => `
+    if ${crosses(4)} then
+      perform pg_notify('${schema.slice(1, -1)}', ${tagSql("namespace")} || ':' || current_version);
+    end if;`
+
+export const logVariables = `
+  freed_references bytea[];
+  freed_bytes bigint;
+  log_bytes bigint;`
+
+/**
+ * Needs `logVariables`, and a variable for each further column. `remaining` has the values of the changed cells after the
+ * batch. A large value counts for the row that frees it, because only the log keeps it from then on.
+ */
+export const appendToLog = (schema: string, remaining: string): string => `${saveLargeValues(schema, remaining)}
+    log_bytes := cardinality(change_keys) * ${changeBytes} + pg_column_size(change_keys)::bigint
+      + pg_column_size(old_values) + pg_column_size(new_values) + coalesce(freed_bytes, 0);
+    keeps_lock := keeps_lock or ${isAlone};
+    insert into ${schema}.log values (
+      head.id, current_version, ${durableOnceVisible},
+      head.total_bytes + log_bytes, commit_clients, commit_sequences, commit_times,
+      change_keys, change_versions, old_versions, old_values, new_values, freed_references,
+      ${waitsSince}
+    );${trimLog(schema)}`

@@ -1,0 +1,215 @@
+/** The SQL that takes the lock of a store, creates or drops the store, and begins an epoch if commits may be lost. */
+import { cycleMillis, maxEpoch, maxLostCommits, maxNumber, numbersPerMilli } from "@weft/domain/core/commits/Version"
+import { maxPastEpochs, originKey } from "@weft/domain/core/StoreIdentity"
+import { deleteLargeValues, largeStoreOf, unusedReferences } from "../largeValues.ts"
+import { findCell } from "./cellsSql.ts"
+import { readSettings, setLockTimeout, storeTimeout, tableTimeout } from "./planSql.ts"
+import { receiptStoreOf } from "./receiptsSql.ts"
+
+/** The SQLSTATEs that the functions raise. */
+export const sqlStates = {
+  notOpen: "WF001",
+  wrongIsolation: "WF002",
+  subscriber: "WF003",
+  incomplete: "WF004",
+  restoring: "WF005",
+  noReceipt: "WF006"
+} as const
+
+/** `version >> epochShift` is the epoch of a version. */
+export const epochShift = Math.log2(maxNumber + 1)
+
+/** Whether the tables show no loss in the store `head`. */
+export const isWhole = "head.is_marked and head.has_log and head.has_cells"
+
+/** Whether the store `head` is the one that the caller has seen, in the same epoch. Otherwise the caller must open it. */
+export const isIntact = `(${isWhole} and head.place = seen_place and seen between head.epoch_start and head.version) is true`
+
+/** Tells a server from all others, and from itself before its last start. */
+export const serverNameSql = "encode(timestamptz_send(pg_postmaster_start_time()), 'hex')"
+
+/** A snapshot from before the lock would hide the last commits. */
+export const requireReadCommitted = `if current_setting('transaction_isolation') <> 'read committed' then
+    raise 'This function of Weft needs the isolation level READ COMMITTED' using errcode = '${sqlStates.wrongIsolation}';
+  end if;`
+
+/** Makes the commit of this transaction wait for the disk and the synchronous standbys. Readers in all processes rely on that. */
+export const requireSync = `case when current_setting('synchronous_commit') in ('off', 'local')
+    then set_config('synchronous_commit', 'on', true) end`
+
+export const takeLock = (schema: string): string =>
+  `pg_advisory_xact_lock('${schema}.stores'::regclass::int, hashtext(namespace))`
+
+/** Finds the witness of a store in the table `cells`. */
+export const witnessOf = (name: string): string => `store = 0 and key = convert_to(${name}, 'UTF8')`
+
+/** The tables that have rows of each store, besides `stores`. */
+const storeTables = ["cells", "log", "clients", "marks"]
+
+/** Refuses to create a store or to begin an epoch while PostgreSQL fills the tables, or if they don't belong together. */
+const requireOwnTables = (schema: string): string => {
+  const tables = ["stores", ...storeTables].map((table) => `'${schema}.${table}'::regclass`)
+  return `if exists (select from pg_subscription_rel where srrelid in (${tables.join(", ")})) then
+    raise 'a subscription of logical replication fills its tables' using errcode = '${sqlStates.subscriber}';
+  end if;
+  -- A restore adds the primary key of a table after its rows.
+  if (select count(*) from pg_index where indisprimary and indrelid in (${tables.join(", ")})) < ${tables.length} then
+    raise 'a table has no primary key' using errcode = '${sqlStates.restoring}';
+  end if;
+  if not head.has_cells then
+    raise 'the table "stores" has the store, but "cells" was emptied or replaced' using errcode = '${sqlStates.incomplete}';
+  elsif head.id is null and exists (select from ${schema}.cells where ${witnessOf("namespace")}) then
+    raise 'the table "cells" has the store, but "stores" does not' using errcode = '${sqlStates.incomplete}';
+  end if;`
+}
+
+/**
+ * Replaces the log and the witness of the store `head` by those of the epoch that begins at `first_version`. If the log was
+ * emptied, only the cells can tell which large values it has kept.
+ */
+const startEpoch = (schema: string): string => `if head.has_log then
+      with dropped as (delete from ${schema}.log where store = head.id returning freed)
+      ${deleteLargeValues(schema, "select unnest(freed) from dropped")};
+    else
+      ${deleteLargeValues(schema, unusedReferences(schema))};
+    end if;
+    delete from ${schema}.cells where store = ${receiptStoreOf("head.id")};
+    insert into ${schema}.log
+    values (head.id, first_version, first_version, 0, '{}', '{}', '{}', '{}', '{}', '{}', '{}', '{}');
+    insert into ${schema}.cells values (0, convert_to(namespace, 'UTF8'), first_version, convert_to(head.id::text, 'UTF8'))
+    on conflict (store, key, generation) do update set version = excluded.version;
+    update ${schema}.stores
+    set epoch_start = first_version, log_start = first_version, timeline = ${schema}.timeline(namespace),
+      past_epochs = case when is_new then past_epochs
+        else past_epochs[cardinality(past_epochs) - ${2 * maxPastEpochs - 3}:] || array[head.epoch_start, head.version] end,
+      restarts_until = case when is_restart then greatest(restarts_until, now()) + interval '1 week' else restarts_until end
+    where id = head.id;`
+
+const isAbove = `head.version >> ${epochShift} > above >> ${epochShift}`
+
+/** A store in another place than the caller expects is left alone. */
+const needsNoEpoch = `(seen_place not in ('', head.place) or (${isWhole} and ${isAbove})) is true`
+
+/** The result of `open_store`. */
+export interface OpenedRow {
+  readonly store_version: number
+  readonly store_place: string
+  readonly epoch_bounds: ReadonlyArray<number>
+  readonly origin: Uint8Array | null
+  readonly server_name: string
+  readonly created_seconds: number
+  readonly is_new: boolean
+  readonly has_made_seen: boolean
+  readonly seconds: number
+}
+
+const openStore = (schema: string): string => `
+-- Describes a store, after begin_epoch if that has work to do. Otherwise it takes no lock, and writes nothing.
+create or replace function ${schema}.open_store(
+  namespace text, seen bigint, seen_place text, above bigint, restart_epochs bigint,
+  out store_version float8, out store_place text, out epoch_bounds float8[], out origin bytea, out server_name text,
+  out created_seconds float8, out is_new boolean, out has_made_seen boolean
+) language plpgsql ${readSettings} as $$
+declare
+  head ${schema}.heads;
+begin
+  is_new := false;
+  select * into head from ${schema}.heads where name = namespace;
+  if not ${needsNoEpoch} then
+    is_new := ${schema}.begin_epoch(namespace, seen_place, above, restart_epochs);
+    select * into head from ${schema}.heads where name = namespace;
+  end if;
+  store_version := case when seen between head.durable and head.version then seen else head.durable end;
+  store_place := head.place;
+  epoch_bounds := head.past_epochs || head.epoch_start;
+  origin := ${findCell(schema, "value", `decode('${Buffer.from(originKey, "latin1").toString("hex")}', 'hex')`)};
+  server_name := ${serverNameSql};
+  created_seconds := date_part('epoch', head.created);
+  -- The copy of a stopped server stays in its epoch, so it gives out the same versions as its original.
+  has_made_seen := (seen > head.log_start and head.is_marked and (
+    select written > pg_postmaster_start_time() from ${schema}.log
+    where store = head.id and version >= seen order by version limit 1
+  )) is true;
+end $$;
+`
+
+export const openSql = (schema: string): string => `
+-- Changes with a promotion, a point-in-time recovery, a copy of the database, or a copy of the rows of a store.
+create or replace function ${schema}.timeline(namespace text) returns text language plpgsql as $$
+declare
+  place text := (select oid from pg_database where datname = current_database())
+    || (select '/' || tableoid || '/' || xmin from ${schema}.cells where ${witnessOf("namespace")});
+begin
+  return place || '/' || left(pg_walfile_name(pg_current_wal_lsn()), 8);
+exception when insufficient_privilege or feature_not_supported or object_not_in_prerequisite_state then
+  -- Some hosted services don't show their write-ahead log.
+  return place;
+end $$;
+
+-- Takes the lock of a store until the transaction ends. Creates the store if there is none, and returns whether it has.
+-- Begins an epoch if the store may have lost commits, or is not yet in an epoch after that of the version "above".
+create or replace function ${schema}.begin_epoch(namespace text, seen_place text, above bigint, restart_epochs bigint)
+returns boolean language plpgsql as $$
+declare
+  head ${schema}.heads;
+  first_version bigint;
+  is_restart boolean;
+  is_new boolean;
+begin
+  ${requireReadCommitted}
+  -- A new epoch is visible without a receipt.
+  perform ${setLockTimeout(storeTimeout)}, ${takeLock(schema)}, ${setLockTimeout(tableTimeout)}, ${requireSync};
+  select * into head from ${schema}.heads where name = namespace;
+  if ${needsNoEpoch} then
+    return false;
+  end if;
+  is_new := head.id is null;
+
+  ${requireOwnTables(schema)}
+
+  -- As Version.nextEpoch. A new store takes its number from the clock, too: the server may have lost an earlier one.
+  first_version := (extract(epoch from clock_timestamp()) * 1000)::bigint % ${cycleMillis} * ${numbersPerMilli}
+    + (least((greatest(above, head.version) >> ${epochShift}) + 1, ${maxEpoch}) << ${epochShift});
+  -- The last epoch skips the lost versions instead. The clock makes two starts of one copy differ.
+  if head.version >> ${epochShift} = ${maxEpoch} then
+    first_version := head.version + ${maxLostCommits} + first_version % ${maxLostCommits};
+  end if;
+  -- Only the mark is gone. A crash or the sleep of a hosted database does that, and loses nothing. But so does the start
+  -- of a base backup. So it begins an epoch, unless that happens so often that the epochs would run out.
+  is_restart := head.is_marked is null and head.has_log and ${isAbove}
+    and head.timeline = ${schema}.timeline(namespace);
+  if is_restart and greatest(head.restarts_until, now()) >= now() + restart_epochs * interval '1 week' then
+    first_version := head.epoch_start;
+  else
+    while head.id is null loop
+      insert into ${schema}.stores (id, name, epoch_start, log_start)
+      values (hashtext(gen_random_uuid()::text) | 3, namespace, first_version, first_version)
+      on conflict (id) do nothing returning id into head.id;
+    end loop;
+    ${startEpoch(schema)}
+  end if;
+  delete from ${schema}.marks where store = head.id;
+  insert into ${schema}.marks select head.id, first_version, oid, xmin from pg_database where datname = current_database();
+  -- Within a savepoint, xmin is not the id of the whole transaction.
+  update ${schema}.marks set written_in = tableoid, written_by = xmin where store = head.id;
+  return is_new;
+end $$;
+${openStore(schema)}`
+
+export const dropSql = (schema: string): string => `
+-- For operators: deletes a store with all its data. Returns whether there was one.
+create or replace function ${schema}.drop_store(namespace text) returns boolean language plpgsql as $$
+declare
+  dropped int;
+  witnessed int;
+begin
+  ${requireReadCommitted}
+  perform ${takeLock(schema)};
+  delete from ${schema}.stores where name = namespace returning id into dropped;
+  delete from ${schema}.cells where ${witnessOf("namespace")} returning convert_from(value, 'UTF8')::int into witnessed;
+${storeTables.map((table) => `  delete from ${schema}.${table} where store in (dropped, witnessed);`).join("\n")}
+  delete from ${schema}.cells where store in (${largeStoreOf("dropped")}, ${largeStoreOf("witnessed")});
+  delete from ${schema}.cells where store in (${receiptStoreOf("dropped")}, ${receiptStoreOf("witnessed")});
+  return coalesce(dropped, witnessed) is not null;
+end $$;
+`

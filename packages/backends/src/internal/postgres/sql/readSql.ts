@@ -1,0 +1,240 @@
+/**
+ * The SQL that reads cells and the log. The functions are `stable`, so all their statements see one snapshot. They take no
+ * lock. They return no version if the store has to be opened first (`openSql.ts`). They show only durable commits
+ * (`receiptsSql.ts`).
+ *
+ * Versions leave the server as float8, which holds each safe integer, and which the driver reads as a number.
+ */
+import { signalBytes } from "@weft/domain/core/keys/Signals"
+import { maxRecentCommits } from "@weft/domain/core/machine/KeyLog"
+import { hasReference, sizeOf, valueOf, valuesOf } from "../largeValues.ts"
+import { findCell } from "./cellsSql.ts"
+import { isIntact, isWhole } from "./openSql.ts"
+import { readSettings } from "./planSql.ts"
+import { isOverdue, loadUndo, undoneCells, undoVariables } from "./receiptsSql.ts"
+
+/** Most keys that a response brings for the read cache of its process. */
+const maxMissedKeys = 8192
+
+/** A page of the log ends with the row that reaches one of these limits. Only rows with wanted keys count. */
+const maxPage = { commits: 1024, bytes: 1024 * 1024 }
+
+/**
+ * A small row of the log can refer to gigabytes, for example after the deletion of a range. No response could hold them, and
+ * the stream would fail at that row again and again. So a stream gets a gap if it wants more than 256 MiB of one batch.
+ */
+const maxBatchValueBytes = 256 * 1024 * 1024
+
+/** Whether a key is in one of the ranges that `channelParams` makes. That takes a fifth of the time of cutting the key. */
+const isOn = (key: string, bounds: string): string => `(width_bucket(${key}, ${bounds}) % 2 = 1)`
+
+/** The same, or it is one of some signals. */
+const isFollowed = (key: string, bounds: string, signals: string): string => `(${isOn(key, bounds)}
+        or cardinality(${signals}) > 0 and substring(${key} from length(${key}) - ${signalBytes - 1}) = any (${signals}))`
+
+/** Whether the log has the commits after a version, and they are few enough to look at. */
+const isRecent = (version: string): string =>
+  `${version} between greatest(head.log_start, head.version - ${maxRecentCommits}) and head.version - 1`
+
+/** The changes of the batches after a version. It stops at one more than `maxMissedKeys`. */
+const changesAfter = (schema: string, version: string, columns: string): string => `
+        select ${columns} from ${schema}.log l
+        where l.store = head.id and l.version > ${version} and l.version <= head.version
+        order by l.version limit ${maxMissedKeys + 1}`
+
+/**
+ * Sets `missed_keys` and `missed_versions` to the changes after the version `cached` that the read cache has asked for. Both
+ * stay null if there are no changes at all, or if they are forgotten or too many. A batch runs this after it has freed its
+ * lock, so another one may have trimmed the log since `head` was read.
+ */
+export const loadMissedKeys = (schema: string): string => `
+  if ${isRecent("cached")} then
+    if cardinality(cached_channels) = 0 then
+      missed_keys := '{}';
+    else
+      select coalesce(array_agg(m.key) filter (where m.is_asked), '{}'), array_agg(m.version) filter (where m.is_asked)
+      into missed_keys, missed_versions
+      from (
+        select u.key, u.version, ${isOn("u.key", "cached_channels")} as is_asked
+        from (${changesAfter(schema, "cached", "unnest(l.keys) as key, unnest(l.versions) as version")}
+        ) u
+      ) m having count(*) between 1 and ${maxMissedKeys} and min(m.version) <= cached + 1;
+    end if;
+  end if;`
+
+/** Where to begin the scan of a range whose `front` at a `version` the process has sent (`Fronts.ts`). */
+export const firstPossibleKey = (schema: string, start: string, front: string, version: string): string => `case
+        when ${version} = head.version then ${front}
+        when ${front} > ${start} and ${isRecent(version)} then (
+          select case when count(*) > ${maxMissedKeys} then ${start}
+            else coalesce((array_agg(m.key order by m.key) filter (where m.key >= ${start} and m.key < ${front}))[1], ${front}) end
+          from (${changesAfter(schema, version, "unnest(l.keys) as key")}
+          ) m
+        )
+        else ${start} end`
+
+/** Whether the log shows that no key of a range has changed since a version. */
+export const isUnchangedSince = (schema: string, version: string, start: string, end: string): string =>
+  `${isRecent(version)} and (
+      select count(*) <= ${maxMissedKeys} and bool_and(m.key < ${start} or m.key >= ${end})
+      from (${changesAfter(schema, version, "unnest(l.keys) as key")}
+      ) m
+    )`
+
+/** Adds the cells `c` of a `FROM` list to the results, for the keys `w`. */
+const addKeys = (schema: string, cells: string): string => `
+    select found_positions || array_agg(w.position::int), found_keys || array_agg(null::bytea),
+      found_versions || array_agg(c.version::float8), found_values
+        || array_agg(case when c.version is distinct from known_versions[w.position] then ${valueOf(schema, "c.value")} end)
+    into found_positions, found_keys, found_versions, found_values
+    from unnest(wanted) with ordinality w(key, position) ${cells};`
+
+/** The durable cells that the table has in the range `r`. */
+const storedInRange = (schema: string): string => `
+      (select key, version, value from ${schema}.cells
+        where r.most > 0 and store = head.id and version <= head.version and key < r.end_key
+          and key >= ${firstPossibleKey(schema, "r.start_key", "r.front", "r.front_version")}
+        order by key limit abs(r.most))
+      union all
+      (select key, version, value from ${schema}.cells
+        where r.most < 0 and store = head.id and version <= head.version and key >= r.start_key and key < r.end_key
+        order by key desc limit abs(r.most))`
+
+/** The same, with those that only the log still has. */
+const undoneInRange = (schema: string): string => `
+      select * from (${storedInRange(schema)}
+        union all
+        select * from ${undoneCells} where u.key >= r.start_key and u.key < r.end_key
+      ) e order by case when r.most > 0 then e.key end, e.key desc limit abs(r.most)`
+
+/** Adds the cells of a query to the results, for each range `r`. */
+const addRanges = (schema: string, cells: string): string => `
+    select found_positions || array_agg(-r.position::int), found_keys || array_agg(c.key),
+      found_versions || array_agg(c.version::float8), found_values || array_agg(${valueOf(schema, "c.value")})
+    into found_positions, found_keys, found_versions, found_values
+    from unnest(starts, fronts, front_versions, ends, limits)
+      with ordinality r(start_key, front, front_version, end_key, most, position), lateral (${cells}
+    ) c;`
+
+/** True for each key that a call reads, and for those between its ranges. */
+const mayBeRead = "u.key in (select unnest(wanted)) or (u.key >= any (starts) and u.key < any (ends))"
+
+const readCells = (schema: string): string => `
+-- Reads keys and ranges. Without ranges, their arguments are null.
+-- A negative limit reads its range from the end. The "found" arrays have an element for each
+-- cell. Its position is that of its key, or minus that of its range. The value of a key is null if the process knows it.
+create or replace function ${schema}.read_cells(
+  namespace text, seen bigint, seen_place text, cached bigint, cached_channels bytea[], wanted bytea[], known_versions bigint[],
+  starts bytea[], fronts bytea[], front_versions bigint[], ends bytea[], limits bigint[],
+  out store_version float8, out is_overdue boolean, out missed_keys bytea[], out missed_versions float8[],
+  out found_positions int[], out found_keys bytea[], out found_versions float8[], out found_values bytea[]
+) language plpgsql stable ${readSettings} as $$
+declare
+  head ${schema}.heads;${undoVariables}
+begin
+  select * into head from ${schema}.heads where name = namespace;
+  if not ${isIntact} then
+    return;
+  end if;
+  is_overdue := ${isOverdue};${loadUndo(schema, mayBeRead)}
+  head.version := head.durable;
+  store_version := head.version;
+  ${loadMissedKeys(schema)}
+  -- The process may have a cell of a lost commit, whose version another commit has got since.
+  if cached < head.epoch_start then
+    known_versions := null;
+  end if;
+  if cardinality(wanted) > 0 then${addKeys(schema, `join lateral ${findCell(schema, "version, value", "w.key")} c on c.version <= head.version`)}
+    if undo_keys is not null then${addKeys(schema, `join (select * from ${undoneCells}) c on c.key = w.key`)}
+    end if;
+  end if;
+  if starts is null then
+    return;
+  elsif undo_keys is null then${addRanges(schema, storedInRange(schema))}
+  else${addRanges(schema, undoneInRange(schema))}
+  end if;
+end $$;
+`
+
+const readLog = (schema: string): string => `
+-- Returns one page of the log after a version: the keys on some channels, and the values on those of them that are also in
+-- "value_channels". The last row has the version at which the page ends, and may have no commits.
+create or replace function ${schema}.read_log(
+  namespace text, seen bigint, seen_place text, after_version bigint, channels bytea[], signals bytea[],
+  value_channels bytea[], value_signals bytea[]
+)
+returns table (
+  store_version float8, is_overdue boolean, log_start float8, last_version float8,
+  clients bytea[], sequences float8[], times float8[],
+  keys bytea[], versions float8[], old_versions float8[], old_values bytea[], new_values bytea[]
+) language plpgsql stable ${readSettings} as $$
+declare
+  head ${schema}.heads;
+  batch record;
+  page_commits int := 0;
+  page_bytes bigint := 0;
+begin
+  select * into head from ${schema}.heads where name = namespace;
+  if ${isIntact} then
+    store_version := head.durable;
+    is_overdue := ${isOverdue};
+    log_start := head.log_start;
+  end if;
+  if after_version >= log_start and after_version < store_version then
+    for batch in
+      select * from ${schema}.log l
+      where l.store = head.id and l.version > after_version and l.version <= head.durable
+        and exists (select from (select unnest(l.keys) as key) u where ${isFollowed("u.key", "channels", "signals")})
+      order by l.version
+    loop
+      last_version := batch.version;
+      select array_agg(c.key), array_agg(c.version), array_agg(c.old_version),
+        array_agg(case when c.has_values then c.old_value end), array_agg(case when c.has_values then c.new_value end)
+      into keys, versions, old_versions, old_values, new_values
+      from (
+        select u.*, ${isFollowed("u.key", "value_channels", "value_signals")} as has_values
+        from unnest(
+          batch.keys, batch.versions, batch.old_versions,
+          case when cardinality(value_channels || value_signals) > 0 then batch.old_values end,
+          case when cardinality(value_channels || value_signals) > 0 then batch.new_values end
+        ) u(key, version, old_version, old_value, new_value)
+        where ${isFollowed("u.key", "channels", "signals")}
+      ) c;
+      if ${hasReference("old_values")} or ${hasReference("new_values")} then
+        if (select sum(${sizeOf("v")}) from unnest(old_values || new_values) v) > ${maxBatchValueBytes} then
+          log_start := batch.version;
+          exit;
+        end if;
+        old_values := ${valuesOf(schema, "old_values")};
+        new_values := ${valuesOf(schema, "new_values")};
+      end if;
+      select array_agg(c.client order by c.n), array_agg(c.sequence order by c.n), array_agg(c.time order by c.n)
+      into clients, sequences, times
+      from unnest(batch.clients, batch.sequences, batch.times) with ordinality c(client, sequence, time, n)
+      where batch.version - cardinality(batch.clients) + c.n in (select unnest(versions)::bigint);
+      return next;
+      page_commits := page_commits + cardinality(clients);
+      page_bytes := page_bytes + pg_column_size(keys) + pg_column_size(old_values) + pg_column_size(new_values);
+      if last_version = store_version or page_commits >= ${maxPage.commits} or page_bytes >= ${maxPage.bytes} then
+        return;
+      end if;
+    end loop;
+  end if;
+  return query select store_version, is_overdue, log_start, store_version, null::bytea[], null::float8[], null::float8[],
+    null::bytea[], null::float8[], null::float8[], null::bytea[], null::bytea[];
+end $$;
+`
+
+const readVersions = (schema: string): string => `
+-- The version of each store, in the order of the names. Null if the store has to be opened first, or needs a receipt.
+create or replace function ${schema}.read_versions(namespaces text[]) returns float8[]
+language plpgsql stable ${readSettings} as $$
+begin
+  return array(
+    select (select head.durable from ${schema}.heads head where head.name = n.name and ${isWhole} and not ${isOverdue})
+    from unnest(namespaces) with ordinality n(name, position) order by n.position
+  );
+end $$;
+`
+
+export const readSql = (schema: string): string => readCells(schema) + readLog(schema) + readVersions(schema)

@@ -1,0 +1,208 @@
+/**
+ * The tables of the PostgreSQL store, and the statement that creates or upgrades them together with their functions.
+ * One schema holds any number of stores. Nothing needs a superuser or an extension.
+ */
+import { changesSql } from "../fastPath/changesSql.ts"
+import { inboxSequenceSql, inboxSql, inboxViewSql } from "../inbox/inboxSql.ts"
+import { lostValueSql } from "../largeValues.ts"
+import { commitWithSql } from "../withSql/commitWithSql.ts"
+import { fenceSql } from "../withSql/fenceSql.ts"
+import { commitSql } from "./commitSql.ts"
+import { dropSql, openSql, witnessOf } from "./openSql.ts"
+import { readSql } from "./readSql.ts"
+import { durableVersion } from "./receiptsSql.ts"
+
+/** The number of the tables and functions. Raise it with each change to them, so that existing schemas are upgraded. */
+export const schemaFormat = 1
+
+/** Quotes a name for SQL. */
+export const quoted = (name: string): string => `"${name.replaceAll('"', '""')}"`
+
+/** Dead rows after which a table is vacuumed. The default, a share of the table, lets a queue fill up with them. */
+const vacuumOften = "autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 5000"
+
+const alterColumns = (table: string, columns: ReadonlyArray<string>, change: string): string =>
+  `alter table ${table}\n  ${columns.map((column) => `alter ${column} set ${change}`).join(",\n  ")};`
+
+const logColumns = [
+  "clients",
+  "sequences",
+  "times",
+  "keys",
+  "versions",
+  "old_versions",
+  "old_values",
+  "new_values",
+  "freed"
+]
+
+/**
+ * The keys and values of a batch resemble each other, so a row of the log above 2 kB shrinks to a fraction. It stays in its
+ * page while it fits. PostgreSQL's own method is too slow for that, because the batch holds the lock of its store.
+ */
+const compressionSql = (schema: string): string => `
+begin
+${alterColumns(`${schema}.cells`, ["value"], "compression lz4")}
+${alterColumns(`${schema}.log`, logColumns, "compression lz4")}
+${alterColumns(`${schema}.log`, logColumns, "storage main")}
+exception when feature_not_supported then
+alter table ${schema}.log set (toast_tuple_target = 8160);
+${alterColumns(`${schema}.log`, logColumns, "storage external")}
+end;`
+
+/** What each call reads first: the version of its store, and the signs of a loss. */
+const headsSql = (schema: string): string => `
+-- Shows that a store has lost no commit. PostgreSQL empties an unlogged table after a crash, a promotion or a physical
+-- restore, and does not replicate it. The other columns say where the row was written, so that a copy of it does not count.
+create unlogged table ${schema}.marks (
+  store int primary key,
+  epoch_start bigint not null,
+  database oid not null,
+  database_xmin xid not null,
+  written_in oid,
+  written_by xid
+);
+
+-- Each store with its version. Readers see it at the version "durable".
+-- "is_marked" is null if the mark is gone, and false if it is a copy.
+create view ${schema}.heads as
+select s.*, coalesce(l.version, s.log_start) as version, l.total_bytes, l.version is not null as has_log,
+  ${durableVersion(schema)} as durable, l.written, l.writer,
+  l.durable as logged_durable, coalesce(l.waits_since, l.written) as waits_since,
+  exists (select from ${schema}.cells c where ${witnessOf("s.name")} and c.version = s.epoch_start) as has_cells,
+  (
+    select m.written_by = m.xmin and m.written_in = m.tableoid and m.epoch_start = s.epoch_start and exists (
+      -- CREATE DATABASE can be given the oid of a dropped one, and then only xmin differs. But each GRANT changes xmin, too.
+      select from pg_catalog.pg_database d
+      where d.datname = current_database() and d.oid = m.database and (d.xmin = m.database_xmin or d.datacl is not null)
+    ) from ${schema}.marks m where m.store = s.id
+  ) as is_marked
+from ${schema}.stores s
+left join lateral (
+  select version, durable, total_bytes, waits_since, written, writer
+  from ${schema}.log where store = s.id order by version desc limit 1
+) l on true;
+`
+
+const tablesSql = (schema: string): string => `
+-- A view, so that TRUNCATE and a dump without data keep the number.
+create view ${schema}.format as select 0 as version;
+
+-- One row for each store. Few commits update it.
+create table ${schema}.stores (
+  id int primary key,                          -- random, so that no store inherits rows that another has left
+  name text collate "C" not null unique,
+  place text collate "C" not null default gen_random_uuid(), -- tells the store from others of that name
+  created timestamptz not null default clock_timestamp(),
+  past_epochs bigint[] not null default '{}',  -- the first and the last version of the latest ones
+  epoch_start bigint not null,                 -- the version at which this epoch began
+  log_start bigint not null,                   -- the log has every commit after this version
+  version_watermark bigint not null default 0, -- the lowest base of a request whose client is unknown
+  has_clients boolean not null default false,
+  has_fence boolean not null default false,    -- add_job must look whether the store has moved
+  timeline text,                               -- where the store was when it got its mark
+  restarts_until timestamptz                   -- each epoch that a restart begins moves this on by a week
+);
+
+-- Each store also has a witness here, under the store 0: its name, the start of its epoch, and its id. The witness tells
+-- an empty store from one whose cells were removed. A value that begins with the byte 255 is a reference: the key of a row
+-- under the number before that of the store, which has the value itself. The number before that has the receipts.
+create table ${schema}.cells (
+  store int not null,
+  key bytea not null,
+  version bigint not null,
+  value bytea not null,
+  generation bigint not null default 0, -- the version of a recent write, by which a lookup skips replaced rows
+  last_page bytea,                      -- where the row was before its last update
+  primary key (store, key, generation)
+) with (fillfactor = 70, ${vacuumOften});
+
+-- One row for the start of the epoch, and one for each batch that changed cells. The last row has the version of the
+-- store. Rows are never updated, because the updates of one row get slower while any transaction on the server stays open.
+create table ${schema}.log (
+  store int not null,
+  version bigint not null,     -- of the last commit of the batch
+  durable bigint not null,     -- whoever sees this row can rely on the commits up to this version
+  total_bytes bigint not null, -- of this row and all earlier ones of the epoch
+  -- One element for each commit.
+  clients bytea[] not null,
+  sequences bigint[] not null,
+  times float8[] not null,
+  -- One element for each change of a key. A null value is an absent cell.
+  keys bytea[] not null,
+  versions bigint[] not null,
+  old_versions bigint[] not null,
+  old_values bytea[] not null,
+  new_values bytea[] not null,
+  freed bytea[],               -- the references of the large values that no cell has after this batch
+  waits_since timestamptz,     -- if earlier batches wait for a receipt: since when none has come
+  written timestamptz not null default clock_timestamp(),
+  writer int not null default pg_backend_pid(),
+  primary key (store, version)
+) with (${vacuumOften});
+${compressionSql(schema)}
+
+-- The outcomes of each client's requests. A batch replaces the row by one of the next revision, for the same reason.
+create table ${schema}.clients (
+  store int not null,
+  name bytea not null,
+  revision bigint not null,
+  used_at timestamptz not null,
+  sequence_watermark bigint not null, -- lower sequences are forgotten and refused
+  first_sequence bigint not null,     -- lower ones may have had an outcome before the store forgot this client
+  version_watermark bigint not null,  -- above the base of each recorded request
+  sequences bigint[] not null,
+  outcomes bigint[] not null,         -- v + 1: committed at version v. -1: rejected
+  primary key (store, name, revision)
+) with (toast_tuple_target = 8160, ${vacuumOften});
+${alterColumns(`${schema}.clients`, ["sequences", "outcomes"], "storage external")}
+${headsSql(schema)}`
+
+const functionsSql = (schema: string): string =>
+  [openSql, dropSql, lostValueSql, readSql, commitSql, changesSql, commitWithSql, inboxSql, fenceSql]
+    .map((each) => each(schema))
+    .join("")
+
+/** Lists the tables, views and functions that some SQL creates. */
+const createdBy = (sql: string): string =>
+  Array.from(sql.matchAll(/^create [a-z ]+ ("[^"]+"\.\w+)/gm), ([, name]) => name).join(", ")
+
+/** Names each object, because the schema may have others, as `public` does. */
+const grantsSql = (schema: string, role: string): string => `
+grant usage on schema ${schema} to ${role};
+grant select, insert, update, delete on ${createdBy(tablesSql(schema))} to ${role};
+grant select on ${createdBy(inboxViewSql(schema))} to ${role};
+grant execute on routine ${createdBy(functionsSql(schema))} to ${role};
+`
+
+/**
+ * Returns one statement that brings a schema to `schemaFormat`, and does nothing if it is there already. Many processes
+ * may run it at once. `name` must be a valid `SchemaName`.
+ */
+export const installSql = (name: string, role?: string): string => {
+  const schema = quoted(name)
+  return `-- The tables and functions of Weft, format ${schemaFormat}. It is safe to run this again.
+do $weft$
+declare
+  installed int := 0;
+begin
+perform pg_advisory_xact_lock(hashtext('weft'), hashtext('${name}'));
+-- "if not exists" would need the right to create schemas even if this one is there.
+if not exists (select from pg_namespace where nspname = '${name}') then
+  create schema ${schema};
+end if;
+if exists (select from pg_views where schemaname = '${name}' and viewname = 'format') then
+  select version into installed from ${schema}.format;
+end if;
+
+if installed < 1 then
+${tablesSql(schema)}${inboxSequenceSql(schema)}
+end if;
+
+if installed < ${schemaFormat} then
+${functionsSql(schema)}${inboxViewSql(schema)}
+create or replace view ${schema}.format as select ${schemaFormat} as version;
+end if;
+${role === undefined ? "" : grantsSql(schema, quoted(role))}end $weft$;
+`
+}

@@ -1,0 +1,221 @@
+/**
+ * The part of `commit_batch` (`commitSql.ts`) that applies the writes of one request to `cell_values`. It repeats
+ * `core/commits/Plan.ts`.
+ */
+import { maxTakenBytes, maxTakenKeys } from "@weft/domain/core/commits/Limits"
+import { stampBytes } from "@weft/domain/core/keys/KeyCodec"
+import {
+  field,
+  replyKinds,
+  requestFields,
+  settingFields,
+  shortWriteLength,
+  writeFields,
+  writeKinds
+} from "../commitCodec.ts"
+import { sizeOf } from "../largeValues.ts"
+import { firstPossibleKey } from "./readSql.ts"
+import { addSlot, findSlot, loadCells, put, saveCellsFrom, slotOfLoaded } from "./slotsSql.ts"
+
+const request = field("program", "request_at", requestFields)
+const write = field("program", "cursor_at", writeFields)
+const setting = field("settings", "1", settingFields)
+
+/** After more writes than these, a front is dropped instead of being compared with them. */
+const maxWritesAfterFront = 512
+
+export const writeVariables = `
+  -- By slot: the last request that has appended it.
+  appended_by int[];
+  refusal bigint[];
+  new_value bytea;
+  delta bigint;
+  counter bigint;
+  -- The first cells of a range.
+  max_cells bigint;
+  range_slots int[];
+  source_slot int;
+  -- By the blob of a range's start: a key up to which the range was empty, and after how many writes of the batch.
+  fronts bytea[];
+  front_writes int[];
+  front bytea;
+  -- What the takes of the request "moved_by" have moved so far.
+  moved_by int;
+  moved_count int;
+  moved_bytes bigint;`
+
+/** Refuses the request because of its write `i`. */
+const refuse = (kind: number, amount = "0"): string =>
+  `refusal := array[${kind}, i, ${amount}]::bigint[]; exit each_write;`
+
+/** Takes back the writes of a refused request. The table may have some of them, so their cells must be saved again. */
+export const undoWrites = `
+        for w in reverse written_count .. first_write loop
+          cell_values[written_slots[w]] := overwritten[w];
+        end loop;
+        saved_count := least(saved_count, first_write - 1);
+        fronts := null;`
+
+/**
+ * Sets `front` to a key such that the store has none from `start_key` up to it (`Fronts.ts`). Otherwise each take would pass
+ * the cells that the takes before it have removed, and each `add` of a job would ask the table for an idle worker.
+ */
+const findFront = (schema: string): string => `
+          front := fronts[${write.key}];
+          if front is null then
+            front := start_key;
+            front_writes[${write.key}] := 0;
+            if blobs[${write.front}] > start_key then
+              front := ${firstPossibleKey(schema, "start_key", `blobs[${write.front}]`, write.frontVersion)};
+            end if;
+          end if;
+          if written_count - front_writes[${write.key}] > ${maxWritesAfterFront} then
+            front := start_key;
+          end if;
+          for w in front_writes[${write.key}] + 1 .. written_count loop
+            exit when front = start_key;
+            slot := written_slots[w];
+            if keys[slot] < front and keys[slot] >= start_key and cell_values[slot] is not null then
+              front := keys[slot];
+            end if;
+          end loop;`
+
+/** Sets `range_slots` to the first `max_cells` cells of the range of a write, and `front` to the key after them. */
+const loadRange = (schema: string): string => `
+          start_key := blobs[${write.key}];
+          end_key := blobs[${write.end}];
+          range_slots := '{}';${findFront(schema)}
+          if front < end_key then${saveCellsFrom(schema, "front")}
+            select array_agg(c.key), array_agg(c.version), array_agg(c.value), array_agg(c.ctid)
+            into loaded_keys, loaded_versions, loaded_values, loaded_rows
+            from (
+              select *, ctid from ${schema}.cells where store = head.id and key >= front and key < end_key
+              order by key limit max_cells
+            ) c;
+            for n in 1 .. coalesce(cardinality(loaded_keys), 0) loop
+              new_key := loaded_keys[n];${slotOfLoaded}
+              range_slots[n] := slot;
+            end loop;
+            front := case when cardinality(range_slots) < max_cells then end_key else new_key || '\\x00'::bytea end;
+          end if;`
+
+const deleteRange = `
+            if cardinality(range_slots) = max_cells then
+              ${refuse(replyKinds.tooManyKeys, "max_cells")}
+            end if;
+            foreach slot in array range_slots loop${put("slot", "null")}
+            end loop;`
+
+/** For a `Count`, adds the absent keys among the next writes to `delta`. The process has cut their number. */
+const countAbsent = `
+          for n in 1 .. ${write.value} loop
+            if cell_values[${field("program", `cursor_at + ${writeFields.length} + (n - 1) * ${shortWriteLength}`, writeFields).key}] is null then
+              delta := delta + 1;
+            end if;
+          end loop;`
+
+/** A counter is a header of three bytes and a float64, which holds a safe integer. */
+export const counterValue = (number: string): string => `decode('010000', 'hex') || float8send(${number})`
+
+/** Whether a value is present, and no counter. */
+export const isNoCounter = (value: string): string => `length(${value}) <> 11 or get_byte(${value}, 0) <> 1`
+
+/** Sets `counter` to the number in a value, or to 0 if that is absent. */
+export const readCounter = (value: string): string => `
+            -- SQL can't read a float from bytes. So this takes its sign, exponent and mantissa from the bits.
+            counter := ('x' || encode(substr(${value}, 4), 'hex'))::bit(64)::bigint;
+            counter := case when counter << 1 <> 0 then
+              (((counter & ${2 ** 52 - 1}) | ${2 ** 52}) >> (1075 - ((counter >> 52) & 2047))::int) * (case when counter < 0 then -1 else 1 end)
+              else 0 end;`
+
+/** Adds to the result `sums`. Unlike `||`, `array_append` does not copy the array. */
+export const reportSum = (request: string, sum: string): string => `
+              sums := array_append(sums, ${request}::float8);
+              sums := array_append(sums, (${sum})::float8);`
+
+const add = `
+          slot := ${write.key};
+          delta := ${write.amount};${countAbsent}
+          if delta <> 0 or ${write.kind} = ${writeKinds.Add} then
+            if ${isNoCounter("cell_values[slot]")} then
+              ${refuse(replyKinds.noCounter)}
+            end if;${readCounter("cell_values[slot]")}
+            if abs(counter + delta) > ${Number.MAX_SAFE_INTEGER} then
+              ${refuse(replyKinds.unsafeSum, "counter, delta")}
+            end if;${put("slot", counterValue("counter + delta"))}
+            if ${write.kind} = ${writeKinds.Add} then${reportSum("request", "counter + delta")}
+            end if;
+          end if;`
+
+/** An appended key is always new to the store, but the batch may have named it. */
+const append = `
+          new_key := blobs[${write.key}] || decode('${stampBytes(0, 0).charCodeAt(0).toString(16)}', 'hex')
+            || int8send(current_version + 1) || substr(int4send(${write.amount}::int), 3) || blobs[${write.suffix}];${findSlot}
+          if slot is null then${addSlot()}
+          elsif appended_by[slot] = request then
+            ${refuse(replyKinds.duplicateAppend)}
+          end if;
+          appended_by[slot] := request;${put("slot", `blobs[${write.value}]`)}`
+
+/** Where a take moves the cell of a slot. */
+const targetOf = (slot: string): string =>
+  `blobs[${write.value}] || substr(keys[${slot}], length(start_key) + 1) || blobs[${write.suffix}]`
+
+const take = (schema: string): string => `
+          if ${write.value} > 0 and cardinality(range_slots) > 0 then${loadCells(schema, `(select ${targetOf("s")} as key from unnest(range_slots) s) k`, "loaded")}
+          end if;
+          for n in 1 .. cardinality(range_slots) loop
+            source_slot := range_slots[n];
+            new_value := cell_values[source_slot];
+            new_key := case when ${write.value} = 0 then keys[source_slot] else ${targetOf("source_slot")} end;
+            delta := length(new_key) + ${sizeOf("new_value")};
+            if n > 1 and moved_bytes + delta > ${maxTakenBytes} then
+              front := keys[source_slot];
+              exit;
+            end if;
+            taken_requests := array_append(taken_requests, request);
+            taken_writes := array_append(taken_writes, i);
+            taken_values := array_append(taken_values, new_value);
+            if length(new_key) > ${setting.keyBytes} then
+              -- The reply needs the key that can't be moved.
+              taken_keys := array_append(taken_keys, keys[source_slot]);
+              ${refuse(replyKinds.longKey, "length(new_key), cardinality(taken_keys)")}
+            end if;
+            taken_keys := array_append(taken_keys, new_key);
+            moved_count := moved_count + 1;
+            moved_bytes := moved_bytes + delta;${put("source_slot", "null")}
+            continue when ${write.value} = 0;${slotOfLoaded}${put("slot", "new_value")}
+          end loop;`
+
+const deleteRangeOrTake = (schema: string): string => `
+          if moved_by is distinct from request then
+            moved_by := request;
+            moved_count := 0;
+            moved_bytes := 0;
+          end if;
+          max_cells := case when ${write.kind} = ${writeKinds.DeleteRange} then ${setting.deleteRangeKeys} + 1
+            else greatest(1, least(${write.amount}, ${maxTakenKeys} - moved_count)) end;${loadRange(schema)}
+          if ${write.kind} = ${writeKinds.DeleteRange} then${deleteRange}
+          else${take(schema)}
+          end if;
+          fronts[${write.key}] := front;
+          front_writes[${write.key}] := written_count;`
+
+/** Applies the writes from `cursor_at` on. Sets `refusal` to the reply if one of them is refused. */
+export const applyWrites = (schema: string): string => `
+      <<each_write>>
+      for i in 1 .. ${request.writes} loop
+        if ${write.kind} <= ${writeKinds.Delete} then
+          -- Set, or Delete, whose value is null.
+          slot := ${write.key};${put("slot", `blobs[${write.value}]`)}
+          cursor_at := cursor_at + ${shortWriteLength};
+          continue;
+        elsif ${write.kind} <= ${writeKinds.Count} then
+          -- Add or Count.${add}
+        elsif ${write.kind} = ${writeKinds.Append} then
+          -- Append.${append}
+        else
+          -- DeleteRange or Take.${deleteRangeOrTake(schema)}
+        end if;
+        cursor_at := cursor_at + ${writeFields.length};
+      end loop;`

@@ -1,0 +1,167 @@
+/**
+ * Finds out from the settings of a Redis server whether it can lose acknowledged commits. A reply follows a sync to the
+ * disk only with `appendfsync always` and without `no-appendfsync-on-rewrite`, and even then there are two exceptions:
+ *
+ * - A server that was copied from another one has no append-only file until it is rewritten.
+ * - A server that started with a corrupted end of its file loses what it appends there at the next start.
+ *
+ * A rewrite of the file ends both. So a store counts as durable once the server has rewritten the file since its start.
+ * If it has not, this module requests a rewrite. All stores of a server share one check.
+ */
+import { nameDigits } from "../lua/scriptLayout.ts"
+
+/** Sends a command to the server. */
+type Ask = (command: ReadonlyArray<string>) => Promise<string>
+
+/** Time between two checks, in milliseconds. */
+const checkMillis = 5000
+
+/** Time between two checks while the server rewrites its file, in milliseconds. */
+const checkWhileRewritingMillis = 200
+
+/** Time between two requests for a rewrite, in milliseconds. One that fails may have filled the disk for a while. */
+const rewriteMillis = 60_000
+
+/** The relevant settings of the server. `undefined`: the server does not report it. */
+export interface Settings {
+  /** The version of Redis. Valkey has numbers of its own, and names here the Redis that it is compatible with. */
+  readonly version: string | undefined
+  readonly evictionPolicy: string | undefined
+  /** `maxmemory`. `undefined` also if there is no limit. */
+  readonly maxMemoryBytes: number | undefined
+  readonly nodeTimeoutMillis: number | undefined
+  /** Whether the server has neither an append-only file nor snapshots. `false` if it does not tell. */
+  readonly isDiskless: boolean
+  /** Warnings for the operator, one sentence each. */
+  readonly warnings: ReadonlyArray<string>
+}
+
+const infoField = (info: string, name: string): string | undefined =>
+  new RegExp(`^${name}:(.*?)\r?$`, "m").exec(info)?.[1]
+
+/** Reads a setting with CONFIG. Returns `undefined` if this user may not. */
+const readSetting = async (ask: Ask, name: string): Promise<string | undefined> => {
+  const response = await ask(["CONFIG", "GET", name]).catch(() => "")
+  return response.slice(name.length + 1) || undefined
+}
+
+export class Health {
+  private readonly ask: Ask
+  private reading: Promise<Settings> | undefined
+  /** The name of the server that was checked last, as the scripts tell it. */
+  private serverId: string | undefined
+  private timer: NodeJS.Timeout | undefined
+  private isClosed = false
+  /** When a rewrite may be requested again, in the time of `performance.now()`. */
+  private nextRewriteMillis = 0
+  isDurable = false
+  /** Whether the server's settings keep acknowledged commits, once it has rewritten its file. */
+  private hasSafeSettings = false
+
+  constructor(ask: Ask) {
+    this.ask = ask
+  }
+
+  close(): void {
+    this.isClosed = true
+    clearTimeout(this.timer)
+  }
+
+  /** Checks now, and then repeatedly. Stores that open at the same time share one check. */
+  start(): Promise<Settings> {
+    return (this.reading ??= this.readSettings().finally(() => (this.reading = undefined)))
+  }
+
+  private async readSettings(): Promise<Settings> {
+    const { ask } = this
+    const [server, memory, timeout, clientsLimit, appends, saves] = await Promise.all([
+      ask(["INFO", "server"]),
+      ask(["INFO", "memory"]),
+      readSetting(ask, "cluster-node-timeout"),
+      readSetting(ask, "maxmemory-clients"),
+      readSetting(ask, "appendonly"),
+      readSetting(ask, "save"),
+      this.checkServer()
+    ])
+    const warnings: Array<string> = []
+    // Each supported version has `maxmemory-clients`, so without it `CONFIG` is forbidden.
+    if (!this.hasSafeSettings && clientsLimit === undefined)
+      warnings.push(
+        "Weft can't check whether a crash or a failover of the server can lose acknowledged commits. Give its user +config|get +bgrewriteaof, or make sure of appendonly yes and appendfsync always yourself."
+      )
+    else if (!this.hasSafeSettings)
+      warnings.push(
+        "A crash or a failover of the server can lose acknowledged commits. Set appendonly yes, appendfsync always and no-appendfsync-on-rewrite no to keep them."
+      )
+    const maxMemoryBytes = Number(infoField(memory, "maxmemory")) || undefined
+    if (maxMemoryBytes !== undefined && clientsLimit === "0")
+      warnings.push("Slow readers can use up the server's memory and stop all commits. Set maxmemory-clients to 10%.")
+    return {
+      version: infoField(server, "redis_version"),
+      evictionPolicy: infoField(memory, "maxmemory_policy"),
+      maxMemoryBytes,
+      nodeTimeoutMillis: timeout === undefined ? undefined : Number(timeout),
+      isDiskless: appends === "no" && saves === undefined,
+      warnings
+    }
+  }
+
+  /**
+   * A server that keeps only snapshots may not save for an hour. This asks it to begin now, and does not wait. Does nothing
+   * if the user lacks the right, or if the server is saving already.
+   */
+  async requestSnapshot(): Promise<void> {
+    const [appends, saves] = await Promise.all([readSetting(this.ask, "appendonly"), readSetting(this.ask, "save")])
+    if (appends === "no" && saves !== undefined) await this.ask(["BGSAVE"]).catch(() => "")
+  }
+
+  /** Called when a store has met this server. If it is another one than before, the check starts over. */
+  notice(serverId: string): void {
+    if (serverId === this.serverId) return
+    this.serverId = serverId
+    this.isDurable = false
+    this.nextRewriteMillis = 0
+    clearTimeout(this.timer)
+    void this.checkServer()
+  }
+
+  private async checkServer(): Promise<void> {
+    let again = checkMillis
+    try {
+      // Sent together, as one message.
+      const [fsync, skipsSyncs, info, replication] = await Promise.all([
+        readSetting(this.ask, "appendfsync"),
+        readSetting(this.ask, "no-appendfsync-on-rewrite"),
+        this.ask(["INFO", "persistence"]),
+        this.ask(["INFO", "replication"])
+      ])
+      const serverId = infoField(replication, "master_replid")?.slice(0, nameDigits)
+      if (serverId !== this.serverId) [this.serverId, this.nextRewriteMillis] = [serverId, 0]
+      // With the second setting, nothing is synced while the server saves a snapshot.
+      const isSynced = fsync === "always" && skipsSyncs === "no"
+      const replicas = infoField(replication, "connected_slaves")
+      const isRewriting = /aof_rewrite_(in_progress|scheduled):1/.test(info)
+      const hasRewritten =
+        Number(infoField(info, "aof_last_rewrite_time_sec")) >= 0 &&
+        infoField(info, "aof_last_bgrewrite_status") === "ok"
+      const isWritten = infoField(info, "aof_enabled") === "1" && infoField(info, "aof_last_write_status") === "ok"
+      // A replica may take over without the latest commits, whatever this server has on its disk.
+      this.hasSafeSettings = isSynced && isWritten && replicas === "0"
+      this.isDurable = this.hasSafeSettings && hasRewritten && !isRewriting
+      // With everysec, too: a torn commit could come back by half at the next start.
+      if (isWritten && (isRewriting || !hasRewritten)) {
+        if (this.hasSafeSettings) again = checkWhileRewritingMillis
+        if (!isRewriting && performance.now() >= this.nextRewriteMillis) {
+          await this.ask(["BGREWRITEAOF"])
+          this.nextRewriteMillis = performance.now() + rewriteMillis
+        }
+      }
+    } catch {
+      this.isDurable = false
+    }
+    if (this.isClosed) return
+    clearTimeout(this.timer)
+    this.timer = setTimeout(() => void this.checkServer(), again)
+    this.timer.unref()
+  }
+}

@@ -1,0 +1,109 @@
+/** One connection to one Redis server or Sentinel. The next call replaces a connection that was lost. */
+import type { Options } from "../../shared/Watchdog.ts"
+import { ClosedError, failureOf, NotSent } from "../redisError.ts"
+import { type Args, type Command, Endpoint, type Target, type WatchedClient } from "./Endpoint.ts"
+import { Subscriptions } from "./Subscriptions.ts"
+
+/**
+ * Subscribes to a channel, and returns the function that unsubscribes. `onLost` is called when the subscription ends with
+ * its connection, or because its slot has moved. `listener` gets an empty buffer after a message on which it has thrown.
+ */
+export type Subscribe = (channel: string, listener: (value: Buffer) => void, onLost: () => void) => Promise<() => void>
+
+/** Sends commands to one primary. */
+export interface Client {
+  /** With `raw`, byte strings in the reply come as buffers. `blockMillis`: for how long the command may block. */
+  readonly send: (args: Command, raw: boolean, blockMillis?: number) => Promise<unknown>
+  /** Sends a command that names no key. */
+  readonly ask: (args: Args) => Promise<unknown>
+  readonly subscribe: Subscribe
+  readonly reconnect: () => void
+  readonly destroy: () => void
+}
+
+const lost = () => new NotSent("the connection was lost")
+
+export class Link implements Client {
+  private readonly endpoint: Endpoint
+  private readonly subscriptions = new WeakMap<WatchedClient, Subscriptions>()
+  private current: WatchedClient | undefined
+  private isClosed = false
+
+  constructor(endpoint: Endpoint) {
+    this.endpoint = endpoint
+  }
+
+  send(args: Command, raw: boolean, blockMillis = 0): Promise<unknown> {
+    const { current } = this
+    if (current?.client.isReady === true) return current.send(args, raw, blockMillis)
+    return this.connect().then((next) =>
+      next.client.isReady ? next.send(args, raw, blockMillis) : Promise.reject(lost())
+    )
+  }
+
+  ask(args: Args): Promise<unknown> {
+    return this.send(args, false)
+  }
+
+  async subscribe(channel: string, listener: (value: Buffer) => void, onLost: () => void): Promise<() => void> {
+    const current = this.current?.client.isReady === true ? this.current : await this.connect()
+    if (!current.client.isReady) throw lost()
+    if (!this.subscriptions.has(current))
+      this.subscriptions.set(current, new Subscriptions(current.client, this.endpoint.target.kind === "clusterNode"))
+    const { confirmed, remove } = this.subscriptions.get(current)!.add(channel, { onMessage: listener, onLost })
+    await current.watched(confirmed).catch((error: unknown) => {
+      remove()
+      throw error
+    })
+    return remove
+  }
+
+  /** Ends the connection after the calls that were sent on it. */
+  reconnect(): void {
+    const { current } = this
+    if (current?.client.isReady !== true) return
+    // Pushes are in order only within one connection. A follower with channels on two would skip commits.
+    if (this.subscriptions.has(current)) return this.drop()
+    this.ask(["PING"]).then(current.close, current.close)
+    this.current = undefined
+  }
+
+  /** Ends the connection at once. Calls that were sent on it fail. */
+  drop(): void {
+    const { current } = this
+    // A stream that loses its subscription opens the next connection at once, which must stay the current one.
+    this.current = undefined
+    current?.close()
+  }
+
+  destroy(): void {
+    this.isClosed = true
+    this.drop()
+  }
+
+  private async connect(): Promise<WatchedClient> {
+    if (this.isClosed) throw new ClosedError()
+    if (this.current?.client.isOpen !== true) this.current = this.endpoint.open()
+    const { current } = this
+    try {
+      await current.ready
+      return current
+    } catch (error) {
+      current.close()
+      throw failureOf(error) === "unknown" ? new NotSent(String(error), { cause: error }) : error
+    }
+  }
+}
+
+/** Sends one command on a connection of its own. */
+export const askOnce = (target: Target, options: Options, args: Args, signal?: AbortSignal): Promise<unknown> => {
+  const endpoint = new Endpoint(target, options)
+  const link = new Link(endpoint)
+  const close = () => {
+    signal?.removeEventListener("abort", close)
+    link.destroy()
+    endpoint.close()
+  }
+  signal?.addEventListener("abort", close)
+  return link.ask(args).finally(close)
+}

@@ -1,0 +1,155 @@
+/**
+ * Creates clients of the npm package `redis`, from an address or as copies of a client of the user.
+ *
+ * A client neither pings, times out nor connects again by itself. `Endpoint.ts` and `Link.ts` do that.
+ */
+import { isIP } from "node:net"
+import type * as Redis from "@redis/client"
+import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
+import { ignore } from "../redisError.ts"
+import type { Certificates, OwnClient } from "../settings.ts"
+import type { NodeClient, Target } from "./Endpoint.ts"
+
+export interface Options {
+  readonly tls?: Certificates | undefined
+  readonly serverName?: string | undefined
+}
+
+const settingsOf = (socket: object | undefined) => ({
+  RESP: 2 as const,
+  // Without an AbortSignal for each call, which costs a third of a commit's CPU time.
+  commandOptions: { timeout: 0 },
+  pingInterval: undefined,
+  clientSideCache: undefined,
+  // A call fails at once while there is no connection. In the client's queue it would wait, and count as sent.
+  disableOfflineQueue: true,
+  maintNotifications: "disabled" as const,
+  // Only `connectTimeout` can end an attempt of TCP to connect.
+  socket: { connectTimeout: timeoutsOf().failoverMillis, ...socket, socketTimeout: undefined, reconnectStrategy: false }
+})
+
+/** The name that TLS sends (SNI), and for which the certificate must be valid. An IP address is not sent. */
+const nameOf = (host: string, { serverName }: Options) => {
+  const servername = serverName ?? (isIP(host.replace(/^\[|\]$/g, "")) === 0 ? host : undefined)
+  return servername === undefined ? {} : { servername }
+}
+
+const tlsOf = (url: string, { tls }: Options) => (url.startsWith("rediss:") ? { ...tls, tls: true } : {})
+
+const nodeSettings = (url: string, options: Options) => ({
+  ...settingsOf({ ...tlsOf(url, options), ...nameOf(new URL(url).hostname, options) }),
+  url
+})
+
+/** `createClient` would first build a class of 400 commands, which takes tens of milliseconds. A store calls none. */
+const bareClient = (redis: typeof Redis, settings: object): NodeClient =>
+  new redis.RedisClient(settings).on("error", ignore)
+
+/** A client of one server. It is not connected yet. */
+export const nodeClient = (redis: typeof Redis, url: string, options: Options): NodeClient =>
+  bareClient(redis, nodeSettings(url, options))
+
+/** A client of one Sentinel. Once connected, it calls `onEvent` for each message on `channels`, if its user may hear them. */
+export const sentinelClient = (
+  redis: typeof Redis,
+  url: string,
+  options: Options,
+  channels: ReadonlyArray<string>,
+  onEvent: () => void
+): NodeClient => {
+  // Only with version 3 of the protocol can a subscriber send commands.
+  const client = bareClient(redis, { ...nodeSettings(url, options), RESP: 3 })
+  client.on("ready", () => void client.subscribe([...channels], onEvent, true).catch(ignore))
+  return client
+}
+
+/** A node of a cluster. `address` is `host:port`, without brackets around the host. */
+type ClusterNode = Target & { readonly address: string }
+
+/** How to connect to the nodes of a cluster. */
+export interface ClusterClients {
+  /** The nodes that the user has named. */
+  readonly seeds: ReadonlyArray<ClusterNode>
+  /** The node that the cluster announces under an address. */
+  readonly nodeAt: (address: string) => ClusterNode
+}
+
+interface Place {
+  readonly host: string
+  readonly port: number
+}
+
+const defaultPlace: Place = { host: "localhost", port: 6379 }
+
+const placeOfUrl = (url: string): Place => {
+  const { hostname, port } = new URL(url)
+  return { host: hostname.replace(/^\[|\]$/g, ""), port: Number(port || defaultPlace.port) }
+}
+
+const placeOfAddress = (address: string): Place => {
+  const colon = address.lastIndexOf(":")
+  return { host: address.slice(0, colon), port: Number(address.slice(colon + 1)) }
+}
+
+const clusterNode = ({ host, port }: Place, create: () => NodeClient): ClusterNode => ({
+  address: `${host}:${port}`,
+  label: `the Redis node at ${host}:${port}`,
+  kind: "clusterNode",
+  create
+})
+
+/** For the cluster that has these nodes. */
+export const clusterOf = (redis: typeof Redis, urls: ReadonlyArray<string>, options: Options): ClusterClients => {
+  const nodeOf = (place: Place) => {
+    const host = `${isIP(place.host) === 6 ? `[${place.host}]` : place.host}:${place.port}`
+    return clusterNode(place, () => nodeClient(redis, Object.assign(new URL(urls[0]!), { host }).href, options))
+  }
+  return { seeds: urls.map((url) => nodeOf(placeOfUrl(url))), nodeAt: (address) => nodeOf(placeOfAddress(address)) }
+}
+
+interface OwnSettings {
+  readonly url?: string | undefined
+  readonly socket?: object
+  readonly database?: number
+  readonly keyPrefix?: string | Buffer
+  readonly defaults?: OwnSettings
+  readonly rootNodes?: ReadonlyArray<OwnSettings>
+  readonly nodeAddressMap?: Readonly<Record<string, Place>> | ((address: string) => Place | undefined)
+}
+
+/** The settings with which the user has created a client or a cluster. */
+export const settingsOfOwn = (own: OwnClient): OwnSettings => {
+  const { _options, options } = own as { readonly options?: OwnSettings; readonly _options?: OwnSettings }
+  return options ?? _options ?? {}
+}
+
+/** What kind of client the user has given. `undefined`: none that a store can use. */
+export const kindOfOwn = (own: OwnClient): "server" | "cluster" | undefined =>
+  "masters" in own ? "cluster" : "isReady" in own && "options" in own ? "server" : undefined
+
+/** A client with the address and the credentials of the user's. It is not connected yet. */
+export const copyOfClient = (own: OwnClient): NodeClient => {
+  // `OwnClient` leaves the type of a copy open.
+  const copy = own.duplicate(settingsOf(settingsOfOwn(own).socket)) as NodeClient
+  copy.on("error", ignore)
+  return copy
+}
+
+/** Like `clusterOf`, with the addresses and the credentials of the user's client of a cluster. */
+export const copyOfCluster = (redis: typeof Redis, own: OwnClient): ClusterClients => {
+  const { defaults, nodeAddressMap, rootNodes = [] } = settingsOfOwn(own)
+  const nodeOf = (place: Place, node: OwnSettings) =>
+    clusterNode(place, () =>
+      bareClient(redis, { ...defaults, ...node, ...settingsOf({ ...defaults?.socket, ...node.socket }) })
+    )
+  return {
+    seeds: rootNodes.map((node) =>
+      nodeOf(node.url === undefined ? { ...defaultPlace, ...node.socket } : placeOfUrl(node.url), node)
+    ),
+    nodeAt: (address) => {
+      const place = placeOfAddress(address)
+      const mapped = typeof nodeAddressMap === "function" ? nodeAddressMap(address) : nodeAddressMap?.[address]
+      return nodeOf(place, { socket: mapped ?? place })
+    }
+  }
+}

@@ -1,0 +1,92 @@
+/** The commands that the Redis user of a store must be allowed to run. docs/internals/REDIS.md lists them, too. */
+import { Refusal } from "../redisError.ts"
+import type { Client } from "./Link.ts"
+
+/** Each command as a call that is well-formed. KEY stands for a key of the store. */
+export const neededCommands = [
+  "EVAL x 0",
+  "EVALSHA x 0",
+  "EXISTS KEY",
+  "HDEL KEY x",
+  "HGET KEY x",
+  "HMGET KEY x",
+  "HSET KEY x x",
+  "INFO",
+  "PING",
+  "TIME",
+  "XADD KEY * x x",
+  "XRANGE KEY - +",
+  "XREAD BLOCK 1 STREAMS KEY 0",
+  "XREVRANGE KEY + -",
+  "XTRIM KEY MINID 0",
+  "ZADD KEY 0 x",
+  "ZRANGE KEY 0 0",
+  "ZRANGEBYLEX KEY - +",
+  "ZREM KEY x",
+  "ZREVRANGEBYLEX KEY + -"
+]
+
+/** The same for what a cluster needs in addition. */
+export const clusterCommands = ["ASKING", "CLUSTER SLOTS"]
+
+/** Returns the name that an ACL has for the command of a call, such as `cluster|slots`. */
+export const aclName = (call: string): string =>
+  call
+    .split(" ", call.startsWith("CLUSTER") ? 2 : 1)
+    .join("|")
+    .toLowerCase()
+
+/**
+ * ARGV[1] has the calls, and ARGV[2] the keys, as JSON. Returns the indexes of the calls that the user may not make. A
+ * pattern gives the right to read or to write a key, so HGET and HSET are enough for all keys but the first.
+ */
+const checkScript = `
+local denied, keys = {}, cjson.decode(ARGV[2])
+if not redis.acl_check_cmd then return denied end
+for i, call in ipairs(cjson.decode(ARGV[1])) do
+  local count = not string.find(call, ' KEY%f[%W]') and 1 or string.find(call, '^H[GS]ET ') and #keys or math.min(#keys, 1)
+  for j = 1, count do
+    local words = {}
+    for word in string.gmatch(call, '%S+') do words[#words + 1] = word == 'KEY' and keys[j] or word end
+    if not redis.acl_check_cmd(unpack(words)) then
+      denied[#denied + 1] = i - 1
+      break
+    end
+  end
+end
+return denied`
+
+/** Rejects with a `Refusal` that names all commands that the user may not run on `keys`. */
+export const checkCommands = async (
+  ask: Client["ask"],
+  keys: ReadonlyArray<string>,
+  isCluster: boolean
+): Promise<void> => {
+  const calls = isCluster ? [...neededCommands, ...clusterCommands] : neededCommands
+  const check = ["EVAL", checkScript, "0", JSON.stringify(calls), JSON.stringify(keys)]
+  const denied = ((await ask(check)) as ReadonlyArray<number>).map((i) => `+${aclName(calls[i]!)}`)
+  if (denied.length === 0) return
+  const pattern = keys[0] === undefined ? "" : ` on the keys ~${keys[0].slice(0, keys[0].lastIndexOf("}") + 1)}*`
+  throw new Refusal("denied", `NOPERM: the user needs ${denied.join(" ")}${pattern}`)
+}
+
+/** ARGV[1] is 'S' for the shard channels of a cluster, and empty otherwise. */
+const channelScript = `
+local s = ARGV[1]
+for i = 2, #ARGV do
+  for _, call in ipairs({ { s .. 'PUBLISH', ARGV[i], '' }, { s .. 'SUBSCRIBE', ARGV[i] }, { s .. 'UNSUBSCRIBE', ARGV[i] } }) do
+    if not redis.acl_check_cmd(unpack(call)) then return 0 end
+  end
+end
+return 1`
+
+/** Whether the user may publish on channels, and subscribe to them. `false` if the server does not tell. */
+export const mayUseChannels = (
+  ask: Client["ask"],
+  channels: ReadonlyArray<string>,
+  isCluster: boolean
+): Promise<boolean> =>
+  ask(["EVAL", channelScript, "0", isCluster ? "S" : "", ...channels]).then(
+    (allowed) => allowed === 1,
+    () => false
+  )

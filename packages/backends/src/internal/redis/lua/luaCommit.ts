@@ -1,0 +1,344 @@
+/**
+ * The Lua script that commits a batch of requests on a Redis server. It follows the same rules as the other stores,
+ * which have them in `core/commits/Apply.ts`.
+ *
+ * Arguments: those of `luaOpen.ts`. `commitCodec.ts` writes the payload:
+ * - `BATCH`: the requests, as one flat list
+ * - `NAMED`: the keys that they read or write. A request has only their numbers, and one command loads all their cells
+ * - `hasRanges`, `hasTakes`: whether the batch needs the functions for these
+ *
+ * Response: status, time, server, history, version, kept, version watermark, replies, and the two versions between which
+ * the client's read cache has missed commits. Their keys follow, and those of this batch.
+ *
+ * The reply to a request is one of these:
+ * - a version: committed
+ * - `false`: the client has found the request invalid
+ * - { `conflict`, version, changed reads, changed ranges, the failed request that it depends on or `noRequest` }
+ * - { `tooOld`, version }
+ * - { `refused`, reason, key, ... }: refused after a look at the stored cells, for example because a cell is no counter
+ * - { `taken`, version, { { key, cell, ... }, ... } }: committed, with what each take has moved
+ *
+ * The list of replies ends with the sums of all additions, as `addSums` takes them.
+ *
+ * The script first applies the whole batch to local tables, and writes only at the end. So an error during the checks
+ * changes nothing. Strings are compared byte by byte, because Lua's own `<` depends on the server's locale.
+ *
+ * The steps of a request are parts of one loop. As functions, they would be created anew in each call.
+ */
+import type { Limits } from "@weft/domain/core/commits/Limits"
+import { maxNumber } from "@weft/domain/core/commits/Version"
+import { typeBytes } from "@weft/domain/core/keys/KeyCodec"
+import { fromCounter } from "@weft/domain/core/values/Value"
+import { headerBytes } from "@weft/domain/core/values/ValueCodec"
+import { type Script, scriptOf } from "../connections/Connection.ts"
+import { channelEnd } from "../keys.ts"
+import { findMarkLua, marks, recordOutcomeLua } from "./luaClients.ts"
+import { historyLua } from "./luaEpoch.ts"
+import { makeRoomLua, refuseWhenFullLua } from "./luaFull.ts"
+import { fetchLua, openLua } from "./luaOpen.ts"
+import { prefixesLua, rangesLua } from "./luaRanges.ts"
+import { takesLua } from "./luaTakes.ts"
+import { writeLua } from "./luaWrite.ts"
+import {
+  changeElements,
+  client,
+  invalidRequest,
+  meta,
+  nextList,
+  noRequest,
+  rangeElements,
+  readElements,
+  recordHeader,
+  refusals,
+  replyKinds,
+  requestElements,
+  room,
+  sameClient,
+  smallMap,
+  versionBytes,
+  writeElements,
+  writeKinds
+} from "./scriptLayout.ts"
+
+const epoch = maxNumber + 1
+
+/** What `existsAfter` returns for a key that the request leaves present. */
+const isPresent = 1
+
+/** The reply to a rejected id: a conflict without keys. */
+const rejected = `{ ${replyKinds.conflict}, version, {}, {}, ${noRequest} }`
+
+/** A counter is a header, which begins with the byte of its codec, and then a float64. */
+const counter = fromCounter(0).bytes
+const counterHeader = `\\${counter.subarray(0, headerBytes).join("\\")}`
+
+/** The cells as the batch leaves them so far. */
+const stateLua = String.raw`
+-- Cells by key, false where absent. A named key gets here with its first write: until then its cell is in "fetched".
+-- "cellsBefore" has the stored cells of the keys in "written".
+local cells, cellsBefore = ${smallMap}, ${smallMap}
+-- The key of each write that has had an effect, in order, also of requests that were then refused.
+local written = { ${room(4)} }
+-- The present request as it will be in the stream CHANGES. It also tells how to undo the request.
+local record, length
+-- Where the records of this batch have the new cell of each key. "slotsBefore" counts the elements of the earlier records.
+local slots, slotsBefore = ${smallMap}, 0
+-- The commits of this batch as records and as { version, changed key, ... }, and the index of the request of each.
+local records, commits, commitRequests = { ${room(1)} }, { ${room(1)} }, hasRanges and { ${room(1)} }
+local replies, sums, clients = { ${room(2)} }, { ${room(2)} }, { [firstName] = nil }
+`
+
+/** Sets `k` to the named key whose number is at `BATCH[at]`, and `before` to its present cell. */
+const lookUpLua = (at: string) => String.raw`
+k = NAMED[namedOffset + BATCH[${at}]]
+before = cells[k]
+if before == nil then before = fetched[BATCH[${at}]] end
+`
+
+/** Changes the key `k` from `before` to `cell`. */
+const putLua = String.raw`
+if before or cell then
+  local slot = slots[k]
+  if slot and slot > slotsBefore then record[slot - slotsBefore] = cell
+  else
+    if not slot then cellsBefore[k] = before end
+    record[length + 1] = k
+    record[length + 2] = before
+    length = length + ${changeElements}
+    record[length], slots[k] = cell, slotsBefore + length
+  end
+  cells[k], written[#written + 1] = cell, k
+end
+`
+
+/** Sets `load` and `put`, for the keys that ranges and takes find. `put` needs a key that is loaded. */
+const foundKeysLua = String.raw`
+local function load(keys)
+${fetchLua("keys", "0", "#keys")}
+  for j = 1, #keys do if cells[keys[j]] == nil then cells[keys[j]] = fetched[j] end end
+end
+local function put(k, cell)
+  local before = cells[k]
+${putLua}
+end
+`
+
+/** Sets `reply` to the conflict of the request, if it has one. */
+const validateLua = String.raw`
+local keys, changedRanges, dependsOn = nil, nil, ${noRequest}
+for j = reads, ranges - 2, ${readElements} do
+  local expected, after = BATCH[j + 1], BATCH[j + 2]
+  -- For a key that was read from an earlier request, "expected" is no version, but what existsAfter.ts returns.
+  if after >= 0 then
+    local earlier = replies[after + 1]
+    if type(earlier) ~= 'number' then
+      if dependsOn < 0 or after < dependsOn then dependsOn = after end
+      expected = nil
+    elseif expected == ${isPresent} or expected == -earlier then expected = earlier
+    else expected = 0 end
+  end
+  if expected then
+    local k, before
+${lookUpLua("j")}
+    local actual = before and sunpack('>d', before) or 0
+    if actual ~= expected then
+      keys = keys or {}
+      local n = #keys
+      keys[n + 1], keys[n + 2], keys[n + 3] = (j - reads) / ${readElements}, expected, actual
+    end
+  end
+end
+for j = ranges, writes - 2, ${rangeElements} do
+  local verdict = checkRange(j)
+  if type(verdict) == 'number' then
+    if dependsOn < 0 or verdict < dependsOn then dependsOn = verdict end
+  elseif not verdict then
+    changedRanges = changedRanges or {}
+    changedRanges[#changedRanges + 1] = (j - ranges) / ${rangeElements}
+  end
+end
+if keys or changedRanges or dependsOn >= 0 then reply = { ${replyKinds.conflict}, version, keys or {}, changedRanges or {}, dependsOn } end
+`
+
+/** Sets `k`, `before` and `cell` for the addition or the count at `BATCH[j]`, and moves `j` beyond it. */
+const addLua = String.raw`
+${lookUpLua("j + 1")}
+local delta = BATCH[j + 2]
+if kind == ${writeKinds.Add} then j = j + ${writeElements.Add}
+else
+  local left = BATCH[j + 3]
+  j = j + ${writeElements.Count}
+  -- A count adds the absent keys among its next sets and deletions.
+  local t = j
+  while left > 0 and t <= last and BATCH[t] <= ${writeKinds.Delete} do
+    local k, before
+${lookUpLua("t + 1")}
+    if not before then delta = delta + 1 end
+    t, left = t + (BATCH[t] == ${writeKinds.Set} and ${writeElements.Set} or ${writeElements.Delete}), left - 1
+  end
+end
+if kind == ${writeKinds.Add} or delta ~= 0 then
+  if before and (#before ~= ${versionBytes + counter.length} or byte(before, ${versionBytes + 1}) ~= ${counter[0]}) then
+    reply = { ${replyKinds.refused}, ${refusals.notCounter}, k }
+  else
+    local number = before and sunpack('>d', before, ${versionBytes + headerBytes + 1}) or 0
+    local sum = number + delta
+    if sum > ${Number.MAX_SAFE_INTEGER} or sum < -${Number.MAX_SAFE_INTEGER} then reply = { ${replyKinds.refused}, ${refusals.overflow}, k, number, delta }
+    else cell = spack('>c0c0d', stamp, '${counterHeader}', sum) end
+    if kind == ${writeKinds.Add} then sums[#sums + 1], sums[#sums + 2] = i, sum end
+  end
+end
+`
+
+/** Does the writes of the request. Sets `reply` if one of them is refused. */
+const writesLua = String.raw`
+local j, stamp, appended = writes, spack('>d', version + 1)
+while j <= last and not reply do
+  -- A write of one key sets "cell", which is false for a deletion.
+  local kind, k, before, cell = BATCH[j]
+  if kind == ${writeKinds.Set} then
+${lookUpLua("j + 1")}
+    cell = stamp .. BATCH[j + 2]
+    j = j + ${writeElements.Set}
+  elseif kind == ${writeKinds.Delete} then
+${lookUpLua("j + 1")}
+    cell = false
+    j = j + ${writeElements.Delete}
+  elseif kind == ${writeKinds.Add} or kind == ${writeKinds.Count} then
+${addLua}
+  elseif kind == ${writeKinds.Take} then
+    takes = takes or { moved = { ${room(1)} }, keys = 0, bytes = 0 }
+    reply = take(j, takes, stamp)
+    j = j + ${writeElements.Take}
+  elseif kind == ${writeKinds.DeleteRange} then
+    local removed = deleteRange(BATCH[j + 1], BATCH[j + 2], BATCH[j + 3])
+    if removed > MAX_DELETED then reply = { ${replyKinds.refused}, ${refusals.deleteRangeKeys}, BATCH[j + 1], removed } end
+    j = j + ${writeElements.DeleteRange}
+  else
+    local prefix, index, suffix, value = unpack(BATCH, j + 1, j + 4)
+    k = prefix .. spack('>BI4I4I2', ${typeBytes.stamp}, floor((version + 1) / ${2 ** 32}), (version + 1) % ${2 ** 32}, index) .. suffix
+    appended = appended or ${smallMap}
+    if appended[k] then reply = { ${replyKinds.refused}, ${refusals.duplicateAppend}, prefix, index } end
+    -- An appended key is new, so it needs no look at the store.
+    appended[k], before, cell = true, cells[k] or false, stamp .. value
+    j = j + ${writeElements.Append}
+  end
+  if cell ~= nil then ${putLua} end
+end
+`
+
+/** Applies a valid request, and sets `reply` and `hasVersion`. */
+const applyLua = String.raw`
+local takes
+record, length = { version + 1, name, sequence, atMillis, ${room(4 * changeElements)} }, ${recordHeader}
+${writesLua}
+slotsBefore = slotsBefore + length
+if not reply and full and not full.admits(record, cells) then reply = ${rejected} end
+if reply then
+  for j = ${recordHeader + 1}, length, ${changeElements} do cells[record[j]] = record[j + 1] end
+  -- Keys that a cursor has passed may be present again.
+  cursors = {}
+else
+  -- A key that the request has created and deleted again is no change.
+  local touched, n = { version + 1, ${room(4)} }, ${recordHeader}
+  for j = ${recordHeader + 1}, length, ${changeElements} do
+    if record[j + 1] or record[j + 2] then
+      if j > n + 1 then record[n + 1], record[n + 2], record[n + 3] = record[j], record[j + 1], record[j + 2] end
+      touched[#touched + 1], n = record[j], n + ${changeElements}
+    end
+  end
+  for j = length, n + 1, -1 do record[j] = nil end
+  hasVersion = n > ${recordHeader}
+  if hasVersion then
+    version = version + 1
+    local count = version - versionBefore
+    records[count], commits[count] = record, touched
+    if hasRanges then commitRequests[count] = i - 1 end
+  end
+  reply = version
+  if takes then takenBy[i] = takes.moved end
+end
+`
+
+/**
+ * Decides each request. A request is its client (`false` for none, or `sameClient`), sequence, resolvedBelow, base,
+ * atMillis and isSeal. Its reads, its ranges and its writes follow, each after the number of their elements.
+ */
+const decideLua = String.raw`
+local position, i, name = batchOffset + 1, 0, false
+while position <= lastOfBatch do
+  i = i + 1
+  local sender, sequence, resolvedBelow, base, atMillis, isSeal, readElements = unpack(BATCH, position, position + ${requestElements - 1})
+  if sender == ${invalidRequest} then
+    replies[i] = false
+    position = position + 1
+  else
+    if sender ~= ${sameClient} then name = sender end
+    local reads = position + ${requestElements}
+    local ranges = reads + readElements + 1
+    local writes = ranges + BATCH[ranges - 1] + 1
+    local last = writes + BATCH[writes - 1] - 1
+${findMarkLua}
+    local reply, hasVersion
+    if mark and mark ~= ${marks.maybeForgotten} then reply = mark > 0 and mark - 1 or ${rejected}
+    elseif not isSeal and (base > version or base < version - version % ${epoch})
+      or c and ${client.sequenceWatermark} and sequence < ${client.sequenceWatermark}
+      or c and base < ${meta.versionWatermark} and (mark or not ${client.sequenceWatermark}) then
+      reply = { ${replyKinds.tooOld}, version }
+    else
+      if isSeal then reply = ${rejected} else ${validateLua} end
+      if not reply then ${applyLua} end
+      if c then ${recordOutcomeLua} end
+    end
+    replies[i] = reply
+    position = last + 1
+  end
+end
+`
+
+const payloadLua = String.raw`
+${nextList("BATCH", "batchOffset", "lastOfBatch")}
+${nextList("NAMED", "namedOffset", "lastNamed")}
+local hasRanges, hasTakes = VALUES[nextValue], VALUES[nextValue + 1]
+local firstName = type(BATCH[batchOffset + 1]) == 'string' and BATCH[batchOffset + 1] or ''
+`
+
+const bodyLua = String.raw`
+${openLua(payloadLua, "firstName")}
+${makeRoomLua}${historyLua}${fetchLua("NAMED", "namedOffset", "lastNamed")}${stateLua}
+local checkRange, deleteRange, take
+-- The cursor of each prefix that was taken from, and what the takes of each committed request have moved.
+local cursors, takenBy = hasTakes and ${smallMap}, hasTakes and { ${room(1)} }
+if hasRanges or hasTakes then
+${foundKeysLua}${prefixesLua}
+  if hasRanges then ${rangesLua} end
+  if hasTakes then ${takesLua} end
+end
+local usesBefore, versionWatermarkBefore = ${meta.uses}, ${meta.versionWatermark}
+${decideLua}
+if takenBy then for i, moved in pairs(takenBy) do replies[i] = { ${replyKinds.taken}, replies[i], moved } end end
+${refuseWhenFullLua}
+replies[i + 1] = sums
+${writeLua}`
+
+/** What is the same in all calls of a store. It is a part of the script's text, so that no call has to send it. */
+interface CommitSettings {
+  readonly limits: Limits
+  readonly recentBytes: number
+  readonly database: number
+  readonly isCluster: boolean
+}
+
+/** The scripts of this process, by their first lines. Its stores usually share one. */
+const scripts = new Map<string, Script>()
+
+export const commitScript = ({ database, isCluster, limits, recentBytes }: CommitSettings): Script => {
+  // In a cluster, PUBLISH would send each message to all nodes.
+  const head = `local WINDOW, MAX_CLIENTS, MAX_DELETED = ${limits.outcomesPerClient}, ${limits.clients}, ${limits.deleteRangeKeys}
+local KEY_BYTES, RECENT_COMMITS, RECENT_BYTES = ${limits.keyBytes}, ${limits.recentCommits}, ${Math.min(recentBytes, Number.MAX_SAFE_INTEGER)}
+local CHANNEL = KEYS[2]${database === 0 ? "" : ` .. '${channelEnd(database)}'`}
+local PUBLISH, NUMSUB = ${isCluster ? "'SPUBLISH', 'SHARDNUMSUB'" : "'PUBLISH', 'NUMSUB'"}`
+  const script = scripts.get(head) ?? scriptOf(head + bodyLua)
+  scripts.set(head, script)
+  return script
+}

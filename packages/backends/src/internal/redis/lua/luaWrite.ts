@@ -1,0 +1,110 @@
+/**
+ * The last part of the Lua script that commits a batch in Redis. It writes the changes, after the parts before it have
+ * checked the whole batch.
+ */
+import { maxEntryBytes } from "../redisError.ts"
+import { endBytes } from "./commitCodec.ts"
+import { publishLua } from "./luaChanges.ts"
+import { forgetClientsLua, packClientsLua } from "./luaClients.ts"
+import { openedLua } from "./luaEpoch.ts"
+import { byHashLua, firstHash, missedLua, packedMeta, priorityChannel } from "./luaOpen.ts"
+import { callInParts, digitsOf, meta, room, status } from "./scriptLayout.ts"
+
+/** The streams are trimmed once in so many versions. */
+const versionsPerTrim = 64
+
+/** Redis deletes an empty hash or set. So each key of a new store gets a member that no cell or client can have. */
+const createLua = String.raw`
+local beyondKeys = string.rep('\255', ${endBytes})
+if #KEYS == ${firstHash} then call('HSET', KEYS[${firstHash}], beyondKeys, '')
+else
+${byHashLua}
+  local own = byHash({ '\0' }, 1, 1, 1)
+  for j = ${firstHash}, #KEYS do call('HSET', KEYS[j], own[KEYS[j]] and '\1' or '\0', '') end
+end
+call('ZADD', ORDER, '0', beyondKeys)
+call('ZADD', RECENCY, '+inf', '')
+`
+
+/** Writes each changed cell once, however many commits of the batch have changed it. */
+const cellsLua = String.raw`
+local sets, added, removed = { ${room(8)} }, { ${room(8)} }, { ${room(4)} }
+for j = 1, #written do
+  local k = written[j]
+  local before, cell = cellsBefore[k], cells[k]
+  if cell ~= before then
+    cellsBefore[k] = cell
+    if not cell then removed[#removed + 1] = k
+    else
+      sets[#sets + 1] = k
+      sets[#sets + 1] = cell
+      if not before then
+        added[#added + 1] = '0'
+        added[#added + 1] = k
+      end
+    end
+  end
+end
+if #KEYS == ${firstHash} then
+  ${callInParts("HSET", `KEYS[${firstHash}]`, "sets")}
+  ${callInParts("HDEL", `KEYS[${firstHash}]`, "removed")}
+else
+${byHashLua}
+  for hash, list in pairs(byHash(sets, 1, #sets, 2)) do ${callInParts("HSET", "hash", "list")} end
+  for hash, list in pairs(byHash(removed, 1, #removed, 1)) do ${callInParts("HDEL", "hash", "list")} end
+end
+${callInParts("ZADD", "ORDER", "added")}
+${callInParts("ZREM", "ORDER", "removed")}
+`
+
+/**
+ * Adds the batch to both streams. The store keeps the commits after the version `kept`. Whenever `bytes` reaches half of
+ * RECENT_BYTES, it forgets those up to `halfVersion`, which is the version at which this happened before.
+ */
+const logLua = String.raw`
+${meta.bytes} = ${meta.bytes} + #entry
+if version - RECENT_COMMITS > kept then kept = version - RECENT_COMMITS end
+if ${meta.bytes} > RECENT_BYTES / 2 then
+  kept = max(kept, ${meta.halfVersion})
+  ${meta.halfVersion}, ${meta.bytes} = version, 0
+end
+local id = ${digitsOf("version")}
+call('XADD', CHANGES, id, '', entry)
+call('XADD', TOUCHED, id, '', touchedEntry)
+if find(touchedEntry, ${priorityChannel}, 1, true) then ${meta.priorityVersion} = version end
+-- Redis trims in blocks of up to 100 entries, so most commits would find nothing to trim.
+if ${meta.halfVersion} == version or version - version % ${versionsPerTrim} > versionBefore then
+  local oldest = ${digitsOf("kept + 1")}
+  call('XTRIM', CHANGES, 'MINID', '~', oldest)
+  call('XTRIM', TOUCHED, 'MINID', '~', oldest)
+end
+`
+
+export const writeLua = String.raw`
+-- An entry of a stream has at most 1 GiB. An error after the first write would leave half a commit.
+local entry = version > versionBefore and mpack({ history, records }) or ''
+if #entry > ${maxEntryBytes} then return redis.error_reply('WEFTLARGE ' .. #entry .. ' bytes') end
+local kept = ${meta.kept}
+${missedLua("versionBefore")}
+local touchedEntry = version > versionBefore and mpack(commits) or ''
+-- From here on, the script writes to the store.
+if not meta then ${createLua} end
+if isNewHistory then
+  call('XADD', CHANGES, format('%.0f-1', versionBefore), '', mpack({ history, {} }))
+  call('XADD', TOUCHED, format('%.0f-1', versionBefore), '', mpack({}))
+end
+if version > versionBefore then ${cellsLua}${logLua} end
+${publishLua}
+if isNewHistory or ${meta.uses} > usesBefore then
+  ${meta.version}, ${meta.kept}, ${meta.usedReserve} = version, kept, full and full.reserved or 0
+  local metaWrites = { '', '', ${room(2)} }
+${packClientsLua}
+  metaWrites[2] = ${packedMeta}
+  ${callInParts("HSET", "META", "metaWrites")}
+  if ${meta.clients} > MAX_CLIENTS then
+${forgetClientsLua}
+    call('HSET', META, '', ${packedMeta})
+  end
+end${openedLua}
+return mpack({ ${status.done}, now, server, history, version, kept, versionWatermarkBefore, replies, missedFrom, versionBefore }) .. missed .. touchedEntry
+`

@@ -1,0 +1,149 @@
+/**
+ * Finds out what an address leads to (one server, a cluster, Sentinels), and connects to it. All stores of this process
+ * with the same `Options` share the result.
+ */
+import type * as Redis from "@redis/client"
+import type * as Watchdog from "../../shared/Watchdog.ts"
+import * as Clients from "../connections/clients.ts"
+import { checkCommands } from "../connections/commands.ts"
+import { Endpoint, type Target } from "../connections/Endpoint.ts"
+import { askOnce, type Client, Link } from "../connections/Link.ts"
+import { Primary, type Route, type Topology } from "../connections/Primary.ts"
+import { loadDriver, refuseOldClient } from "../driverVersion.ts"
+import { failureOf, ignore, isTransient, Refusal } from "../redisError.ts"
+import { loadRedis } from "../redisPackage.ts"
+import type { OwnClient } from "../settings.ts"
+import { ofCluster } from "./cluster.ts"
+import { Sentinels } from "./Sentinels.ts"
+
+export interface Options extends Clients.Options, Watchdog.Options {
+  /** The addresses of the server, of some nodes of a cluster, or of Sentinels. Not used with `client`. */
+  readonly urls: ReadonlyArray<string>
+  readonly client?: OwnClient | undefined
+  readonly sentinel?: string | undefined
+  readonly sentinelUsername?: string | undefined
+  readonly sentinelPassword?: string | undefined
+  readonly sentinelTls?: boolean | undefined
+}
+
+const sentinelPort = "26379"
+
+/** Rejects if no server answers, or if its user lacks a command that a cluster needs. */
+export const discover = async (options: Options): Promise<Topology> => {
+  if (options.client !== undefined) return ofOwnClient(options.client, options)
+  const redis = await loadDriver()
+  if (options.sentinel !== undefined) return ofSentinels(redis, options.sentinel, options)
+  const cluster = () => ofCluster(Clients.clusterOf(redis, options.urls, options), options)
+  // The first node may be paused. A cluster asks the others meanwhile. If that fails, the loop finds out why.
+  const found = options.urls.length > 1 ? await cluster().catch(() => undefined) : undefined
+  if (found !== undefined) return found
+  let last: unknown
+  for (const url of options.urls) {
+    try {
+      return (await ofServer(serverAt(redis, url, options), options)) ?? (await cluster())
+    } catch (error) {
+      if (error instanceof Refusal) throw error
+      // A Sentinel knows neither the users nor the databases of its primary.
+      if (!isTransient(failureOf(error))) await refuseSentinelAt(redis, url, options)
+      last = error
+    }
+  }
+  throw last
+}
+
+const serverAt = (redis: typeof Redis, url: string, options: Options): Target => ({
+  label: `the Redis server at ${new URL(url).host}`,
+  kind: "server",
+  create: () => Clients.nodeClient(redis, url, options)
+})
+
+/** `open` returns one more client of the primary. `close` ends `main`, and what all clients share. */
+const ofPrimary = (main: Client, open: () => Client, close: () => void): Topology => {
+  const primary = new Primary((args) => main.ask(args), open)
+  const route: Route = { send: (args, raw) => main.send(args, raw), primary: () => primary }
+  return {
+    isCluster: false,
+    routeTo: () => Promise.resolve(route),
+    reconnect: () => {
+      main.reconnect()
+      primary.reconnect()
+    },
+    close: () => {
+      primary.close()
+      close()
+    }
+  }
+}
+
+/** Returns `undefined` if the server is a node of a cluster. Rejects if it is a Sentinel. */
+const ofServer = async (target: Target, options: Options): Promise<Topology | undefined> => {
+  const endpoint = new Endpoint(target, options)
+  const open = () => new Link(endpoint)
+  const link = open()
+  const close = () => {
+    link.destroy()
+    endpoint.close()
+  }
+  try {
+    const info = String(await link.ask(["INFO"]))
+    refuseSentinel(info)
+    if (!info.includes("cluster_enabled:1")) return ofPrimary(link, open, close)
+    // Otherwise the error would name only the first command that the user lacks.
+    await checkCommands((args) => link.ask(args), [], true)
+  } catch (error) {
+    close()
+    throw error
+  }
+  close()
+  return undefined
+}
+
+const refuseSentinel = (info: string): void => {
+  if (!/^(redis|server)_mode:sentinel/m.test(info)) return
+  const names = Array.from(info.matchAll(/^master\d+:name=([^,]*)/gm), ([, name]) => `?sentinel=${name}`)
+  throw new Refusal(
+    "misaddressed",
+    `The server is a Sentinel, which has no data. Add the name of its primary to the address: ${names.join(" or ") || "?sentinel=NAME"}.`
+  )
+}
+
+const refuseSentinelAt = async (redis: typeof Redis, url: string, options: Options): Promise<void> => {
+  const { host, protocol } = new URL(url)
+  const info = await askOnce(serverAt(redis, `${protocol}//${host}`, options), options, ["INFO"]).catch(ignore)
+  refuseSentinel(String(info))
+}
+
+const ofOwnClient = async (own: OwnClient, options: Options): Promise<Topology> => {
+  if (Clients.kindOfOwn(own) !== "server") return ofCluster(Clients.copyOfCluster(await loadDriver(), own), options)
+  // Only for the classes of its errors. The client may come from `@redis/client` instead.
+  await loadRedis().catch(ignore)
+  const create = () => Clients.copyOfClient(own)
+  refuseOldClient(create())
+  const topology = await ofServer({ label: "the Redis server of the given client", kind: "server", create }, options)
+  if (topology !== undefined) return topology
+  throw new Refusal("misaddressed", "The server is a node of a cluster. Give a client of createCluster.")
+}
+
+const ofSentinels = async (redis: typeof Redis, name: string, options: Options): Promise<Topology> => {
+  const sentinels = new Sentinels({
+    name,
+    urls: options.urls.map((url) => sentinelUrl(url, options)),
+    replyMillis: options.replyMillis,
+    leaseMillis: options.leaseMillis,
+    warn: options.warn,
+    logs: options.logs,
+    sentinelClient: (url, channels, onEvent) => Clients.sentinelClient(redis, url, options, channels, onEvent),
+    // The user, the password and the database in the address are those of the primary.
+    primaryClient: (host) => Clients.nodeClient(redis, Object.assign(new URL(options.urls[0]!), { host }).href, options)
+  })
+  await sentinels.start()
+  const open = () => sentinels.client()
+  return { ...ofPrimary(open(), open, () => sentinels.close()), failoverMillis: () => sentinels.failoverMillis }
+}
+
+const sentinelUrl = (url: string, { sentinelPassword = "", sentinelTls, sentinelUsername = "" }: Options): string => {
+  const { hostname, port, protocol } = new URL(url)
+  const scheme = (sentinelTls ?? protocol === "rediss:") ? "rediss" : "redis"
+  const user = `${encodeURIComponent(sentinelUsername)}:${encodeURIComponent(sentinelPassword)}`
+  return `${scheme}://${user}@${hostname}:${port || sentinelPort}`
+}

@@ -1,0 +1,251 @@
+/**
+ * Pauses, holds and rate limits of single groups. Workers take jobs without knowing of groups, so these act earlier: a
+ * job of a group enters the waiting list only through the group's *gate*. A job that may not start keeps its slot and is
+ * *held*. It is blocked during a pause, and else delayed until the gate may open. Then it tries the gate again.
+ *
+ * A gate is one cell, which is absent in most groups. Every pass has it in its read set, and a change of the controls
+ * takes the group's waiting jobs back (`JobStates.applyGate`). So a pause is exact.
+ *
+ * The store's take records nothing, so a start is recorded when its run ends. Until then the job's slot stands for it. A
+ * job passes only if fewer than `max` starts lie within the last period, or are still to come. So whenever the workers
+ * take these jobs, no period gets more than `max` of them.
+ */
+import * as Schema from "effect/Schema"
+import type { Range } from "../../../core/commits/Commit.ts"
+import { type Key, prefixEnd, successor } from "../../../core/keys/Key.ts"
+import { encode, encodePart } from "../../../core/keys/KeyCodec.ts"
+import { decode } from "../../../core/keys/KeyDecode.ts"
+import { jsonOf, jsonValue } from "../../../core/values/JsonValue.ts"
+import { fromCounter } from "../../../core/values/Value.ts"
+import { nowMillisAfter } from "../../../due/FutureTimes.ts"
+import type { TxView } from "../../../transaction/kernel/TxView.ts"
+import { Rate } from "../../types/JobSchemas.ts"
+import type { Slot } from "../GroupCells.ts"
+import type { JobCells } from "../JobCells.ts"
+import type { Group, JobRecord } from "../JobValue.ts"
+import { finiteMillis, startMillis } from "../newJob.ts"
+import { missesDeadline } from "../times/deadlines.ts"
+
+export const Gate = Schema.Struct({
+  isPaused: Schema.optional(Schema.Literal(true)),
+  heldUntil: Schema.optional(Schema.Finite),
+  /** Replaces the rate limit that the group's jobs were added with. `null` is no limit. */
+  rateLimit: Schema.optional(Schema.NullOr(Rate)),
+  /** The starts of runs that have ended: their times, the oldest first, each with how many it stands for. */
+  starts: Schema.optional(
+    Schema.Struct({
+      keepMillis: Schema.Finite,
+      times: Schema.Array(Schema.Tuple([Schema.Finite, Schema.Int])).check(Schema.isMinLength(1))
+    })
+  ),
+  /** The time of the gate's cell in the list of lapses. */
+  lapse: Schema.optional(Schema.Finite),
+  /** When the hold or the starts were written. The gate's time is never before this (`nowOf`). */
+  written: Schema.optional(Schema.Finite)
+})
+export type Gate = typeof Gate.Type
+
+type Starts = NonNullable<Gate["starts"]>["times"]
+
+/**
+ * Most times in a gate. Beyond that, two neighbours count as starts at the later time. That keeps the limit, and holds
+ * jobs back for about 3 % of the period at most.
+ */
+const maxTimes = 64
+
+/** A busy group moves its lapse once in this many milliseconds, instead of at each start. */
+const lapseStepMillis = 2_000
+
+const gatesPerRead = 4_096
+
+const open: Gate = Object.freeze({})
+const marker = fromCounter(0)
+
+/**
+ * Returns the present by which a gate counts. All its times refer to this. It follows the fastest clock that has written
+ * the gate, so a limit holds if clocks differ, and a clock that comes back does not stop the group.
+ */
+export const nowOf = (tx: TxView, { groups }: JobCells, group: string, { written }: Gate): number =>
+  nowMillisAfter(tx, groups.gateKey(group), written)
+
+/** Returns a gate without what has ended. */
+export const read = (tx: TxView, cells: JobCells, group: string): Gate => {
+  const stored = tx.get(cells.groups.gateKey(group))
+  if (stored === undefined) return open
+  // The cast is right, because only `write` writes this cell.
+  const { heldUntil, starts, ...gate } = jsonOf(stored) as Gate
+  const now = nowOf(tx, cells, group, gate)
+  const times = starts?.times.filter(([time]) => time + starts.keepMillis > now) ?? []
+  return {
+    ...gate,
+    heldUntil: (heldUntil ?? now) > now ? heldUntil : undefined,
+    starts: times.length === 0 ? undefined : { ...starts!, times }
+  }
+}
+
+const lapseKey = ({ groups }: JobCells, time: number, group: string): Key => groups.lapses + encode([time, group])
+
+/** Stores a gate that `read` has returned, with changes. Deletes a gate that says nothing. */
+export const write = (tx: TxView, cells: JobCells, group: string, gate: Gate): void => {
+  const key = cells.groups.gateKey(group)
+  const { heldUntil, lapse: before, starts } = gate
+  const startsEnd = starts === undefined ? 0 : starts.times.at(-1)![0] + starts.keepMillis
+  const end = finiteMillis(Math.ceil(Math.max(heldUntil ?? 0, startsEnd)))
+  const isKept = before !== undefined && before >= end && before <= end + lapseStepMillis
+  const lapse = (heldUntil ?? starts) === undefined ? undefined : isKept ? before : end + lapseStepMillis
+  if (lapse !== before && before !== undefined) tx.delete(lapseKey(cells, before, group))
+  if (lapse !== before && lapse !== undefined) tx.set(lapseKey(cells, lapse, group), marker)
+  const written = lapse === undefined ? undefined : nowOf(tx, cells, group, gate)
+  if ((lapse ?? gate.isPaused) === undefined && gate.rateLimit === undefined) tx.delete(key)
+  else tx.set(key, jsonValue({ ...gate, lapse, written }))
+}
+
+const rateOf = ({ rateLimit }: Gate, group: Group) =>
+  rateLimit === undefined ? group.rateLimit : (rateLimit ?? undefined)
+
+export const hasRate = (tx: TxView, cells: JobCells, group: Group): boolean =>
+  rateOf(read(tx, cells, group.key), group) !== undefined
+
+/** Returns the range with the run of a slot's job, if the job has waited or run since before `millis`. */
+const runsBefore = (cells: JobCells, { id, place }: Slot, millis: number): ReadonlyArray<Range> =>
+  place[0] === "waiting" && Math.floor(place[2]) <= millis ? [cells.runsOf(cells.keyAt(id, place))] : []
+
+/** Fetches what the rate limits of these groups read, after their gates were fetched. Most groups have none. */
+export const prefetchRates = (tx: TxView, cells: JobCells, groups: ReadonlyArray<Group>): void => {
+  const limited = new Map<string, number>()
+  for (const group of groups) {
+    const rate = rateOf(read(tx, cells, group.key), group)
+    if (rate !== undefined) limited.set(group.key, tx.nowMillis() - rate.perMillis)
+  }
+  if (limited.size === 0) return
+  tx.prefetch(
+    [],
+    Array.from(limited.keys(), (key) => cells.groups.slotRange(key))
+  )
+  tx.prefetch(
+    [],
+    [...limited].flatMap(([key, begin]) =>
+      cells.groups.slotsOf(tx, key).flatMap((slot) => runsBefore(cells, slot, begin))
+    )
+  )
+}
+
+/** Returns the earliest time at which the rate limit may let a job start, or `undefined` if it does so now. */
+const limitedUntil = (tx: TxView, cells: JobCells, gate: Gate, { group, slot }: JobRecord): number | undefined => {
+  const rate = rateOf(gate, group!)
+  if (rate === undefined) return undefined
+  const now = tx.nowMillis()
+  const begin = now - rate.perMillis
+  const aheadMillis = nowOf(tx, cells, group!.key, gate) - now
+  const recorded: Starts = gate.starts?.times.map(([time, count]) => [time - aheadMillis, count]) ?? []
+  const others = cells.groups
+    .slotsOf(tx, group!.key)
+    .filter((each) => each.slot !== slot && each.place[0] === "waiting")
+  const untilWith = (unrecorded: ReadonlyArray<number>): number | undefined => {
+    const all: Starts = [...recorded, ...unrecorded.map((time) => [time, 1] as const)]
+    let count = 0
+    const oldest = all.toSorted(([a], [b]) => b - a).find(([, more]) => (count += more) >= rate.max)
+    return oldest === undefined || oldest[0] <= begin ? undefined : oldest[0] + rate.perMillis
+  }
+  // Reading the runs of the other jobs conflicts with their workers. It is needed only near the limit.
+  if (untilWith(others.map(() => now)) === undefined) return undefined
+  tx.prefetch(
+    [],
+    others.flatMap((other) => runsBefore(cells, other, begin))
+  )
+  const earliestStart = (other: Slot): number => {
+    const [runs] = runsBefore(cells, other, begin)
+    if (runs === undefined) return Math.min(now, Math.floor(other.place[2]!))
+    const [run] = tx.range(runs)
+    return run === undefined ? now : Math.min(now, startOf(cells.jobAt(run).record))
+  }
+  return untilWith(others.map(earliestStart))
+}
+
+/** A worker sets the start time before it sends its take, and the job may have become ready after that. */
+const startOf = ({ ready, started }: JobRecord): number => Math.floor(Math.max(started!, ready))
+
+/** Returns when the hold of a gate ends, by the time of the transaction. */
+export const endOfHold = (tx: TxView, cells: JobCells, group: string, gate: Gate): number | undefined =>
+  gate.heldUntil === undefined ? undefined : gate.heldUntil - (nowOf(tx, cells, group, gate) - tx.nowMillis())
+
+/** Returns the record of a job that has a slot and should wait: as it is if the gate is open, and else as held. */
+export const pass = (tx: TxView, cells: JobCells, given: JobRecord): JobRecord => {
+  // The jobs that get a slot after a held job have their time from `startMillis`, and must not sort before that job.
+  const record = given.isHeld === undefined ? given : { ...given, isHeld: undefined, ready: startMillis(tx) }
+  const { key } = record.group!
+  const gate = read(tx, cells, key)
+  const held = { isHeld: true, since: record.since ?? record.ready }
+  if (gate.isPaused === true) return { ...record, ...held, state: "blocked" }
+  const until = endOfHold(tx, cells, key, gate) ?? limitedUntil(tx, cells, gate, record)
+  if (until === undefined) return record
+  // The fraction keeps jobs that are held until the same time in their order.
+  return {
+    ...record,
+    ...held,
+    state: "delayed",
+    delayedAt: tx.nowMillis(),
+    ready: finiteMillis(Math.ceil(until) + (startMillis(tx) % 1))
+  }
+}
+
+/** Records the start of a run that ends now, if its group has a rate limit. */
+export const recordStart = (tx: TxView, cells: JobCells, run: JobRecord): void => {
+  // No handler has seen a job that was taken too late.
+  if (missesDeadline(run, run.started!)) return
+  const group = run.group!
+  const gate = read(tx, cells, group.key)
+  const rate = rateOf(gate, group)
+  const ageMillis = Math.max(0, tx.nowMillis() - startOf(run))
+  if (rate === undefined || ageMillis >= rate.perMillis) return
+  // The process that has let the job pass may have a faster clock. It would take a start by this clock for an old one.
+  const written = Math.max(gate.written ?? 0, Math.floor(run.ready))
+  const start = nowOf(tx, cells, group.key, { written }) - ageMillis
+  const times = [...(gate.starts?.times ?? []), [start, 1] as const].toSorted(([a], [b]) => a - b)
+  const keepMillis = Math.max(rate.perMillis, gate.starts?.keepMillis ?? 0)
+  write(tx, cells, group.key, { ...gate, written, starts: { keepMillis, times: shortened(times) } })
+}
+
+/** Joins the two neighbours that move the fewest starts by the least time, if there are too many times. */
+const shortened = (times: Starts): Starts => {
+  if (times.length <= maxTimes) return times
+  const costs = times.slice(1).map(([time], i) => (time - times[i]![0]) * times[i]![1])
+  const at = costs.indexOf(Math.min(...costs))
+  return times.toSpliced(at, 2, [times[at + 1]![0], times[at]![1] + times[at + 1]![1]])
+}
+
+/**
+ * Returns the first groups that are paused, are held, or have a limit of their own. Workers keep changing the gates of
+ * other groups, so the reads stay out of the read set.
+ */
+export const controlled = (tx: TxView, { groups: { gates } }: JobCells, limit: number): ReadonlyArray<string> => {
+  const found: Array<string> = []
+  for (let start = gates; found.length < limit;) {
+    const page = tx.peek({ start, end: prefixEnd(gates), limit: gatesPerRead })
+    for (const { key, value } of page) {
+      const { heldUntil = 0, isPaused, rateLimit } = jsonOf(value) as Gate
+      if (isPaused === true || rateLimit !== undefined || heldUntil > tx.nowMillis())
+        found.push(decode(key.slice(gates.length))[0] as string)
+    }
+    if (page.length < gatesPerRead) break
+    start = successor(page.at(-1)!.key)
+  }
+  return found.slice(0, limit)
+}
+
+/** Returns the time of a cell in the list of lapses. */
+export const lapseAt = ({ groups }: JobCells, key: Key): number => decode(key.slice(groups.lapses.length))[0] as number
+
+/** Deletes what has ended in up to `max` gates, so that an idle group leaves nothing. Returns whether more are due. */
+export const removeLapsed = (tx: TxView, cells: JobCells, max: number): boolean => {
+  const { lapses } = cells.groups
+  const due = tx.range({ start: lapses, end: lapses + encodePart(tx.nowMillis() + 1), limit: max })
+  const groups = due.map(({ key }) => decode(key.slice(lapses.length))[1] as string)
+  tx.prefetch(
+    groups.map((group) => cells.groups.gateKey(group)),
+    []
+  )
+  for (const { key } of due) tx.delete(key)
+  for (const group of groups) write(tx, cells, group, { ...read(tx, cells, group), lapse: undefined })
+  return due.length === max
+}

@@ -1,0 +1,93 @@
+/** What is stored of a schedule, and the times that follow from it. Times are in milliseconds since 1970. */
+import * as Cron from "effect/Cron"
+import * as Schema from "effect/Schema"
+import { Overlap } from "../../types/JobSchemas.ts"
+import { cronOf, StoredCron } from "./StoredCron.ts"
+
+export const StoredSchedule = Schema.Struct({
+  /** A `Cron`, or an interval. */
+  times: Schema.Union([StoredCron, Schema.Int.check(Schema.isGreaterThan(0))]),
+  start: Schema.optional(Schema.Finite),
+  end: Schema.optional(Schema.Finite),
+  overlap: Overlap,
+  /** In milliseconds. */
+  startWithin: Schema.optional(Schema.Finite),
+  /** The name of the declared set that the schedule belongs to. */
+  set: Schema.optional(Schema.String),
+  /** The time of the schedule's last job. With `overlap: "skip"`, that job must be done before the next is added. */
+  last: Schema.optional(Schema.Finite),
+  /** How many times were skipped since the last job. 0 unless set. */
+  skipped: Schema.optional(Schema.Int)
+})
+export type StoredSchedule = typeof StoredSchedule.Type
+
+/** What is stored of a declared set of schedules (`declaredSchedules.ts`). */
+export const StoredSet = Schema.Struct({
+  /** The digests of its latest versions. The last one is in force, and has these `ids`. */
+  digests: Schema.Array(Schema.String),
+  ids: Schema.Array(Schema.String),
+  /** How many challenges there have been, and whether the last one is still open. */
+  challenges: Schema.Int,
+  isChallenged: Schema.Boolean,
+  /** When the set in force has taken effect, or was last challenged. */
+  contested: Schema.Finite
+})
+export type StoredSet = typeof StoredSet.Type
+
+/** The id of the job that a schedule adds for one of its times. */
+export const scheduledId = (schedule: string, time: number): string => `${schedule}@${new Date(time).toISOString()}`
+
+/** The last time that a `Date` can have. */
+const maxDateMillis = 8.64e15
+
+/**
+ * Returns the schedule's first time after `millis`, ignoring its end. `undefined` if there is no such time, as for
+ * February 30.
+ */
+export const timeAfter = ({ start, times }: StoredSchedule, millis: number): number | undefined => {
+  const after = start === undefined ? millis : Math.max(millis, start - 1)
+  if (typeof times === "number") {
+    const origin = start ?? 0
+    const next = origin + (Math.floor((after - origin) / times) + 1) * times
+    return next <= maxDateMillis ? next : undefined
+  }
+  try {
+    return Cron.next(cronOf(times), after).getTime()
+  } catch {
+    return undefined
+  }
+}
+
+/** Returns the time, unless the schedule has ended by then. */
+export const unlessEnded = ({ end = maxDateMillis }: StoredSchedule, time: number | undefined): number | undefined =>
+  time !== undefined && time <= end ? time : undefined
+
+/**
+ * Returns the next time of the schedule `after`, which replaces the schedule `before` with the same id. Processes set
+ * their schedules again at each start, and that must neither skip a time nor repeat one. `ready` is the next time of
+ * `before`, and `next` is the first time of `after` from `now` on.
+ */
+export const timeAfterReplacing = (
+  before: StoredSchedule,
+  ready: number,
+  after: StoredSchedule,
+  next: number,
+  now: number
+): number => {
+  if (ready < (after.start ?? ready)) return next
+  // The old schedule is overdue, because no worker has run since its time. That time must still get its job.
+  if (ready <= now) return ready
+  if (JSON.stringify(before.times) !== JSON.stringify(after.times) || before.start !== after.start) return next
+  // The times have not changed, so the stored time is usually kept, even if `next` differs from it:
+  // - `next` may be earlier, and have had its job already, from a process whose clock is ahead.
+  // - `next` may be too late. Shortly before daylight saving time begins, `Cron.next` skips a time that does not exist
+  //   on that day.
+  return unlessFarAhead(after, ready, next)
+}
+
+/**
+ * Returns the stored time `ready` of a schedule, whose first time from now on is `next`. If `ready` is later than the
+ * time after `next`, it comes from a clock that was ahead, and the result is `next`.
+ */
+export const unlessFarAhead = (schedule: StoredSchedule, ready: number, next: number): number =>
+  ready <= (timeAfter(schedule, next) ?? next) ? ready : next

@@ -1,0 +1,26 @@
+/** The two times by which a job should start: its deadline (`startWithin`), and the end of a debounce (`maxWait`). */
+import type { JobRecord } from "../JobValue.ts"
+
+/** Whether a job may not start at this time. A job with a checkpoint has begun in time, and goes on. */
+export const missesDeadline = ({ checkpoint, startBy }: JobRecord, millis: number): boolean =>
+  startBy !== undefined && Math.floor(millis) > startBy && checkpoint === undefined
+
+/** Returns the `failure` of a job that has missed its deadline. */
+export const missedDeadline = ({ failure, startBy }: JobRecord): string =>
+  `It did not start by ${new Date(startBy!).toISOString()}, the end of its \`startWithin\`${failure === undefined ? "" : `. Its last error: ${failure}`}`
+
+/** Gives a new job another time. Its deadline counts from there. */
+export const withTime = (record: JobRecord, ready: number): JobRecord => ({
+  ...record,
+  ready,
+  startBy: record.startBy === undefined ? undefined : record.startBy - Math.floor(record.ready) + Math.floor(ready)
+})
+
+/** Returns the record of a debounced job, which is due at the latest when the job that it `replaces` had to be. */
+export const debounced = (record: JobRecord, replaces: JobRecord | undefined): JobRecord => {
+  if (record.dueBy === undefined) return record
+  const dueBy = Math.min(record.dueBy, replaces?.dueBy ?? Number.POSITIVE_INFINITY)
+  const ready = Math.min(record.ready, dueBy)
+  // That time may have passed long ago. The deadline of the new value must not count from before it was added.
+  return { ...withTime(record, Math.max(ready, record.added)), ready, dueBy }
+}

@@ -1,0 +1,122 @@
+/** Lets branches wait for signals, durable sleeps and races. Effect makes a `DurableDeferred` of each. */
+import * as Cause from "effect/Cause"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Equal from "effect/Equal"
+import * as Exit from "effect/Exit"
+import * as Option from "effect/Option"
+import type * as DurableClock from "effect/workflow/DurableClock"
+import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
+import { type AnyExit, countFinalizers } from "../../interop/compensations.ts"
+import { isInTransaction } from "../../transaction/run/runTransaction.ts"
+import { idOf } from "../run/History.ts"
+import type { WorkflowRun } from "../run/WorkflowRun.ts"
+import { labelOf, type Outcome, prefixes } from "../stored/entries.ts"
+import { now } from "../stored/Executions.ts"
+import type { Schemas } from "../stored/outcomes.ts"
+import { describe } from "../stored/timeline.ts"
+
+type Signal = Schemas & { readonly name: string }
+
+/** Two compensations may have races with the same name. Each must run, so they are named after their debts. */
+const keyOf = ({ state }: WorkflowRun, name: string): string =>
+  name.startsWith(prefixes.race) && state._tag === "finalizing" && state.pays !== undefined
+    ? `${name} (for ${state.pays})`
+    : name
+
+/** Returns the stored winner of a race, or `None` to let Effect run its branches. */
+const enterRace = Effect.fnUntraced(function* (run: WorkflowRun, race: Signal) {
+  const { history, journal } = run
+  const name = keyOf(run, race.name)
+  const branch = run.branchOf(yield* Effect.fiber)
+  const label = labelOf("signal", name)
+  const path = history.newPath(branch.path, label)
+  const [id, winner] = [idOf(path), journal.get("signal", name)]
+  // A race may be interrupted, and be decided only when a loop or a retry comes to it again.
+  const wasInterrupted = history.hasTurnsInside(id) && history.turnOf(id) === undefined
+  if (winner !== undefined && (run.decidedRaces.has(name) || (winner.mustReplay !== true && !wasInterrupted))) {
+    if (run.decidedRaces.has(name))
+      yield* run.warnOnce(
+        `comes to ${describe(label)} twice. The second race gets the result of the first, and does not run. Give each its own name, such as one with the index of the loop`
+      )
+    history.passInside(id)
+    return Option.some(yield* run.outcome({ kind: "signal", name }, race, path))
+  }
+  branch.nextRace = {
+    path,
+    outer: branch.race,
+    finalizersBefore: countFinalizers(run.instance.scope),
+    mustReplay: false
+  }
+  return Option.none()
+})
+
+export const deferredResult = Effect.fnUntraced(function* (run: WorkflowRun, signal: Signal) {
+  const { name } = signal
+  const label = labelOf("signal", name)
+  const isAwaited = (yield* WorkflowInstance).awaitedDeferreds.has(name)
+  const isJoining = isInTransaction(yield* Effect.context())
+  if (isAwaited && isJoining) {
+    const text = `A transaction can't wait for ${describe(label)}, because nobody sees its writes until it commits. Nothing was written. Wait before or after the transactional step`
+    return yield* Effect.die(new Error(text))
+  }
+  if (isAwaited) {
+    const offer = run.owned.offers.get(name)
+    if (offer === undefined && name.startsWith(prefixes.item))
+      yield* run.warnOnce(
+        `can't stop or repeat ${describe(label)}, because its queue is not in the workflows' store. Provide WeftPersistedQueue.layerStore() on that store`
+      )
+    return Option.some(yield* run.outcome(offer ?? { kind: "signal", name }, signal))
+  }
+  if (name.startsWith(prefixes.race) && !isJoining) return yield* enterRace(run, signal)
+  const entry = run.journal.get("signal", name)
+  return entry === undefined ? Option.none() : Option.some(yield* run.decode(label, signal, entry))
+})
+
+/** Notes a signal that a run sends to its own execution, such as the winner of a race. */
+export const signalItself = Effect.fnUntraced(function* (
+  run: WorkflowRun,
+  given: string,
+  exit: AnyExit,
+  value: Outcome
+) {
+  const [name, at] = [keyOf(run, given), yield* run.guard(now)]
+  const { failures, race: around } = run.branchOf(yield* Effect.fiber)
+  const label = labelOf("signal", name)
+  const race = name.startsWith(prefixes.race) ? around : undefined
+  const stored = run.journal.get("signal", name)
+  const causes = Exit.isFailure(exit) ? { causes: failures.labelsBehind(Cause.squash(exit.cause)) } : {}
+  if (Exit.isFailure(exit)) failures.addToLast(label)
+  // Broken code may not come to a compensation inside the race. After a rollback, a replay must still find it.
+  const mustReplay =
+    race !== undefined &&
+    (race.mustReplay ||
+      (stored === undefined && run.debts.missing.length > 0) ||
+      countFinalizers(run.instance.scope) > race.finalizersBefore)
+  if (stored === undefined) run.journal.put("signal", name, { at, value, ...causes, mustReplay }, "beforeWork")
+  run.changed()
+  if (race === undefined) return
+  run.decidedRaces.add(name)
+  run.history.noteGiven(label)
+  if (stored === undefined && !mustReplay) run.noteTurn("given", race.path, "beforeWork")
+  if (stored?.mustReplay !== true || ("cause" in value ? "cause" in stored.value : Equal.equals(stored.value, value)))
+    return
+  const text = `${run.label} has stalled, because ${describe(label)} has another result than before. Its branches have compensations, so each replay runs them. Nothing is lost. Roll back, or compute that result in a step`
+  return yield* run.abandon(Cause.fail(new Error(text)))
+})
+
+/** The latest time that a `Date` can have, in milliseconds. */
+const endOfTime = 8.64e15
+
+export const scheduleClock = Effect.fnUntraced(function* (run: WorkflowRun, clock: DurableClock.DurableClock) {
+  const { name } = clock.deferred
+  // The wait that follows is refused.
+  if (isInTransaction(yield* Effect.context())) return
+  const at = yield* run.guard(now)
+  if (run.isRepeated(labelOf("clock", name)))
+    yield* run.warnOnce(
+      `uses the name ${JSON.stringify(clock.name)} twice. The second sleep ends with the first. Give each its own name, such as one with the index of the loop`
+    )
+  const value = Math.min(Math.ceil(at + Duration.toMillis(clock.duration)), endOfTime)
+  if (!run.journal.has("clock", name)) run.journal.put("clock", name, { at, value }, "later")
+})

@@ -1,0 +1,222 @@
+/** Runs the activities of a workflow, each in a fiber of its own, and puts their outcomes into the journal. */
+import * as Cause from "effect/Cause"
+import * as ClusterSchema from "effect/cluster/ClusterSchema"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Option from "effect/Option"
+import type * as Activity from "effect/workflow/Activity"
+import * as Workflow from "effect/workflow/Workflow"
+import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
+import { withoutPromise } from "../../backend/input/promises.ts"
+import { messageOf } from "../../collections/queue/leases/describeCause.ts"
+import type { AnyExit } from "../../interop/compensations.ts"
+import { Store } from "../../store/Store.ts"
+import { isInTransaction } from "../../transaction/run/runTransaction.ts"
+import * as Tx from "../../transaction/Tx.ts"
+import { OnWait } from "../../transaction/waiting/OnWait.ts"
+import type { Branch } from "../run/Branch.ts"
+import type { Probe } from "../run/DataWaits.ts"
+import { allowsWork } from "../run/nextMove.ts"
+import type { StepState, Wait, Work } from "../run/Wait.ts"
+import { CurrentStep, type WorkflowRun } from "../run/WorkflowRun.ts"
+import { type Entry, labelOf, type Outcome } from "../stored/entries.ts"
+import { now, together } from "../stored/Executions.ts"
+import { encodeExit, stalls } from "../stored/outcomes.ts"
+
+type AnyActivity = Activity.Activity<any, any, any>
+
+/** Runs an effect as a transaction of the store, as `Tx.transact` and `PostgresTx.transact` do. */
+export type Transactor = <A, E, R>(body: Effect.Effect<A, E, R>) => Effect.Effect<A, unknown, unknown>
+
+/**
+ * Makes an activity a transaction of another kind than `Tx.transact`. With
+ * `activity.annotate(WeftWorkflow.Transact, PostgresTx.transact)`, its SQL commits together with its result.
+ */
+export const Transact: Context.Reference<Transactor | undefined> = Context.Reference<Transactor | undefined>(
+  "@weft/domain/WeftWorkflow/Transact",
+  { defaultValue: () => undefined }
+)
+
+/** A step that has begun. */
+interface Step {
+  readonly run: WorkflowRun
+  readonly activity: AnyActivity
+  readonly wait: Wait
+  readonly entryOf: (outcome: Outcome) => Effect.Effect<Entry<"step">>
+}
+
+const idle: StepState = { _tag: "idle" }
+
+/** Ends the transaction of a step that must not write any more. */
+const refused = Symbol.for("@weft/domain/WeftWorkflow/refused")
+
+const stall = ({ activity, run }: Step, cause: Cause.Cause<unknown>) => {
+  const text = `${run.label} has stalled in the step "${activity.name}", and will try it again. ${messageOf(cause)}`
+  return run.abandon(Cause.fail(new Error(text, { cause: Cause.squash(cause) })))
+}
+
+/** Runs a step in one transaction with its entry. If it returns without an entry, the step has written nothing. */
+const runTransactional = Effect.fnUntraced(function* (step: Step, transactor: Transactor) {
+  const { activity, entryOf, run, wait } = step
+  const { journal, shared, storage } = run
+  const context = yield* Effect.context<any>()
+  if ((Context.getOrUndefined(context, Store) ?? shared.store).engine !== shared.store.engine)
+    return yield* Effect.die(new Error(`The step "${activity.name}" is a transaction, but not of the workflows' store`))
+  // Effect repeats an interrupted activity unless it is suspended. Within one transaction, its writes would count twice.
+  const inside = context.pipe(
+    Context.add(Store, shared.store),
+    Context.add(WorkflowInstance, { ...Context.get(context, WorkflowInstance), suspended: true })
+  )
+  const probe: Probe = {
+    key: wait.name,
+    step: Effect.scoped(withoutPromise("transaction", activity.execute)).pipe(
+      Effect.flatMap((value) => encodeExit(activity, Exit.succeed(value))),
+      Effect.flatMap(entryOf)
+    ),
+    // The casts are right: the context of an activity has the services of its transaction, or that dies.
+    transact: <A>(body: Effect.Effect<A, unknown, any>, onWait: () => void) =>
+      Effect.provideContext(
+        transactor(body) as Effect.Effect<A, unknown, any>,
+        Context.add(inside, OnWait, onWait)
+      ) as Effect.Effect<A, unknown>
+  }
+  const enter = (state: StepState) => {
+    if (wait.state._tag !== "aborting") wait.state = state
+    run.changed()
+  }
+  // A lone step takes the changes of the journal along. Before any other, the run has stored them.
+  const isAlone = !run.hasRivals
+  // The step's code comes first. The reads of the engine would hide that a wait has read nothing, and can never end.
+  const attempt = Effect.gen(function* () {
+    enter({ _tag: "running" })
+    const entry = yield* probe.step
+    const writes = [storage.record("step", wait.name, entry), storage.write(isAlone ? storage.unsaved : [])]
+    const [isInterrupted] = yield* run.guard(Effect.all([storage.fence, storage.noteProgress, ...writes], together))
+    if (isInterrupted || !allowsWork(run, wait)) return yield* Effect.fail(refused)
+    wait.state = { _tag: "committing" }
+  })
+  const exit = yield* Effect.exit(probe.transact(attempt, () => enter({ _tag: "waitsForData", probe })))
+  if (Exit.isSuccess(exit) || Cause.squash(exit.cause) === refused) return
+  if (Cause.hasInterruptsOnly(exit.cause) || stalls(exit.cause)) return yield* stall(step, exit.cause)
+  if (wait.state._tag !== "committing") return yield* exit
+  // A transactor may fail after its commit. The step has then succeeded.
+  const stored = yield* run.guard(shared.executions.journal.get([...run.ref, "step", wait.name]))
+  return Option.isSome(stored) ? journal.learn("step", wait.name, stored.value) : yield* exit
+})
+
+/** The step has taken effect. A stored failure would hide that from its compensation, so the execution waits for a person. */
+const unusable = ({ activity, run, wait }: Step, defect: unknown): StepState => {
+  // Without a compensation, an interrupt needs no result, and must not run the step again.
+  if (wait.compensations.length === 0) run.journal.remove("begun", wait.name, "later")
+  const text = `The step "${activity.name}" has run, but its result can't be stored. Mend it, and resume. ${String(defect)}`
+  return { _tag: "paused", failure: { error: new Error(text), forget: [] } }
+}
+
+const storeOutcome = Effect.fnUntraced(function* (
+  { activity, entryOf, run, wait }: Step,
+  branch: Branch,
+  exit: AnyExit
+) {
+  for (const child of run.owned.takeFrom(branch)) wait.children.add(child)
+  const entry = yield* entryOf(yield* encodeExit(activity, exit))
+  const causes = Exit.isFailure(exit) ? branch.failures.labelsBehind(Cause.squash(exit.cause)) : []
+  run.journal.put("step", wait.name, causes.length === 0 ? entry : { ...entry, causes }, "now")
+  run.journal.remove("begun", wait.name, "later")
+  return idle
+})
+
+/** Runs a step, and returns the next state of its wait. */
+const runToEnd = Effect.fnUntraced(function* (step: Step, transactor: Transactor | false) {
+  const { activity, run, wait } = step
+  const { journal } = run
+  const branch = run.branchOf(yield* Effect.fiber)
+  const { failures } = branch
+  const ran = yield* (transactor ? runTransactional(step, transactor) : activity.execute).pipe(
+    Effect.catchCauseIf(stalls, (cause) => stall(step, cause)),
+    // The journal keeps no stack.
+    Effect.tapCauseIf(Cause.hasDies, (cause) =>
+      Effect.logWarning(`${run.label} has a defect in the step "${activity.name}"`, cause)
+    ),
+    Workflow.intoResult,
+    Effect.exit
+  )
+  if (run.state._tag === "closed") return idle
+  if (Exit.isSuccess(ran) && ran.value._tag === "Complete") {
+    const { exit } = ran.value
+    if (Exit.isFailure(exit)) return yield* storeOutcome(step, branch, exit)
+    if (transactor) return idle
+    const stored = Effect.andThen(withoutPromise("step", exit), storeOutcome(step, branch, exit))
+    return yield* Effect.catchDefect(stored, (defect) => Effect.succeed(unusable(step, defect)))
+  }
+  journal.remove("begun", wait.name, "later")
+  // The workflow does not capture defects. Someone who interrupts such an execution wants it to end.
+  if (Exit.isFailure(ran)) return allowsWork(run, wait) ? yield* stall(step, ran.cause) : idle
+  if (ran.value._tag !== "Suspended" || ran.value.failed !== true) return { _tag: "paused" } satisfies StepState
+  const error = Cause.squash(ran.value.cause ?? Cause.empty)
+  return { _tag: "paused", failure: { error, forget: failures.labelsBehind(error) } } satisfies StepState
+})
+
+const workOf = (run: WorkflowRun, activity: AnyActivity, context: Context.Context<any>): Work => {
+  const { annotations } = activity
+  const transactor =
+    Context.get(annotations, Transact) ?? (Context.get(annotations, ClusterSchema.WithTransaction) && Tx.transact)
+  const start = (wait: Wait) => {
+    const { instance, nowMillis: began, shared, state } = run
+    const pays = state._tag === "finalizing" && state.pays !== undefined ? { pays: state.pays } : {}
+    const unwinds = state._tag === "unwinding" ? { unwinds: true } : {}
+    const entryOf = (value: Outcome) =>
+      Effect.map(Effect.provideService(now, Store, shared.store), (at) => ({
+        at,
+        value,
+        took: at - began,
+        ...pays,
+        ...unwinds,
+        ...(wait.children.size > 0 && { children: [...wait.children] })
+      }))
+    const running = Effect.onExit(runToEnd({ run, activity, wait, entryOf }, transactor), (exit) => {
+      const isAborted = wait.state._tag === "aborting"
+      wait.state = Exit.isSuccess(exit) ? exit.value : idle
+      return Exit.isSuccess(exit) || isAborted ? Effect.void : run.abandon(exit.cause)
+    })
+    const own = WorkflowInstance.initial(instance.workflow, instance.executionId)
+    const inside = context.pipe(Context.add(WorkflowInstance, own), Context.add(CurrentStep, wait))
+    return run.branches.fork(running, inside, wait).fiber
+  }
+  return { _tag: transactor ? "transactional" : "plain", start, isVoid: activity.successSchema.ast._tag === "Void" }
+}
+
+/** Two steps may have compensations with the same name. Each must run, so the second one is named after its debt. */
+const keyOf = ({ journal, state }: WorkflowRun, name: string, attempt: number): string => {
+  const key = `${name}/${attempt}`
+  if (state._tag !== "finalizing" || state.pays === undefined) return key
+  const own = `${name} (for ${state.pays})/${attempt}`
+  return journal.has("step", own) || (journal.get("step", key)?.pays ?? state.pays) !== state.pays ? own : key
+}
+
+/** An activity inside a transactional step commits with that step, or not at all. So it needs no entry. */
+const insideTransaction = (activity: AnyActivity, attempt: number, outer: Wait | undefined) => {
+  const refuse = (text: string) => Effect.die(new Error(`The activity "${activity.name}" ${text}`))
+  if (outer?.work?._tag !== "transactional")
+    return refuse("can't run inside a transaction. Annotate it with ClusterSchema.WithTransaction instead")
+  if (attempt > 1 && !outer.name.endsWith(`/${attempt}`))
+    return refuse(
+      "can't be retried inside one transaction, because the writes of all attempts would count. Nothing was written. Put Activity.retry around the transactional step"
+    )
+  return Effect.exit(withoutPromise("transaction", activity.execute))
+}
+
+export const runStep = Effect.fnUntraced(function* (run: WorkflowRun, activity: AnyActivity, attempt: number) {
+  const context = yield* Effect.context<any>()
+  if (isInTransaction(context))
+    return new Workflow.Complete({
+      exit: yield* insideTransaction(activity, attempt, Context.get(context, CurrentStep))
+    })
+  const name = keyOf(run, activity.name, attempt)
+  const exit = yield* run.outcome({ kind: "step", name, work: workOf(run, activity, context) }, activity)
+  if (run.isRepeated(labelOf("step", name)))
+    yield* run.warnOnce(
+      `uses the name ${JSON.stringify(activity.name)} twice. The second step gets the result of the first, and does not run. Give each its own name, such as one with the index of the loop`
+    )
+  return new Workflow.Complete({ exit })
+})

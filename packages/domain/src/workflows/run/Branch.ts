@@ -1,0 +1,104 @@
+/** A fiber of a workflow, and what it owns. */
+import * as Effect from "effect/Effect"
+import { type AnyFiber, isInterruptible } from "../../interop/fibers.ts"
+import type { Path } from "../stored/entries.ts"
+import { UnhandledFailures } from "./UnhandledFailures.ts"
+
+/** One call of `withCompensation`. */
+export interface Compensation {
+  /** The labels of what has succeeded inside it. */
+  readonly labels: Set<string>
+  /** Whether the run has passed a step inside it without running that. */
+  hasSkipped: boolean
+}
+
+/** What a branch knows of the step in whose code it runs. */
+export interface OuterStep {
+  readonly label: string
+  readonly path: Path
+  /** How many waits the step's code has. */
+  innerWaits: number
+}
+
+/** A `DurableDeferred.raceAll` whose branches run. */
+export interface Race {
+  readonly path: Path
+  readonly outer: Race | undefined
+  readonly finalizersBefore: number
+  mustReplay: boolean
+}
+
+/** Why a branch is interrupted: another has won its race, or has failed. */
+export type Interruption = "lost" | "failed"
+
+export class Branch {
+  readonly fiber: AnyFiber
+  readonly parent: Branch | undefined
+  /** The fiber of the function, the finalizer or the step to which the branch belongs. */
+  readonly #root: AnyFiber
+  readonly step: OuterStep | undefined
+  readonly race: Race | undefined
+  /** The calls of `withCompensation` that the outer fibers were in when this one began. */
+  readonly outerCompensations: ReadonlyArray<Compensation>
+  /** The race for which Effect is about to fork this fiber. */
+  nextRace: Race | undefined
+  blockedOn: object | undefined
+  readonly failures = new UnhandledFailures()
+  /** The names of the children that the branch has started without waiting for them. */
+  readonly children: Array<string> = []
+  /** An interruption that the fiber gets once its compensation is registered. */
+  deferred: { readonly reason: Interruption; readonly interrupt: () => void } | undefined
+
+  constructor(
+    fiber: AnyFiber,
+    parent: Branch | undefined,
+    step: OuterStep | undefined,
+    outer: ReadonlyArray<Compensation>
+  ) {
+    this.fiber = fiber
+    this.parent = parent
+    this.#root = parent === undefined ? fiber : parent.#root
+    this.step = step
+    this.outerCompensations = outer
+    this.race = parent?.nextRace ?? parent?.race
+    if (parent !== undefined) parent.nextRace = undefined
+  }
+
+  /** The races and steps around the branch. */
+  get path(): Path {
+    return this.race?.path ?? this.step?.path ?? []
+  }
+
+  /** This branch, and those around it. */
+  get lineage(): Array<Branch> {
+    const all: Array<Branch> = [this]
+    for (let outer = this.parent; outer !== undefined; outer = outer.parent) all.push(outer)
+    return all
+  }
+
+  /** Whether the branch would be interrupted by now, had no compensation deferred that, and were it not detached. */
+  get isDoomed(): boolean {
+    if (!isInterruptible(this.fiber)) return false
+    if (this.deferred !== undefined) return true
+    return this.#isJoined ? this.parent!.isDoomed : this.#root.pollUnsafe() !== undefined
+  }
+
+  get #isJoined(): boolean {
+    const on = this.parent?.blockedOn
+    if (on instanceof Set) return on.has(this.fiber)
+    return on === this.fiber || (Array.isArray(on) && on.includes(this.fiber))
+  }
+
+  /** Whether the function or the step waits for this branch. It does not for one that it has only forked. */
+  get isAwaited(): boolean {
+    return this.parent === undefined || (this.#isJoined && this.parent.isAwaited)
+  }
+
+  /** Makes each replay run the races around this branch. Effect would only return their stored winners. */
+  replayRaces(): void {
+    for (let race = this.race; race !== undefined; race = race.outer) race.mustReplay = true
+  }
+}
+
+/** What a fiber is blocked on while it waits for the run. Like `Effect.never`, it does not wake by itself. */
+export const onRun = { blockedOn: Effect.never }

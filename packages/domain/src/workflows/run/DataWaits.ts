@@ -1,0 +1,169 @@
+/**
+ * Continues executions whose steps wait for data (`Tx.retry`).
+ *
+ * Only a process that has replayed an execution can run its step. So that process keeps a *probe*: the step's transaction,
+ * which goes on waiting after the run has ended. When it succeeds, it commits the step and wakes the execution. If it only
+ * woke the execution, one item in stock would cause a replay of every order that waits for it.
+ *
+ * The store lists these waits under a *watcher*, which belongs to the session of the process. If the session ends, any other
+ * process wakes their executions, and the next runs start new probes. So nobody polls.
+ */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import type * as Scope from "effect/Scope"
+import * as Semaphore from "effect/Semaphore"
+import * as DMap from "../../collections/map/DMap.ts"
+import { existsKey } from "../../core/sessions/SessionCells.ts"
+import { releaseInBackground } from "../../sessions/eventually.ts"
+import * as Sessions from "../../sessions/Sessions.ts"
+import { Store } from "../../store/Store.ts"
+import * as Operation from "../../transaction/run/Operation.ts"
+import * as Tx from "../../transaction/Tx.ts"
+import { type Entry, Ref } from "../stored/entries.ts"
+import { DataWait, type Executions, together } from "../stored/Executions.ts"
+import { forever } from "../stored/outcomes.ts"
+
+/** A step that waits. `key` is the name of its entry, and `transact` runs a transaction of its kind, with its services. */
+export interface Probe {
+  readonly key: string
+  readonly step: Effect.Effect<Entry<"step">, unknown, any>
+  readonly transact: <A>(body: Effect.Effect<A, unknown, any>, onWait: () => void) => Effect.Effect<A, unknown>
+}
+
+/** How many executions of a dead watcher are woken at a time. */
+const pageSize = 200
+
+/**
+ * A probe may fail at once because its run has released a resource, although the step itself would wait. The two must not
+ * take turns at full speed.
+ */
+const afterEarlyFailure = "1 second"
+
+/** Ends a transaction of a probe: its data has changed, or a run must decide whether the step still counts. */
+const [changed, needsRun] = [Symbol("changed"), Symbol("needsRun")]
+
+export class DataWaits {
+  readonly #executions: Executions
+  /** The session of each watcher, or `null` if it has stopped. */
+  readonly #watchers: DMap.DMap<string, string | null>
+  readonly #waits: DMap.DMap<DataWait, Ref>
+
+  constructor(executions: Executions) {
+    const { NullOr, String } = Schema
+    this.#executions = executions
+    this.#watchers = DMap.make(`${executions.name}/watchers`, { key: String, value: NullOr(String) })
+    this.#waits = DMap.make(`${executions.name}/waits`, { key: DataWait, value: Ref })
+  }
+
+  /** Ends the probes of a wait, in whichever process they are. Each run does this first. */
+  forget(wait: DataWait) {
+    return this.#waits.remove(wait)
+  }
+
+  #wake(wait: DataWait) {
+    return Tx.transact(
+      Effect.flatMap(this.forget(wait), (ref) => (Option.isSome(ref) ? this.#executions.wake(ref.value) : Effect.void))
+    )
+  }
+
+  /** The transaction of a probe. It reads the job last, so that a probe that waits hears of no other jobs. */
+  readonly #commit = Effect.fnUntraced({ self: this }, function* (wait: DataWait, ref: Ref, { key, step }: Probe) {
+    if ((yield* Tx.attempt).reason === "retry") return yield* Effect.fail(changed)
+    if (!(yield* this.#waits.has(wait))) return
+    const entry = yield* step
+    const { journal } = this.#executions
+    const queue = this.#executions.queue(ref[0])
+    const [job, isStored, { isPaused }] = yield* Effect.all(
+      [Effect.map(queue.get(ref[1]), Option.getOrUndefined), journal.has([...ref, "step", key]), queue.controls],
+      together
+    )
+    // A signal, a time limit or an interrupt has come first if the job is due.
+    const isAsleep = job?.state === "delayed" && job.failure === undefined && Math.floor(job.readyMillis) > entry.at
+    if (!isAsleep || isStored || isPaused) return yield* Effect.fail(needsRun)
+    yield* Effect.all([journal.set([...ref, "step", key], entry), this.forget(wait), queue.retry(ref[1])])
+  })
+
+  /**
+   * Runs a probe until its wait is over, and returns whether the execution must still be woken. One change may concern
+   * thousands of probes. All at once would block the process beyond its lease, so each attempt needs a permit.
+   */
+  readonly #probe = Effect.fnUntraced(
+    { self: this },
+    function* (wait: DataWait, ref: Ref, probe: Probe, permits: Semaphore.Semaphore) {
+      const attempt = Effect.gen({ self: this }, function* () {
+        const isIdle = Latch.makeUnsafe()
+        const idle = () => void isIdle.openUnsafe()
+        const fiber = yield* Effect.forkChild(probe.transact(this.#commit(wait, ref, probe), idle), {
+          startImmediately: true
+        })
+        fiber.addObserver(idle)
+        return yield* Effect.as(isIdle.await, fiber)
+      })
+      for (let isFirst = true; ; isFirst = false) {
+        const exit = yield* Fiber.await(yield* permits.withPermit(attempt))
+        if (Exit.isSuccess(exit)) return false
+        const error = Cause.squash(exit.cause)
+        if (error === changed) continue
+        if (isFirst && error !== needsRun) yield* Effect.sleep(afterEarlyFailure)
+        return true
+      }
+    }
+  )
+
+  /**
+   * Makes the watcher of one workflow in this process, which tries `concurrency` steps at a time. When the scope closes,
+   * other processes take over its waits.
+   */
+  readonly watcher = Effect.fnUntraced({ self: this }, function* (concurrency: number) {
+    const scope: Scope.Scope = yield* Effect.scope
+    const { engine } = yield* Store
+    const [slot, permits] = [engine.uniqueNumber(), Semaphore.makeUnsafe(concurrency)]
+    let last: string | undefined
+    const stop = (watcher: string) => this.#watchers.modify(watcher, () => null)
+    yield* Effect.addFinalizer(() => (last === undefined ? Effect.void : releaseInBackground(Store, stop(last))))
+    /** Runs a transaction that suspends an execution, and then its probes. */
+    return Effect.fnUntraced({ self: this }, function* <
+      E
+    >(this: DataWaits, ref: Ref, probes: ReadonlyArray<Probe>, suspend: (wait: DataWait) => Effect.Effect<void, E, Store | Tx.Transaction>) {
+      const session = (yield* Sessions.current(Store)).id
+      const wait: DataWait = [(last = `${session}/${slot}`), engine.uniqueNumber()]
+      const all = probes.map((probe) => this.#probe(wait, ref, probe, permits))
+      const wake = this.#wake(wait)
+      const watch = Effect.flatMap(all.length === 1 ? all[0]! : Effect.raceAllFirst(all), (mustWake) =>
+        mustWake ? forever(wake) : Effect.void
+      )
+      const list = Effect.all([this.#watchers.getOrSet(wait[0], () => session), this.#waits.set(wait, ref)], together)
+      // A commit that has failed may have taken effect. The execution would then wait without a probe.
+      yield* Effect.onExit(Tx.transact(Effect.andThen(list, suspend(wait))), (exit) =>
+        Exit.isSuccess(exit) ? Effect.asVoid(Effect.forkIn(watch, scope)) : releaseInBackground(Store, wake, exit)
+      )
+    })
+  })
+
+  /** Waits until a watcher has stopped or died, and wakes its executions. */
+  readonly takeOver = Effect.gen({ self: this }, function* () {
+    const findDead = Effect.flatMap(this.#watchers.entries(), (all) =>
+      Operation.make(Store, "workflow.watchers", (tx) => {
+        tx.prefetch(
+          all.flatMap(([, session]) => (session === null ? [] : [existsKey(session)])),
+          []
+        )
+        return all.find(([, session]) => session === null || tx.get(existsKey(session)) === undefined)?.[0]
+      })
+    )
+    const watcher = yield* Tx.transact(Effect.flatMap(findDead, (dead) => (dead ? Effect.succeed(dead) : Tx.retry)))
+    const page = yield* Tx.transact(
+      Effect.tap(this.#waits.keys({ prefix: [watcher], limit: pageSize }), (keys) =>
+        keys.length === 0 ? this.#watchers.remove(watcher) : Effect.void
+      )
+    )
+    yield* Effect.forEach(page, (wait) => this.#wake(wait), together)
+  })
+}
+
+export type Watcher = Effect.Success<ReturnType<DataWaits["watcher"]>>

@@ -1,0 +1,150 @@
+/**
+ * Keeps the journal's list of what must be undone, and compares it with the compensations of today's code.
+ *
+ * Effect registers a compensation only if its step returns to a fiber that is not interrupted. But a step may succeed
+ * after its branch has lost a race, or after another branch has failed. So inside `withCompensation` an interruption
+ * waits until the work has settled, and its compensation is registered.
+ */
+import * as Effect from "effect/Effect"
+import * as Scope from "effect/Scope"
+import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
+import { countFinalizers, type Finalizer, finalizersOf, type Frame, framesOf } from "../../interop/compensations.ts"
+import { unnamedDebts } from "../stored/entries.ts"
+import { unpaid } from "../stored/timeline.ts"
+import type { Branch, Compensation } from "./Branch.ts"
+import type { RunState } from "./RunState.ts"
+import type { Wait } from "./Wait.ts"
+
+export class Debts {
+  readonly #run: RunState
+  readonly #byFrame = new WeakMap<Frame, Compensation>()
+  readonly #byFinalizer = new Map<Finalizer, Compensation>()
+  /** The labels that today's code has asked for inside `withCompensation`. */
+  readonly #reached = new Set<string>()
+  /** For each label, how many of its registered compensations have not run. */
+  readonly #registered = new Map<string, number>()
+
+  constructor(run: RunState) {
+    this.#run = run
+  }
+
+  /** Returns the calls of `withCompensation` that a running or blocked branch is in, the outermost first. */
+  around(branch: Branch): ReadonlyArray<Compensation> {
+    const own = framesOf(branch.fiber).flatMap((frame) => this.#byFrame.get(frame) ?? this.#adopt(frame, branch) ?? [])
+    return own.length === 0 ? branch.outerCompensations : [...branch.outerCompensations, ...own]
+  }
+
+  /** Whether the branch's own fiber is inside `withCompensation`. */
+  isInside(branch: Branch): boolean {
+    return this.around(branch).length > branch.outerCompensations.length
+  }
+
+  #adopt(frame: Frame, branch: Branch): Compensation | undefined {
+    const run = this.#run
+    if (!run.shared.recognizer.isCompensation(frame)) return undefined
+    if (run.state._tag === "finalizing") {
+      // The workflow's scope has closed with the failure. So Effect would undo this part of a compensation at once.
+      if (branch.step === undefined) frame.payload = () => Effect.void
+      return undefined
+    }
+    const compensation: Compensation = { labels: new Set(), hasSkipped: false }
+    this.#byFrame.set(frame, compensation)
+    if (branch.step !== undefined) return compensation
+    const register = frame.payload
+    frame.payload = (value) =>
+      Effect.map(this.#register(compensation, register(value)), () => {
+        if (branch.deferred !== undefined && !this.isInside(branch)) run.branches.interrupt(branch)
+      })
+    run.branches.deferInterruptions(branch, () => run.state._tag !== "closed" && this.isInside(branch))
+    return compensation
+  }
+
+  /** Effect's finalizer goes into a scope of its own, so that the run can tell which debts it pays. */
+  #register(compensation: Compensation, register: ReturnType<Frame["payload"]>): ReturnType<Frame["payload"]> {
+    if (compensation.labels.size === 0) return compensation.hasSkipped ? Effect.void : register
+    const { instance, journal, nowMillis } = this.#run
+    const scope = Scope.makeUnsafe()
+    const finalizer: Finalizer = (exit) => Scope.close(scope, exit)
+    this.#byFinalizer.set(finalizer, compensation)
+    for (const label of compensation.labels) {
+      this.#registered.set(label, (this.#registered.get(label) ?? 0) + 1)
+      if ((journal.get("debt", label)?.value ?? "open") === "open")
+        journal.put("debt", label, { at: nowMillis, value: "owed" }, "later")
+    }
+    return Effect.andThen(
+      Effect.provideService(register, WorkflowInstance, { ...instance, scope }),
+      Scope.addFinalizerExit(instance.scope, finalizer)
+    )
+  }
+
+  asked({ branch, compensations, label }: Wait): void {
+    if (compensations.length === 0) return
+    this.#reached.add(label)
+    branch.replayRaces()
+  }
+
+  /** Notes a debt before its work begins, so that the journal has it no later than the success. */
+  open({ compensations, label }: Wait): void {
+    const { journal, nowMillis } = this.#run
+    if (compensations.length > 0 && !journal.has("debt", label))
+      journal.put("debt", label, { at: nowMillis, value: "open" }, "later")
+  }
+
+  /** Whether a finalizer is a part of the workflow, which runs only at the end of its execution. */
+  isDurable(finalizer: Finalizer): boolean {
+    return this.#byFinalizer.has(finalizer) || this.#run.shared.recognizer.isDurable(finalizer)
+  }
+
+  /** How many finalizers belong to no step. They have no name, so the journal only counts them. */
+  get #unnamed(): number {
+    const { instance, shared } = this.#run
+    if (countFinalizers(instance.scope) <= this.#byFinalizer.size) return 0
+    return finalizersOf(instance.scope).filter(shared.recognizer.isDurable).length
+  }
+
+  countUnnamed(): void {
+    const [{ journal, nowMillis }, value] = [this.#run, this.#unnamed]
+    // If a deploy has taken the step out of a compensation, that is no further debt.
+    if (value > (journal.get("finalizers")?.value ?? 0) && this.missing.length === 0)
+      journal.put("finalizers", "", { at: nowMillis, value }, "later")
+  }
+
+  /** Whether a failure would have anything to undo. */
+  get exist(): boolean {
+    return this.#reached.size > 0 || this.#unnamed > 0
+  }
+
+  /** The labels of the debts for which this run has no compensation yet. */
+  get missing(): ReadonlyArray<string> {
+    const { journal } = this.#run
+    const named = unpaid(journal).filter((label) =>
+      journal.get("debt", label)!.value === "owed" ? !this.#registered.has(label) : !this.#reached.has(label)
+    )
+    return this.#unnamed < (journal.get("finalizers")?.value ?? 0) ? [...named, unnamedDebts] : named
+  }
+
+  /** The labels of what has succeeded inside a `withCompensation` whose effect has not. */
+  get incomplete(): ReadonlyArray<string> {
+    return unpaid(this.#run.journal).filter((label) => !this.#registered.has(label))
+  }
+
+  labelsOf(finalizer: Finalizer): ReadonlyArray<string> {
+    return [...(this.#byFinalizer.get(finalizer)?.labels ?? [])]
+  }
+
+  isPaid(finalizer: Finalizer): boolean {
+    const labels = this.labelsOf(finalizer)
+    return labels.length > 0 && labels.every((label) => this.#run.journal.get("debt", label)?.value === "paid")
+  }
+
+  /** Notes that a compensation is done. New code then need not have it, and can't run it under another name. */
+  pay(finalizer: Finalizer): void {
+    const { journal, nowMillis } = this.#run
+    for (const label of this.labelsOf(finalizer)) {
+      const left = this.#registered.get(label)! - 1
+      this.#registered.set(label, left)
+      if (left === 0 && journal.get("debt", label)?.value !== "paid")
+        journal.put("debt", label, { at: nowMillis, value: "paid" }, "later")
+    }
+  }
+}

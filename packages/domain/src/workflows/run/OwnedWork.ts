@@ -1,0 +1,84 @@
+/** Decides which children and queued items to stop, because no branch of a run needs them any more. */
+import type { Entry, Owned } from "../stored/entries.ts"
+import { resultOf } from "../stored/timeline.ts"
+import type { Branch, Interruption } from "./Branch.ts"
+import type { RunState } from "./RunState.ts"
+import { isCancelled, type Request } from "./Wait.ts"
+
+export class OwnedWork {
+  readonly #run: RunState
+  /** For each child, how many living branches have started it without waiting. */
+  readonly #holders = new Map<string, number>()
+  readonly #releasedByFailure = new Set<string>()
+  /** The items that branches have offered, by the names of the signals that they will wait for. */
+  readonly offers = new Map<string, Request>()
+
+  constructor(run: RunState) {
+    this.#run = run
+  }
+
+  /** Returns the state of work that has no outcome. */
+  stateOf(name: string): Owned["state"] | undefined {
+    const { journal } = this.#run
+    return journal.has("signal", name) ? undefined : journal.get("owned", name)?.value.state
+  }
+
+  namesIn(...states: ReadonlyArray<Owned["state"] | undefined>): Array<string> {
+    return [...this.#run.journal.all("owned").keys()].filter((name) => states.includes(this.stateOf(name)))
+  }
+
+  #set(name: string, state: Owned["state"]): void {
+    const { journal } = this.#run
+    const entry = journal.get("owned", name)!
+    journal.put("owned", name, { ...entry, value: { ...entry.value, state } }, "beforeWork")
+  }
+
+  /** Lets a child live as long as a branch, and then as long as the branch around it. */
+  hold(branch: Branch, name: string): void {
+    this.#holders.set(name, (this.#holders.get(name) ?? 0) + 1)
+    branch.children.push(name)
+    branch.replayRaces()
+  }
+
+  /** Takes its children from the branch of a step that has ended, and returns their names. They go on. */
+  takeFrom(branch: Branch): ReadonlyArray<string> {
+    for (const name of branch.children) this.#holders.set(name, this.#holders.get(name)! - 1)
+    return branch.children.splice(0)
+  }
+
+  orphan(names: ReadonlyArray<string>): void {
+    const { branches, history, state } = this.#run
+    for (const name of names) {
+      this.#holders.set(name, this.#holders.get(name)! - 1)
+      // In a replay, the child may have been started anew since.
+      if (state._tag !== "closed" && history.next === undefined) this.release(name, branches.reason)
+    }
+  }
+
+  isNeeded(name: string): boolean {
+    if ((this.#holders.get(name) ?? 0) > 0) return true
+    for (const wait of this.#run.waits.values()) if (wait.name === name && !isCancelled(wait)) return true
+    return false
+  }
+
+  release(name: string, reason?: Interruption): void {
+    if (this.stateOf(name) !== "running" || this.isNeeded(name)) return
+    this.#set(name, "released")
+    if (reason === "failed") this.#releasedByFailure.add(name)
+  }
+
+  releaseAll(): void {
+    for (const name of this.namesIn("running")) this.#set(name, "released")
+  }
+
+  /** A failure that waits for a resume undoes nothing. */
+  keepDespiteFailure(): void {
+    for (const name of this.#releasedByFailure) if (this.stateOf(name) === "released") this.#set(name, "running")
+  }
+
+  /** Returns whether a signal only confirms that a child has stopped. That is no outcome, so the child can start anew. */
+  endsStop(name: string, { value }: Entry): boolean {
+    if (this.stateOf(name) === "stopping" && resultOf(value).outcome === "interrupted") this.#set(name, "stopped")
+    return this.stateOf(name) === "stopped"
+  }
+}

@@ -1,0 +1,56 @@
+/** The states of a run, and what its parts know of it. `WorkflowRun.ts` puts them together. */
+import type * as Cause from "effect/Cause"
+import type { WorkflowInstance } from "effect/workflow/WorkflowEngine"
+import type { Recognizer } from "../../interop/compensations.ts"
+import type * as DJobs from "../../jobs/DJobs.ts"
+import type { Store } from "../../store/Store.ts"
+import type { Ref } from "../stored/entries.ts"
+import type { Executions } from "../stored/Executions.ts"
+import type { Journal } from "../stored/Journal.ts"
+import type { Branches } from "./Branches.ts"
+import type { DataWaits } from "./DataWaits.ts"
+import type { History } from "./History.ts"
+import type { Wait } from "./Wait.ts"
+
+/** What all runs of an engine share. */
+export interface Shared {
+  readonly store: Store.Shape
+  readonly executions: Executions
+  readonly dataWaits: DataWaits
+  readonly recognizer: Recognizer
+  readonly maxJournalEntries: number
+  readonly maxJournalBytes: number
+  readonly settleMillis: number
+  /** The warnings that this process has logged. */
+  readonly reported: Set<string>
+}
+
+/**
+ * | state | when | starts |
+ * | --- | --- | --- |
+ * | `running` | at first | all work |
+ * | `stopping` | an interrupt is known, and the function has not got it yet | only steps that had begun |
+ * | `unwinding` | the function is interrupted, or has ended | the work of its handlers |
+ * | `collecting` | an earlier run has begun to undo, and the function is replayed for its compensations | nothing |
+ * | `finalizing` | a compensation or another finalizer runs. `pays` is its debt | all work |
+ * | `closed` | the run suspends or ends. With `broken`, its job fails | nothing |
+ */
+export type State =
+  | { readonly _tag: "running" | "stopping" | "unwinding" | "collecting" }
+  | { readonly _tag: "finalizing"; readonly pays: string | undefined }
+  | { readonly _tag: "closed"; readonly broken?: Cause.Cause<unknown> }
+
+export interface RunState {
+  readonly shared: Shared
+  readonly ref: Ref
+  readonly label: string
+  readonly job: DJobs.Run<unknown, Store, number>
+  readonly instance: WorkflowInstance["Service"]
+  readonly journal: Journal
+  readonly history: History
+  readonly branches: Branches
+  readonly waits: ReadonlyMap<string, Wait>
+  readonly nowMillis: number
+  state: State
+  changed(): void
+}

@@ -1,0 +1,175 @@
+/**
+ * The reads and the commits of a run. Each commit checks that the run still has its job.
+ *
+ * The generators are methods. V8 makes a new prototype for each generator function, so one for each run would be slow.
+ */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import { constVoid } from "effect/Function"
+import { isOutage } from "../../backend/errors.ts"
+import { StoreError } from "../../backend/StoreError.ts"
+import type { JobLost } from "../../jobs/DJobs.ts"
+import { StepLimit } from "../../store/StepLimit.ts"
+import { Store } from "../../store/Store.ts"
+import { patiently } from "../../transaction/run/patiently.ts"
+import * as Tx from "../../transaction/Tx.ts"
+import type { Entry, Kind } from "../stored/entries.ts"
+import { now, type Stored, together, WorkflowFailed } from "../stored/Executions.ts"
+import type { Change } from "../stored/Journal.ts"
+import { stalls } from "../stored/outcomes.ts"
+import type { Debts } from "./Debts.ts"
+import type { OwnedWork } from "./OwnedWork.ts"
+import type { RunState } from "./RunState.ts"
+import type { Command } from "./Wait.ts"
+
+type Run = RunState & { readonly debts: Debts; readonly owned: OwnedWork }
+
+/** Most changes of the journal, and most starts and stops of children, in one commit. */
+const maxChanges = 200
+
+export class RunStorage {
+  readonly #run: Run
+  readonly #limit = new StepLimit(maxChanges)
+  #hasAdvanced = false
+  /** `read`: the run has not waited since it has read its inbox. `watched`: a fiber will report the next entry. */
+  inbox: "read" | "unknown" | "watched" | "hasNews" = "read"
+  /** The store's time just before the inbox was read. A clock that is due later might pass an unread signal. */
+  knownMillis = 0
+
+  constructor(run: Run) {
+    this.#run = run
+  }
+
+  /** The store would refuse a write again, and each retry would repeat the step before it. So that waits for a person. */
+  explain<E>(error: E): E | WorkflowFailed {
+    if (!StoreError.is(error) || stalls(Cause.fail(error))) return error
+    const message = `${this.#run.label} can't store what it has done. Mend that step, and resume it. ${error.message}`
+    return new WorkflowFailed({ message })
+  }
+
+  /** Takes the entries that the inbox had after the store's time `millis`. */
+  receive(entries: Stored, millis: number): void {
+    const run = this.#run
+    this.knownMillis = Math.max(this.knownMillis, millis)
+    for (const [[, , kind, name], entry] of entries) {
+      if (run.journal.isTakenFromInbox(kind, name)) continue
+      run.journal.takeFromInbox(kind, name, kind === "signal" && run.owned.endsStop(name, entry) ? undefined : entry)
+      if (kind === "interrupt" && run.state._tag === "running") run.state = { _tag: "stopping" }
+    }
+  }
+
+  readonly readInbox = Effect.gen(() => this.#readInbox());
+
+  *#readInbox() {
+    const { executions, store } = this.#run.shared
+    if (this.inbox !== "watched") this.inbox = "read"
+    const millis = yield* now
+    this.receive(yield* store.engine.outages.retry(Tx.transact(executions.arrivals(this.#run.ref)), isOutage), millis)
+  }
+
+  /** Waits until the inbox has a new entry, and tells the run. The run then meets any error by its own read. */
+  readonly watchInbox = Effect.gen({ self: this }, function* () {
+    const { journal, ref, shared } = this.#run
+    const hasNews = Effect.flatMap(shared.executions.inbox.keys({ prefix: ref }), (keys) =>
+      Tx.check(keys.some(([, , kind, name]) => !journal.isTakenFromInbox(kind, name)))
+    )
+    yield* Effect.ignore(patiently(Store, Tx.transact(hasNews)))
+    this.inbox = "hasNews"
+    this.#run.changed()
+  })
+
+  /** Lets the current transaction commit only while this run has the job. Returns whether there is a new interrupt. */
+  readonly fence = Effect.gen(() => this.#fence());
+
+  *#fence() {
+    const { job, journal, ref, shared } = this.#run
+    // Both reads are usually in the cache, so fibers for them would gain nothing.
+    yield* job.check
+    const isNew = !journal.has("interrupt") && (yield* shared.executions.inbox.has([...ref, "interrupt", ""]))
+    if (isNew) this.inbox = "hasNews"
+    return isNew
+  }
+
+  /** Adds an entry to the journal, in the current transaction. */
+  record<K extends Kind>(kind: K, name: string, entry: Entry<K>): Command {
+    const { journal, ref, shared } = this.#run
+    const learn = Effect.sync(() => journal.learn(kind, name, entry))
+    return Effect.andThen(shared.executions.journal.set([...ref, kind, name], entry), Tx.onCommit(learn))
+  }
+
+  /** A job with many crashes backs off for hours, and is dead in the end. A checkpoint with a new step resets that count. */
+  readonly noteProgress = Effect.gen(() => this.#noteProgress());
+
+  *#noteProgress() {
+    const { job, journal } = this.#run
+    if (job.attempts === 1 || this.#hasAdvanced) return
+    yield* job.saveCheckpoint(journal.size)
+    yield* Tx.onCommit(Effect.sync(() => void (this.#hasAdvanced = true)))
+  }
+
+  get unsaved(): ReadonlyArray<Change> {
+    this.#run.debts.countUnnamed()
+    return this.#run.journal.unsaved(this.#run.nowMillis)
+  }
+
+  /** The parts of the next commit that stop what is released. */
+  get #stops(): ReadonlyArray<Command> {
+    const { journal, owned, ref, shared } = this.#run
+    return owned.namesIn("released").map((name) => {
+      const entry = journal.get("owned", name)!
+      return Effect.flatMap(shared.executions.release(ref, name, entry.value), (state) =>
+        this.record("owned", name, { ...entry, value: { ...entry.value, state } })
+      )
+    })
+  }
+
+  /** Whether the changes are few and small enough to join a commit that can't be divided. */
+  get fitsAnyCommit(): boolean {
+    const { unsaved } = this
+    return unsaved.length <= 16 && JSON.stringify(unsaved).length <= 4_096 && this.#stops.length === 0
+  }
+
+  /** Writes changes in the current transaction. */
+  write(changes: ReadonlyArray<Change>): Command {
+    const { journal, ref, shared } = this.#run
+    if (changes.length === 0) return Effect.void
+    return Effect.andThen(shared.executions.write(ref, changes), Tx.onCommit(Effect.sync(() => journal.saved(changes))))
+  }
+
+  /** Commits exactly once. It waits for the end of an outage, to keep finished work. */
+  #commit(changes: ReadonlyArray<Change>, commands: ReadonlyArray<Command>) {
+    if (this.inbox === "read") this.inbox = "unknown"
+    return patiently(Store, Tx.transact(Effect.gen(() => this.#commitBody(changes, commands))))
+  }
+
+  *#commitBody(changes: ReadonlyArray<Change>, commands: ReadonlyArray<Command>) {
+    yield* this.fence
+    yield* this.write(changes)
+    if (commands.length > 0) yield* Effect.all(commands, together)
+    if (changes.some(({ entry, kind }) => kind === "step" && entry)) yield* this.noteProgress
+  }
+
+  /** Stores all changes, stops what the run has released, and then runs `starts`. That is one commit unless it is too large. */
+  save(starts: ReadonlyArray<Command> = []): Effect.Effect<void, JobLost | StoreError | WorkflowFailed, Store> {
+    const [changes, commands] = [[...this.unsaved], [...this.#stops, ...starts]]
+    const saveSome = (limit: number) => {
+      const some = changes.slice(0, limit)
+      const next = commands.slice(0, limit - some.length)
+      return Effect.map(this.#commit(some, next), () => {
+        changes.splice(0, some.length)
+        commands.splice(0, next.length)
+      })
+    }
+    const saveAll = Effect.whileLoop({
+      while: () => changes.length + commands.length > 0,
+      body: () => this.#limit.run(saveSome),
+      step: constVoid
+    })
+    return Effect.mapError(saveAll, (error) => this.explain(error))
+  }
+
+  /** Makes the last commit of the run, after all its changes or together with them. */
+  finish<A, E>(last: (changes: Command) => Effect.Effect<A, E, Store>) {
+    return Effect.flatMap(this.fitsAnyCommit ? Effect.void : this.save(), () => last(this.write(this.unsaved)))
+  }
+}

@@ -1,0 +1,73 @@
+/** Something that a branch has asked its run for, and has not got yet. */
+import type * as Effect from "effect/Effect"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { AnyFiber } from "../../interop/fibers.ts"
+import type { Store } from "../../store/Store.ts"
+import type { Transaction } from "../../transaction/Tx.ts"
+import type { Entry } from "../stored/entries.ts"
+import type { Branch, Compensation, Interruption, OuterStep } from "./Branch.ts"
+import type { Probe } from "./DataWaits.ts"
+
+/** A part of a run's commit. */
+export type Command = Effect.Effect<void, StoreError, Store | Transaction>
+
+/** What the run must start so that an outcome comes. */
+export type Work =
+  | {
+      readonly _tag: "plain" | "transactional"
+      readonly start: (wait: Wait) => AnyFiber
+      /** Whether its result says nothing, so that the function can go on without the step. */
+      readonly isVoid: boolean
+    }
+  | { readonly _tag: "outside"; readonly start: Command }
+
+export interface Request {
+  /** The kind and the name of the entry that answers the wait. A sleep is answered by its time, too. */
+  readonly kind: "step" | "signal" | "owned" | "detached"
+  readonly name: string
+  readonly work?: Work | undefined
+}
+
+/**
+ * Only a step leaves the state `idle`.
+ *
+ * | state | the step | next |
+ * | --- | --- | --- |
+ * | `idle` | has not begun, or has ended | `running` |
+ * | `running` | runs its code | any |
+ * | `committing` | has asked the store to commit, so it must not be interrupted | `idle`; `running` after a conflict |
+ * | `waitsForData` | is a transaction that has called `Tx.retry` | `running`, `aborting` |
+ * | `aborting` | is interrupted, and runs its finalizers | `idle` |
+ * | `paused` | has called `Workflow.suspend`, or has a failure that waits for a resume | none in this run |
+ */
+export type StepState =
+  | { readonly _tag: "idle" | "running" | "committing" | "aborting" }
+  | { readonly _tag: "waitsForData"; readonly probe: Probe }
+  | { readonly _tag: "paused"; readonly failure?: { readonly error: unknown; readonly forget: ReadonlyArray<string> } }
+
+/**
+ * A step may follow a signal that came in time, but that the run could give only after the time limit. The step then gets
+ * the time that it would have had.
+ */
+export interface HeadStart {
+  readonly cameMillis: number
+  readonly givenMillis: number
+}
+
+export interface Wait extends Request, OuterStep {
+  readonly id: string
+  readonly branch: Branch
+  readonly compensations: ReadonlyArray<Compensation>
+  readonly headStart: HeadStart | undefined
+  state: StepState
+  /** The names of the children that the step leaves to its branch. */
+  readonly children: Set<string>
+  /** The fiber of the step's code. */
+  fiber: AnyFiber | undefined
+  /** Set once the branch is interrupted. It stays blocked until the run drops the wait. */
+  interruption: Interruption | undefined
+  resume: (self: Effect.Effect<Entry>) => void
+}
+
+/** Whether its branch will not go on, so that the wait must start nothing new. */
+export const isCancelled = (wait: Wait): boolean => wait.interruption !== undefined || wait.branch.isDoomed

@@ -1,0 +1,385 @@
+/**
+ * One run of an execution, in the process that has its job: a replay of its journal, and then new work.
+ *
+ * A branch that asks for a step, a signal, a sleep or a child only joins the list of waits, and blocks. `drive.ts` starts
+ * work and ends the waits, one at a time. So no branch sees a suspension until the whole run is closed.
+ */
+import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
+import type { SchedulerDispatcher } from "effect/Scheduler"
+import * as Activity from "effect/workflow/Activity"
+import * as Workflow from "effect/workflow/Workflow"
+import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
+import type { AnyExit } from "../../interop/compensations.ts"
+import { type AnyFiber, isInterruptible } from "../../interop/fibers.ts"
+import type * as DJobs from "../../jobs/DJobs.ts"
+import { Store } from "../../store/Store.ts"
+import { type Entry, isFailure, isTimer, labelOf, type Path, prefixes, type Ref } from "../stored/entries.ts"
+import type { Journal } from "../stored/Journal.ts"
+import { decodeExit, type Schemas } from "../stored/outcomes.ts"
+import { describe } from "../stored/timeline.ts"
+import { type Branch, onRun } from "./Branch.ts"
+import { Branches } from "./Branches.ts"
+import { Debts } from "./Debts.ts"
+import { History, idOf, labelIn } from "./History.ts"
+import { OwnedWork } from "./OwnedWork.ts"
+import type { RunState, Shared, State } from "./RunState.ts"
+import { RunStorage } from "./RunStorage.ts"
+import { type HeadStart, isCancelled, type Request, type Wait } from "./Wait.ts"
+
+export const CurrentRun = Context.Reference<WorkflowRun | undefined>("@weft/domain/WeftWorkflow/CurrentRun", {
+  defaultValue: () => undefined
+})
+
+/** The step in whose code a fiber is. */
+export const CurrentStep = Context.Reference<Wait | undefined>("@weft/domain/WeftWorkflow/CurrentStep", {
+  defaultValue: () => undefined
+})
+
+/** Most warnings that a process remembers. Names may contain data, so there may be any number of them. */
+const maxReported = 1_000
+
+/** Interrupts the calling fiber, even in a finalizer. No handler of errors can catch that. */
+const suspendFiber: Effect.Effect<never> = Effect.withFiber((fiber) =>
+  Workflow.suspend(Context.getUnsafe(fiber.context, WorkflowInstance))
+)
+
+export class WorkflowRun implements RunState {
+  readonly shared: Shared
+  readonly ref: Ref
+  readonly job: DJobs.Run<unknown, Store, number>
+  readonly instance: WorkflowInstance["Service"]
+  readonly journal: Journal
+  readonly history: History
+  readonly storage: RunStorage = new RunStorage(this)
+  readonly debts: Debts = new Debts(this)
+  readonly owned: OwnedWork = new OwnedWork(this)
+  readonly branches: Branches = new Branches({
+    changed: () => this.changed(),
+    compensationsAround: (branch) => this.debts.around(branch),
+    joins: (branch, others) => this.#checkJoin(branch, others),
+    orphaned: (children) => this.owned.orphan(children)
+  })
+  state: State
+  /** By their ids, the oldest first. */
+  readonly waits = new Map<string, Wait>()
+  /** The steps that were waiting for signals when the last run suspended. They ask again only after their new start. */
+  readonly resumed = new Map<string, HeadStart>()
+  /** The labels of the new steps that the run has passed on the way to its compensations. */
+  readonly skipped: Array<string> = []
+  readonly decidedRaces = new Set<string>()
+  /** The store's time at the run's start, and at its latest move. */
+  readonly startMillis: number
+  nowMillis: number
+  #lastTurn: { readonly millis: number; readonly headStart?: HeadStart | undefined }
+  readonly #names = new Set<string>()
+  /** How often branches have asked for each label. */
+  readonly #requests = new Map<string, number>()
+  #alarm: { readonly millis: number; readonly fiber: AnyFiber } | undefined
+  #sleeper: { readonly latch: Latch.Latch; readonly dispatcher: SchedulerDispatcher } | undefined
+
+  constructor(shared: Shared, workflow: Workflow.Any, job: WorkflowRun["job"], journal: Journal, nowMillis: number) {
+    this.shared = shared
+    this.ref = [workflow._tag, job.id]
+    this.job = job
+    this.instance = WorkflowInstance.initial(workflow, job.id)
+    this.journal = journal
+    this.history = new History(journal.turns)
+    this.state = { _tag: journal.has("undo") ? "collecting" : journal.has("interrupt") ? "stopping" : "running" }
+    this.startMillis = this.nowMillis = nowMillis
+    this.#lastTurn = { millis: nowMillis }
+    for (const [name, { at, value }] of journal.all("begun"))
+      if (value === "waiting") this.resumed.set(name, { cameMillis: at, givenMillis: nowMillis })
+  }
+
+  get label(): string {
+    return `Execution ${this.ref[1]} of workflow ${JSON.stringify(this.ref[0])}`
+  }
+
+  /** Whether anything can happen beside one wait. */
+  get hasRivals(): boolean {
+    return this.waits.size > 1 || this.branches.absent().length > 0
+  }
+
+  get lastTurnMillis(): number {
+    return this.#lastTurn.millis
+  }
+
+  /** Wakes the run, after the present fiber has gone as far as it can. */
+  changed(): void {
+    const sleeper = this.#sleeper
+    this.#sleeper = undefined
+    sleeper?.dispatcher.scheduleTask(() => sleeper.latch.openUnsafe(), 0)
+  }
+
+  /** Returns an effect that waits for the first change after this call. */
+  nextChange({ currentDispatcher: dispatcher }: AnyFiber): Effect.Effect<void> {
+    this.#sleeper = { latch: Latch.makeUnsafe(), dispatcher }
+    return this.#sleeper.latch.await
+  }
+
+  /** Wakes the run at a time of the store, or before. An earlier alarm stays, so that short steps need no timer each. */
+  wakeBy({ context }: AnyFiber, millis: number): void {
+    if (millis >= (this.#alarm?.millis ?? Infinity)) return
+    this.#alarm?.fiber.interruptUnsafe()
+    const ring = Effect.map(Effect.sleep(Math.max(1, millis - this.nowMillis)), () => {
+      this.#alarm = undefined
+      this.changed()
+    })
+    this.#alarm = { millis, fiber: Effect.runForkWith(context)(ring) }
+  }
+
+  /** Ends the run, so that its job fails with this cause. Nothing that the workflow does from then on is its outcome. */
+  abandon(cause: Cause.Cause<unknown>): Effect.Effect<never> {
+    return Effect.suspend(() => {
+      this.#break(cause)
+      return suspendFiber
+    })
+  }
+
+  #break(cause: Cause.Cause<unknown>): void {
+    if (this.state._tag !== "closed") this.state = { _tag: "closed", broken: cause }
+    this.changed()
+  }
+
+  /**
+   * The steps of a fork are debts only if the fork began inside `withCompensation`. If only its join is inside, a failure
+   * during the join would leave them done. They may have begun by now, so the execution stalls instead of failing.
+   */
+  #checkJoin(branch: Branch, others: ReadonlyArray<Branch>): void {
+    const innermost = branch.step === undefined ? this.debts.around(branch).at(-1) : undefined
+    if (innermost === undefined || others.every((other) => other.outerCompensations.includes(innermost))) return
+    const text = `${this.label} has stalled, because withCompensation waits for a fiber that was forked outside of it. The steps of that fiber could not be undone. Nothing is lost. Put withCompensation directly around the step, inside the fork, and deploy that`
+    this.#break(Cause.fail(new Error(text)))
+  }
+
+  /** Runs a part of the engine for a branch. The engine's interface has no errors, so an error ends the run. */
+  guard<A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, never, Exclude<R, Store>> {
+    const guarded = Effect.catch(Effect.provideService(self, Store, this.shared.store), (error) =>
+      this.abandon(Cause.fail(this.storage.explain(error)))
+    )
+    return Effect.suspend(() => (this.state._tag === "closed" ? suspendFiber : guarded))
+  }
+
+  /** Logs a warning once for each workflow and process. */
+  warnOnce(text: string): Effect.Effect<void> {
+    const { reported } = this.shared
+    const key = `${this.ref[0]} ${text}`
+    if (reported.has(key)) return Effect.void
+    if (reported.size >= maxReported) reported.clear()
+    reported.add(key)
+    return Effect.logWarning(`${this.label} ${text}`)
+  }
+
+  /** Returns whether the run has used this label before, and notes that it has now. */
+  isRepeated(label: string): boolean {
+    return this.#names.size === this.#names.add(label).size
+  }
+
+  branchOf(fiber: AnyFiber): Branch {
+    return this.branches.of(fiber, fiber.getRef(CurrentStep))
+  }
+
+  /** Blocks until the run gives the wait its entry. If the branch is interrupted, blocks until the run drops the wait. */
+  ask(request: Request, path?: Path): Effect.Effect<Entry> {
+    return Effect.withFiber((fiber) => {
+      const branch = this.branchOf(fiber)
+      // Only a replay asks for the stored winner of a race. As a debt, it would differ from those of the first run.
+      const owesNothing = isTimer(request.name) || request.name.startsWith(prefixes.race)
+      const compensations = owesNothing ? [] : this.debts.around(branch)
+      const refusal = this.#refusal(labelOf(request.kind, request.name), branch, compensations.length > 0)
+      if (refusal !== undefined) return Effect.die(new Error(`${this.label} ${refusal}`))
+      return Effect.callback<Entry>((resume) => {
+        if (this.state._tag === "closed") return resume(suspendFiber)
+        const wait = this.#add(request, { branch, compensations, resume }, path)
+        return Effect.callback<void>((dropped) => {
+          if (!this.waits.has(wait.id) || this.state._tag === "closed") return dropped(Effect.void)
+          wait.interruption = this.branches.reason
+          wait.resume = () => dropped(Effect.void)
+          this.changed()
+        }, onRun)
+      }, onRun)
+    })
+  }
+
+  /** Counts a request, and says why it can't work, if so. */
+  #refusal(label: string, { path, step }: Branch, hasCompensation: boolean): string | undefined {
+    if (step !== undefined && hasCompensation)
+      return `has a compensation inside ${describe(step.label)}. No replay would find it, so its work was not started. Move withCompensation out of that step`
+    if (step !== undefined && path.some((part) => labelIn(part) === label))
+      return `has ${describe(label)} inside itself, so each would wait for the other. Give the inner one another name`
+    const count = (this.#requests.get(label) ?? 0) + 1
+    this.#requests.set(label, count)
+    if (count <= this.shared.maxJournalEntries) return undefined
+    return `has asked for ${describe(label)} more than ${this.shared.maxJournalEntries} times (maxJournalEntries), and always gets its first outcome. In a loop, add the index to the name. To retry a step, use Activity.retry`
+  }
+
+  #add(
+    { kind, name, work }: Request,
+    { branch, compensations, resume }: Pick<Wait, "branch" | "compensations" | "resume">,
+    given: Path | undefined
+  ): Wait {
+    const label = labelOf(kind, name)
+    const path = given ?? this.history.newPath(branch.path, label)
+    const wait: Wait = {
+      kind,
+      name,
+      work,
+      branch,
+      compensations,
+      resume,
+      label,
+      path,
+      id: idOf(path),
+      headStart: this.#lastTurn.headStart,
+      state: { _tag: "idle" },
+      children: new Set(),
+      fiber: undefined,
+      innerWaits: 0,
+      interruption: undefined
+    }
+    this.waits.set(wait.id, wait)
+    const isNew = !this.history.noteAsked(wait.id)
+    if (isNew && this.branches.hasReturned && branch.step === undefined) this.journal.addTurn(["asked", path], "later")
+    this.debts.asked(wait)
+    if (branch.step !== undefined) branch.step.innerWaits++
+    // A finalizer is uninterruptible, and handles no failure.
+    for (const { failures, fiber } of isTimer(name) ? [] : branch.lineage) {
+      if (!isInterruptible(fiber)) break
+      failures.goOn()
+    }
+    this.changed()
+    return wait
+  }
+
+  /** Like `ask`, and decodes the outcome. The first run decodes, too, so that it sees what each replay will. */
+  outcome(request: Request, schemas: Schemas, path?: Path): Effect.Effect<Exit.Exit<any, any>> {
+    return Effect.gen(() => this.#outcome(request, schemas, path))
+  }
+
+  *#outcome(request: Request, schemas: Schemas, path: Path | undefined) {
+    const { kind, name, work } = request
+    const label = labelOf(kind, name)
+    const entry = yield* this.ask(request, path)
+    const exit = yield* this.decode(label, schemas, entry)
+    const fiber = yield* Effect.fiber
+    const { failures } = this.branchOf(fiber)
+    if (isTimer(name)) {
+      if (name.includes(prefixes.retry)) failures.addToLast(label)
+    } else if (Exit.isFailure(exit)) {
+      // Nobody would send a signal from outside again.
+      const labels = work === undefined && entry.causes === undefined ? [] : [label, ...(entry.causes ?? [])]
+      failures.add({ attempt: fiber.getRef(Activity.CurrentAttempt), labels, error: Cause.squash(exit.cause) })
+    }
+    return exit
+  }
+
+  /** Effect would turn an entry that new code can't read into a defect, and compensate. */
+  decode(label: string, schemas: Schemas, { value }: Entry): Effect.Effect<Exit.Exit<any, any>> {
+    return Effect.catch(decodeExit(schemas, value), (error) =>
+      this.abandon(Cause.fail(this.unreadable(describe(label), error)))
+    )
+  }
+
+  unreadable(what: string, { message }: { readonly message: string }): Error {
+    return new Error(
+      `${this.label} has stalled, because this code can't read the stored outcome of ${what}. Nothing is lost. Deploy code whose Schema reads it. ${message}`
+    )
+  }
+
+  /** Marks the stored turn of a path as taken, or adds a new one to the history. */
+  noteTurn(how: "given" | "late" | "dropped", path: Path, urgency: "beforeWork" | "later" | "never"): void {
+    if (this.history.take(path, urgency !== "never"))
+      this.journal.addTurn([how, path], urgency === "never" ? "later" : urgency)
+  }
+
+  #remove(wait: Wait, headStart: HeadStart | undefined): void {
+    this.waits.delete(wait.id)
+    if (wait.branch.step !== undefined) wait.branch.step.innerWaits--
+    this.#lastTurn = { millis: this.nowMillis, headStart }
+    this.branches.reason = wait.interruption ?? "lost"
+    this.branches.hasReturned = false
+  }
+
+  /** Gives a wait its entry. Without `isLogged`, each replay gives it as soon as it is asked for. */
+  give(wait: Wait, entry: Entry, isLogged: boolean): void {
+    const { branch, compensations, kind, label, name, path } = wait
+    const isNewSignal = kind === "signal" && !isTimer(name) && this.history.turnOf(wait.id) === undefined
+    const headStart = isNewSignal ? { cameMillis: entry.at, givenMillis: this.nowMillis } : wait.headStart
+    const isLate = isCancelled(wait)
+    // A lone step can't come in another order. A lone signal can: after an interrupt. A child may start twice.
+    const urgency = isLate || this.hasRivals ? "beforeWork" : kind === "signal" || kind === "owned" ? "later" : "never"
+    this.noteTurn(isLate ? "late" : "given", path, isLogged ? urgency : "never")
+    this.history.noteGiven(label)
+    this.#remove(wait, isTimer(name) ? undefined : headStart)
+    if (compensations.length > 0 && !isFailure(entry)) {
+      for (const { labels } of compensations) labels.add(label)
+      for (const { failures } of branch.lineage) failures.keepWayHere()
+    }
+    for (const child of entry.children ?? []) this.owned.hold(branch, child)
+    wait.resume(Effect.succeed(entry))
+  }
+
+  /** Lets the function pass a step without a result, which does not run. */
+  skip(wait: Wait): void {
+    this.skipped.push(wait.label)
+    this.#remove(wait, undefined)
+    for (const compensation of wait.compensations) compensation.hasSkipped = true
+    wait.resume(Effect.succeed({ at: this.nowMillis, value: { value: null } }))
+  }
+
+  /**
+   * Notes that a step will not run again. One that has lost a race inside its `withCompensation` may have taken effect, so
+   * it stays a debt.
+   */
+  giveUp({ compensations, interruption, name }: Wait): void {
+    const begun = this.journal.get("begun", name)
+    if (begun === undefined || compensations.length === 0 || interruption !== "lost")
+      this.journal.remove("begun", name, "later")
+    else this.journal.put("begun", name, { ...begun, value: "lost" }, "later")
+  }
+
+  /** Ends a cancelled wait whose work has settled, and lets its branch unwind. */
+  drop(wait: Wait, isLogged: boolean): void {
+    const isNew = this.history.turnOf(wait.id) === undefined
+    this.noteTurn("dropped", wait.path, isLogged ? "beforeWork" : "never")
+    this.#remove(wait, this.#lastTurn.headStart)
+    if (isNew && wait.kind === "step") this.giveUp(wait)
+    if (isNew && wait.work?._tag === "outside") this.owned.release(wait.name, wait.interruption)
+    for (const child of this.journal.get(wait.kind, wait.name)?.children ?? [])
+      if (isNew) this.owned.release(child, wait.interruption)
+    if (wait.interruption === undefined) this.branches.interrupt(wait.branch)
+    else wait.resume(Effect.interrupt)
+  }
+
+  /** Starts the function or a finalizer. */
+  fork<R>(self: Effect.Effect<unknown, unknown, R>, context: Context.Context<R>): Branch {
+    // Effect interrupts the forks of a fiber before it reports the fiber's end.
+    const noteEnd = (exit: AnyExit) =>
+      Effect.sync(() => void (this.branches.reason = Exit.isFailure(exit) ? "failed" : "lost"))
+    return this.branches.fork<R>(Effect.scoped(Effect.onExit(self, noteEnd)), context)
+  }
+
+  /** Interrupts all branches, and waits for their ends. Steps end first, because they may use the function's resources. */
+  readonly close: Effect.Effect<void> = Effect.gen(() => this.#close());
+
+  *#close() {
+    if (this.state._tag !== "closed") this.state = { _tag: "closed" }
+    this.#alarm?.fiber.interruptUnsafe()
+    this.#alarm = undefined
+    const waits = [...this.waits.values()]
+    this.waits.clear()
+    for (const areSteps of [true, false]) {
+      const isMeant = ({ step }: Branch) => (step !== undefined) === areSteps
+      const roots = this.branches.roots.filter(isMeant)
+      this.instance.suspended ||= roots.length > 0
+      for (const branch of [...roots, ...this.branches.deferred].filter(isMeant)) this.branches.interrupt(branch)
+      for (const wait of waits) if (isMeant(wait.branch)) wait.resume(suspendFiber)
+      yield* Fiber.awaitAll(roots.map(({ fiber }) => fiber))
+    }
+  }
+}

@@ -1,0 +1,168 @@
+/** Makes the moves of a run (`nextMove.ts`), and stores its journal before anything can depend on a change. */
+import * as Effect from "effect/Effect"
+import type * as Scope from "effect/Scope"
+import type { AnyFiber } from "../../interop/fibers.ts"
+import type { Store } from "../../store/Store.ts"
+import { isTimer, labelOf } from "../stored/entries.ts"
+import { now, WorkflowFailed } from "../stored/Executions.ts"
+import { describe, listOf } from "../stored/timeline.ts"
+import { type Move, nextMove, stepsToSettle, stopPath } from "./nextMove.ts"
+import { isCancelled, type Wait } from "./Wait.ts"
+import type { WorkflowRun } from "./WorkflowRun.ts"
+
+type Action = Effect.Effect<unknown, unknown, Store | Scope.Scope>
+
+/** A run that only waits for steps listens for an interrupt after so many milliseconds. Shorter steps end before. */
+const listenAfterMillis = 1_000
+
+/** The error of a run whose code lacks compensations. Its job is retried, so a rollback mends it. */
+export const lacksCompensations = (run: WorkflowRun, instead: string, cause?: unknown): Error =>
+  new Error(
+    `${run.label} has stalled, because it must undo ${listOf(run.debts.missing)}, and this code does not come to that compensation. ${instead}. Nothing is lost. Roll back, or deploy code that takes the old path for this execution. If no code has all its compensations, undo it by hand, and interrupt it by force`,
+    cause === undefined ? undefined : { cause }
+  )
+
+/** Handlers and compensations have no limit, so that `interrupt` can still end the execution. */
+const checkRoom = ({ journal, label, shared, state }: WorkflowRun, added: number): Action | undefined => {
+  const hasTooMany = journal.size + added > shared.maxJournalEntries
+  if (state._tag !== "running" || (!hasTooMany && journal.bytes <= shared.maxJournalBytes)) return undefined
+  const [what, limit] = hasTooMany
+    ? (["too many steps, sleeps, signals and children", "maxJournalEntries"] as const)
+    : ([`a journal of ${journal.bytes} bytes`, "maxJournalBytes"] as const)
+  const message = `${label} has ${what} (${limit} is ${shared[limit]}). It has stopped, and keeps what it has done. Raise ${limit} and resume it, or interrupt it. Let a long loop go on in a new execution, and keep large results in a collection`
+  return Effect.fail(new WorkflowFailed({ message }))
+}
+
+/** Beside other waits, even a new clock is urgent: a crash during a long step would start it again. */
+const mustSave = ({ hasRivals, journal, owned }: WorkflowRun): boolean =>
+  journal.hasUnsaved(hasRivals ? "later" : "beforeWork") || owned.namesIn("released").length > 0
+
+/** Stores what must precede the work, or else starts it. After that commit the run decides again. */
+const start = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Action | undefined => {
+  const { debts, journal, storage } = run
+  for (const wait of waits) {
+    debts.open(wait)
+    // The extra commit is worth its cost only if a crash during the step could be followed by undoing.
+    const mustMark =
+      wait.work?._tag === "plain" && !isTimer(wait.name) && run.state._tag !== "finalizing" && debts.exist
+    if (mustMark && journal.get("begun", wait.name)?.value !== "running")
+      journal.put("begun", wait.name, { at: run.nowMillis, value: "running" }, "beforeWork")
+  }
+  const commands = waits.flatMap(({ work }) => (work?._tag === "outside" ? [work.start] : []))
+  const canCarry = waits[0]!.work?._tag !== "transactional" || storage.fitsAnyCommit
+  if (commands.length > 0 || mustSave(run) || !canCarry) return storage.save(commands)
+  for (const wait of waits) {
+    if (wait.work === undefined || wait.work._tag === "outside") continue
+    wait.state = { _tag: "running" }
+    wait.fiber = wait.work.start(wait)
+  }
+  return undefined
+}
+
+/** Keeps the entry by which `weft problems` finds work that does not end. */
+const noteUnsettled = (run: WorkflowRun): void => {
+  const { journal, owned, state } = run
+  const [wait] = state._tag === "stopping" ? stepsToSettle(run) : [...run.waits.values()].filter(isCancelled)
+  const [name] = owned.namesIn("released", "stopping")
+  const label = wait?.label ?? (name && labelOf("signal", name))
+  if (label === undefined) journal.remove("unsettled", "", "later")
+  else if (journal.get("unsettled")?.value !== label)
+    journal.put("unsettled", "", { at: run.nowMillis + run.shared.settleMillis, value: label }, "later")
+}
+
+/** Waits for a change or for a time. A wait that lasts also stores everything, and listens to the inbox. */
+const wait = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action => {
+  const { journal, nowMillis, storage } = run
+  if (mustSave(run)) return storage.save()
+  const listenMillis = run.lastTurnMillis + listenAfterMillis
+  const lasts = nowMillis >= listenMillis
+  if (lasts) noteUnsettled(run)
+  if (lasts && journal.hasUnsaved("later")) return storage.save()
+  const expectsSignal =
+    run.waits.size === 0
+      ? run.owned.namesIn("stopping").length > 0
+      : [...run.waits.values()].some(({ kind, name }) => kind === "signal" && !isTimer(name))
+  if ((lasts || expectsSignal) && storage.inbox !== "watched") {
+    storage.inbox = "watched"
+    return Effect.forkScoped(storage.watchInbox)
+  }
+  if (storage.inbox === "read") storage.inbox = "unknown"
+  run.wakeBy(fiber, Math.min(untilMillis, lasts ? Infinity : listenMillis))
+  return run.nextChange(fiber)
+}
+
+const interruptFunction = (run: WorkflowRun): void => {
+  run.noteTurn("given", stopPath, "beforeWork")
+  if (run.state._tag === "finalizing") return
+  if (run.state._tag !== "collecting") run.state = { _tag: "unwinding" }
+  run.branches.reason = "failed"
+  for (const { fiber, step } of run.branches.roots) if (step === undefined) fiber.interruptUnsafe()
+}
+
+const make = (run: WorkflowRun, fiber: AnyFiber, move: Move): Action | void => {
+  switch (move._tag) {
+    case "give":
+      return run.give(move.wait, move.entry, move.isLogged)
+    case "drop":
+      return run.drop(move.wait, move.isLogged)
+    case "skip":
+      return run.skip(move.wait)
+    case "abort":
+      move.wait.state = { _tag: "aborting" }
+      run.giveUp(move.wait)
+      run.branches.reason = "lost"
+      return move.wait.fiber!.interruptUnsafe()
+    case "release":
+      return run.owned.release(move.wait.name)
+    case "releaseAll":
+      return run.owned.releaseAll()
+    case "revive":
+      return run.history.discard(move.wait.id)
+    case "passHistory":
+      return run.history.passUntil(move.until)
+    case "interruptBranch":
+      return run.branches.interrupt(move.branch)
+    case "interruptFunction":
+      return interruptFunction(run)
+    case "readInbox":
+      return checkRoom(run, 0) ?? run.storage.readInbox
+    case "start":
+      return checkRoom(run, move.waits.length) ?? start(run, move.waits)
+    case "wait":
+      return wait(run, fiber, move.untilMillis)
+    case "stall": {
+      const [first] = run.waits.values()
+      const error = lacksCompensations(run, `It stops at ${first ? describe(first.label) : "a wait of its own"}`)
+      return Effect.andThen(run.storage.save(), Effect.fail(error))
+    }
+    case "suspend":
+      // Whether an outcome of released work will come is known only after this commit.
+      if (run.owned.namesIn("released").length > 0) return run.storage.save()
+      return checkRoom(run, 0) ?? suspend(run)
+  }
+}
+
+const suspend = (run: WorkflowRun): void => {
+  noteUnsettled(run)
+  run.state = { _tag: "closed" }
+}
+
+/** Makes moves until `isDone`, and returns `true`. Returns `false` if the run can only wait, and has closed. */
+export const drive = Effect.fnUntraced(function* (run: WorkflowRun, isDone: () => boolean) {
+  const fiber = yield* Effect.fiber
+  while (true) {
+    run.nowMillis = Math.max(run.nowMillis, yield* now)
+    const { instance, journal, state, storage } = run
+    if (state._tag === "closed") return state.broken === undefined ? false : yield* Effect.failCause(state.broken)
+    if (journal.hasUnsaved("now")) yield* storage.save()
+    else if (!run.branches.isQuiet) yield* run.nextChange(fiber)
+    else if (storage.inbox === "hasNews") yield* storage.readInbox
+    // The workflow's own code has called `Workflow.suspend`.
+    else if (instance.suspended && state._tag !== "stopping" && state._tag !== "collecting") suspend(run)
+    else if (isDone()) return true
+    else {
+      const action = make(run, fiber, nextMove(run))
+      if (action !== undefined) yield* action
+    }
+  }
+})

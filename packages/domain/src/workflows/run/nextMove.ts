@@ -1,0 +1,366 @@
+/**
+ * Decides what a run does when all its branches are blocked. It only reads the run; `drive.ts` makes the move.
+ *
+ * The first rule that applies counts: repeat the history, settle what is cancelled, give what has come, stop if the
+ * execution is interrupted, start work, and else wait or suspend.
+ */
+import * as Latch from "effect/Latch"
+import { isInterruptible } from "../../interop/fibers.ts"
+import { type Entry, isFailure, isTimer, labelOf, type Path } from "../stored/entries.ts"
+import type { Branch, OuterStep } from "./Branch.ts"
+import { idOf, type StoredTurn } from "./History.ts"
+import { type HeadStart, isCancelled, type Wait } from "./Wait.ts"
+import type { WorkflowRun } from "./WorkflowRun.ts"
+
+export type Move =
+  | { readonly _tag: "give"; readonly wait: Wait; readonly entry: Entry; readonly isLogged: boolean }
+  | { readonly _tag: "drop"; readonly wait: Wait; readonly isLogged: boolean }
+  | { readonly _tag: "skip" | "abort" | "release" | "revive"; readonly wait: Wait }
+  | { readonly _tag: "interruptBranch"; readonly branch: Branch }
+  | { readonly _tag: "passHistory"; readonly until: number }
+  | { readonly _tag: "start"; readonly waits: ReadonlyArray<Wait> }
+  | { readonly _tag: "wait"; readonly untilMillis: number }
+  | { readonly _tag: "readInbox" | "releaseAll" | "interruptFunction" | "stall" | "suspend" }
+
+/** The turn in which the function gets the interrupt of its execution. */
+export const stopPath: Path = [`${labelOf("interrupt", "")}#1`]
+const stopId = idOf(stopPath)
+
+/** How long a run waits for an absent branch that may ask for something earlier, in milliseconds. */
+const patienceMillis = 1_000
+
+/** A sleep that ends within so many milliseconds stays in its run. A suspension would cost four commits and a replay. */
+const maxSleepInRunMillis = 1_000
+
+/**
+ * A parent with more children than this stays for the next one, the longer the more it has. If each child caused a replay,
+ * the cost would grow with the square of their number.
+ */
+const linger = { minChildren: 16, millisEach: 25, maxMillis: 60_000 }
+
+/** Most new steps that one run passes on the way to its compensations. A loop could ask for ever more. */
+const maxSkips = 100
+
+const waitUntil = (run: WorkflowRun, untilMillis: number): Move | undefined =>
+  run.nowMillis < untilMillis ? { _tag: "wait", untilMillis } : undefined
+
+/** Returns when the sleep of a wait ends, if it is one. */
+export const dueOf = ({ journal }: WorkflowRun, { kind, name }: Wait): number | undefined =>
+  kind === "signal" ? journal.get("clock", name)?.value : undefined
+
+/** Returns the entry of a wait. The start of a child that was stopped since does not answer a new start. */
+const entryOf = (run: WorkflowRun, wait: Wait): Entry | undefined => {
+  const isStopped = wait.kind === "owned" && (run.owned.stateOf(wait.name) ?? "running") !== "running"
+  const startsAnew = isStopped && run.history.turnOf(wait.id) === undefined && allowsWork(run, wait)
+  return startsAnew ? undefined : run.journal.get(wait.kind, wait.name)
+}
+
+/** Returns the entry that answers a wait, or the end of its sleep if that is due by `millis`. */
+const answerTo = (run: WorkflowRun, wait: Wait, millis = run.storage.knownMillis): Entry | undefined => {
+  if (wait.state._tag !== "idle") return undefined
+  const due = dueOf(run, wait)
+  const rung = due !== undefined && due <= millis ? { at: due, value: { value: null } } : undefined
+  return entryOf(run, wait) ?? rung
+}
+
+const hasAbsent = (run: WorkflowRun, step?: OuterStep): boolean => run.branches.absent(step).some((it) => it.isAwaited)
+
+/** Whether a step does something now. One that only waits for data, or for signals that came after `before`, does not. */
+const isInFlight = (run: WorkflowRun, wait: Wait, before = Infinity): boolean => {
+  const { _tag } = wait.state
+  if (_tag !== "running" && _tag !== "aborting") return _tag === "committing"
+  if (wait.innerWaits === 0 || hasAbsent(run, wait)) return true
+  const isAnswered = (inner: Wait) =>
+    (answerTo(run, inner)?.at ?? Infinity) < (inner.kind === "signal" ? before : Infinity)
+  const isBusy = (inner: Wait) => isInFlight(run, inner, before) || canStart(run, inner) || isAnswered(inner)
+  return [...run.waits.values()].some((inner) => inner.branch.step === wait && isBusy(inner))
+}
+
+/** Whether the state of the run allows new work for a wait. A step that runs may finish with all its parts. */
+export const allowsWork = ({ state: { _tag } }: WorkflowRun, wait: Wait): boolean =>
+  _tag !== "closed" &&
+  !isCancelled(wait) &&
+  (wait.branch.step !== undefined || (_tag !== "stopping" && _tag !== "collecting"))
+
+/** Whether a crash has cut off a plain step that must end before anything is undone. */
+const mustSettle = ({ journal }: WorkflowRun, { interruption, kind, name }: Wait): boolean =>
+  kind === "step" &&
+  journal.get("begun", name)?.value === "running" &&
+  interruption !== "lost" &&
+  !journal.has("interrupt", "unsafe")
+
+/** Whether an earlier start of a child or an item is in the way. A child that runs can still be detached. */
+const isTaken = ({ owned }: WorkflowRun, { kind, name }: Wait): boolean => {
+  const state = owned.stateOf(name) ?? "stopped"
+  return state === "running" ? kind !== "detached" : state !== "stopped"
+}
+
+const isUnstarted = (run: WorkflowRun, wait: Wait): boolean =>
+  wait.work !== undefined &&
+  wait.state._tag === "idle" &&
+  entryOf(run, wait) === undefined &&
+  run.history.turnOf(wait.id)?.how !== "dropped" &&
+  !isTaken(run, wait)
+
+const canStart = (run: WorkflowRun, wait: Wait): boolean =>
+  isUnstarted(run, wait) && (allowsWork(run, wait) || mustSettle(run, wait))
+
+/** Waits with one name share their work. */
+const start = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undefined => {
+  const wanted = waits.filter((wait) => canStart(run, wait))
+  if (wanted.length === 0) return undefined
+  const names = new Set([...run.waits.values()].flatMap(({ name, state }) => (state._tag === "idle" ? [] : name)))
+  const firsts = wanted.filter(({ name }) => names.size < names.add(name).size)
+  return firsts.length === 0 ? undefined : { _tag: "start", waits: firsts }
+}
+
+/** A branch that is doomed still gets a success, for its compensation. */
+const endOf = (wait: Wait, entry: Entry, isLogged: boolean): Move =>
+  wait.interruption !== undefined || (isFailure(entry) && isCancelled(wait))
+    ? { _tag: "drop", wait, isLogged }
+    : { _tag: "give", wait, entry, isLogged }
+
+/** A deferred interruption ends with the last wait below its branch, unless a success is on its way to a compensation. */
+const endDeferral = (run: WorkflowRun): Move | undefined => {
+  if (run.branches.deferred.size === 0) return undefined
+  const hasSuccess = (branch: Branch) => run.debts.around(branch).some(({ labels }) => labels.size > 0)
+  const waiting = Array.from(run.waits.values(), ({ branch }) => branch).filter(
+    (it) => it.deferred ?? it.outerCompensations[0]
+  )
+  const busy = new Set([...waiting, ...run.branches.absent().filter(hasSuccess)].flatMap(({ lineage }) => lineage))
+  const branch = [...run.branches.deferred].find((each) => !busy.has(each) || !run.debts.isInside(each))
+  return branch && { _tag: "interruptBranch", branch }
+}
+
+/** The waits that have no stored turn. */
+const freshWaits = ({ history, waits }: WorkflowRun): ReadonlyArray<Wait> =>
+  [...waits.values()].filter(({ id }) => history.turnOf(id) === undefined)
+
+/** Returns the move that repeats a stored turn, if its wait is ready for it. */
+const repeat = (run: WorkflowRun, turn: StoredTurn): Move | undefined => {
+  if (turn.id === stopId) {
+    // Lone steps have no turns, so the function may not have come as far as it was at the interrupt.
+    const fresh = freshWaits(run).filter((wait) => entryOf(run, wait)?.unwinds !== true)
+    return giveStep(run, fresh, false) ?? skipNewStep(run, fresh) ?? { _tag: "interruptFunction" }
+  }
+  const wait = run.waits.get(turn.id)
+  if (wait === undefined || turn.how === "asked") return undefined
+  if (turn.how === "dropped") return isCancelled(wait) ? { _tag: "drop", wait, isLogged: true } : undefined
+  const entry = answerTo(run, wait, Infinity)
+  if (entry === undefined) return { _tag: "revive", wait }
+  // A timer may have interrupted the branch while its step ran. The stored outcome must not overtake that timer.
+  const isEarly = turn.how === "late" && !isCancelled(wait) && run.branches.absent().length > 0
+  const latestMillis = run.lastTurnMillis + (entry.took ?? 0) + run.shared.settleMillis
+  return (isEarly ? waitUntil(run, latestMillis) : undefined) ?? endOf(wait, entry, true)
+}
+
+/** Waits for an absent branch. The run has much more patience if the history or a debt says that it will come back. */
+const waitForAbsent = (run: WorkflowRun): Move | undefined => {
+  const isExpected = (run.history.next?.how ?? "given") !== "given"
+  if (isExpected ? run.branches.absent().length === 0 : !hasAbsent(run)) return undefined
+  const isNeeded = isExpected || run.debts.missing.length > 0
+  return waitUntil(run, run.lastTurnMillis + (isNeeded ? run.shared.settleMillis : patienceMillis))
+}
+
+/** An execution that stops runs no step that a deploy has added. But its compensations may lie behind one. */
+const skipNewStep = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undefined => {
+  const isVoid = ({ work }: Wait) => work !== undefined && work._tag !== "outside" && work.isVoid
+  const wait = waits.find((it) => isVoid(it) && isUnstarted(run, it) && !canStart(run, it) && !isCancelled(it))
+  return wait && run.skipped.length < maxSkips && run.debts.missing.length > 0 ? { _tag: "skip", wait } : undefined
+}
+
+const earliest = <A>(all: Iterable<A>, rank: (each: A) => number | undefined): A | undefined => {
+  let [best, lowest]: [A | undefined, number] = [undefined, Infinity]
+  for (const each of all) {
+    const value = rank(each) ?? Infinity
+    if (value < lowest) [best, lowest] = [each, value]
+  }
+  return best
+}
+
+/** Gives the outcome of a step. It goes before a signal that the run has not given yet, because the step has taken effect. */
+const giveStep = (run: WorkflowRun, waits: ReadonlyArray<Wait>, isLogged: boolean): Move | undefined => {
+  const wait = earliest(waits, (each) => (each.kind === "signal" ? undefined : answerTo(run, each)?.at))
+  return wait && endOf(wait, answerTo(run, wait)!, isLogged)
+}
+
+/**
+ * No branch is ready for the next stored turn. Its branch may be absent, or behind a step that has no turn: a lone one, or
+ * one that a deploy has added. Later turns wait for these, and else the run passes the gap.
+ */
+const crossGap = (run: WorkflowRun, fresh: ReadonlyArray<Wait>): Move | undefined => {
+  const { history } = run
+  const stored = [...run.waits.keys(), stopId].flatMap((id) => history.turnOf(id) ?? [])
+  const later = earliest(stored, (turn) => repeat(run, turn) && turn.position)
+  if (later !== undefined && later.position < (history.next?.position ?? Infinity)) return repeat(run, later)
+  if (history.next === undefined) return undefined
+  // A step without a turn has ended after the absent branch came back, or else it would have a turn.
+  const ready =
+    (history.next.how === "asked" ? waitForAbsent(run) : undefined) ??
+    settle(run, fresh, later === undefined) ??
+    giveStep(run, fresh, later === undefined) ??
+    waitForAbsent(run)
+  if (ready !== undefined) return ready
+  if (later === undefined)
+    return run.branches.absent().length > 0 ? { _tag: "passHistory", until: Infinity } : undefined
+  const isBusy = fresh.some((wait) => isInFlight(run, wait))
+  // The turns after the gap may stop the same child again, and its end would cause the next replay.
+  const added = fresh.filter(({ name }) => run.owned.stateOf(name) !== "stopped")
+  return (
+    start(run, added) ??
+    skipNewStep(run, fresh) ??
+    (isBusy ? waitUntil(run, run.lastTurnMillis + run.shared.settleMillis) : undefined) ?? {
+      _tag: "passHistory",
+      until: later.position
+    }
+  )
+}
+
+/** Returns how a cancelled wait comes closer to its end, or `undefined` while its work must go on. */
+const settleOne = (run: WorkflowRun, wait: Wait, isLogged: boolean): Move | undefined => {
+  const { interruption, name, state, work } = wait
+  const drop: Move = { _tag: "drop", wait, isLogged }
+  if (state._tag === "committing" || state._tag === "aborting") return undefined
+  if (state._tag === "running" || state._tag === "waitsForData") {
+    const goesOn = work?._tag === "plain" && interruption !== "lost" && !isTimer(name) && isInFlight(run, wait)
+    return goesOn ? undefined : { _tag: "abort", wait }
+  }
+  const entry = run.journal.get(wait.kind, name)
+  if (entry !== undefined) return endOf(wait, entry, isLogged)
+  if (mustSettle(run, wait)) return undefined
+  // A child inside `withCompensation` may succeed before it stops.
+  const owned = work?._tag === "outside" && interruption === undefined ? run.owned.stateOf(name) : undefined
+  if (owned === "running") return run.owned.isNeeded(name) ? drop : { _tag: "release", wait }
+  return owned === "released" || owned === "stopping" ? undefined : drop
+}
+
+const settle = (run: WorkflowRun, waits: ReadonlyArray<Wait>, isLogged: boolean): Move | undefined => {
+  for (const wait of waits) {
+    const move = isCancelled(wait) ? settleOne(run, wait, isLogged) : undefined
+    if (move !== undefined) return move
+  }
+  return undefined
+}
+
+/**
+ * A crash may have cut off a step before the journal knew that it waits for a signal. So if a signal has come before a
+ * timer, and no other branch has taken it, the step may ask for it first.
+ */
+const leadAfterCrash = (run: WorkflowRun, step: Wait, timer: Wait, at: number): HeadStart | undefined => {
+  const { history, journal, startMillis } = run
+  if (at > startMillis || step.work?._tag !== "plain") return undefined
+  const hasBegun = step.state._tag !== "idle"
+  // A replay passes the waits inside finished steps and races, so only their turns tell of these.
+  const given = new Set(journal.turns.flatMap(([how, path]) => (how === "given" ? path.slice(-1) : [])))
+  const isUsed = (label: string) => history.wasGiven(label) || given.has(`${label}#1`)
+  const mayBeItsOwn = ([name, entry]: readonly [string, Entry]) =>
+    entry.at < at && (hasBegun || !isUsed(labelOf("signal", name)))
+  if (![...journal.all("signal")].some(mayBeItsOwn)) return undefined
+  return { cameMillis: journal.get("clock", timer.name)?.at ?? at, givenMillis: startMillis }
+}
+
+/** Returns until when a step holds back an arrival that was overdue before the step could begin. */
+const headStartEnd = (run: WorkflowRun, step: Wait, arrival: Wait, at: number): number => {
+  if (step.kind !== "step" || isTimer(step.name) || arrival.branch.step !== undefined) return 0
+  const lead =
+    run.resumed.get(step.name) ??
+    (isTimer(arrival.name) ? (step.headStart ?? leadAfterCrash(run, step, arrival, at)) : undefined)
+  if (lead === undefined || at > lead.givenMillis || !(canStart(run, step) || isInFlight(run, step, at))) return 0
+  return lead.givenMillis + Math.min(Math.max(at - lead.cameMillis, patienceMillis), run.shared.settleMillis)
+}
+
+/** Whether a signal has come, or a sleep has ended, before `at`, and no branch has asked for it. */
+const hasUnasked = ({ history, journal }: WorkflowRun, at: number): boolean => {
+  const isUnasked = (name: string) => !history.wasGiven(labelOf("signal", name))
+  return (
+    [...journal.all("signal")].some(([name, entry]) => entry.at < at && isUnasked(name)) ||
+    [...journal.all("clock")].some(([name, { value }]) => value < at && isUnasked(name))
+  )
+}
+
+/** After an interrupt, the function gets only what has come before. A time limit may still end a step that hangs. */
+const isInTime = (run: WorkflowRun, wait: Wait, at: number): boolean => {
+  const { _tag } = run.state
+  if ((_tag !== "stopping" && _tag !== "collecting") || wait.branch.step || run.history.wasGiven(wait.label))
+    return true
+  if (_tag === "collecting") return false
+  return at <= run.journal.get("interrupt")!.at || (isTimer(wait.name) && stepsToSettle(run).length > 0)
+}
+
+/** Gives the earliest of the signals, sleeps and children that branches wait for. */
+const giveArrival = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undefined => {
+  const wait = earliest(waits, (each) => {
+    const at = answerTo(run, each)?.at
+    return at !== undefined && isInTime(run, each, at) ? at : undefined
+  })
+  if (wait === undefined) return undefined
+  const entry = answerTo(run, wait)!
+  // If the arrival won against a step whose commit is on its way, that step would write after it has lost.
+  if (waits.some(({ state }) => state._tag === "committing")) return waitUntil(run, Infinity)
+  const ahead = waits.filter((step) => headStartEnd(run, step, wait, entry.at) > run.nowMillis)
+  if (ahead[0] !== undefined) {
+    const inner = waits.filter(({ branch }) => branch.step !== undefined)
+    return start(run, [...ahead, ...inner]) ?? waitUntil(run, headStartEnd(run, ahead[0], wait, entry.at))
+  }
+  const mayBeOvertaken = hasAbsent(run, wait.branch.step) && hasUnasked(run, entry.at)
+  return (
+    (mayBeOvertaken ? waitUntil(run, run.storage.knownMillis + patienceMillis) : undefined) ?? endOf(wait, entry, true)
+  )
+}
+
+/** The steps that an interrupt waits for. */
+export const stepsToSettle = (run: WorkflowRun): ReadonlyArray<Wait> =>
+  [...run.waits.values()].filter((it) => !isTimer(it.name) && (isInFlight(run, it) || canStart(run, it)))
+
+/** Once the function has come as far as before, and its steps have ended, it gets its interrupt. */
+const stop = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undefined => {
+  const { _tag } = run.state
+  if (_tag !== "stopping" && _tag !== "collecting") return undefined
+  if (_tag === "stopping" && run.owned.namesIn("running").length > 0) return { _tag: "releaseAll" }
+  if (stepsToSettle(run).length > 0) return undefined
+  const last = run.debts.missing.length > 0 ? "stall" : _tag === "stopping" ? "interruptFunction" : "suspend"
+  return waitForAbsent(run) ?? skipNewStep(run, waits) ?? { _tag: last }
+}
+
+/** A timer or a promise ends by itself. A semaphore or a queue may wait for a branch that waits for days. */
+const comesBack = ({ blockedOn }: Branch): boolean => blockedOn === undefined || Latch.isLatch(blockedOn)
+
+/** A suspension would wait for an uninterruptible branch, after it has ended the branch that could wake that one. */
+const keepsRun = (branch: Branch): boolean => branch.isAwaited && (comesBack(branch) || !isInterruptible(branch.fiber))
+
+const rest = (run: WorkflowRun, waits: ReadonlyArray<Wait>, dueMillis: number): Move => {
+  const absent = run.branches.absent()
+  const isBusy = waits.some((wait) => isInFlight(run, wait)) || absent.some(keepsRun)
+  if (isBusy || (absent.length > 0 && run.waits.size === 0 && hasAbsent(run)))
+    return { _tag: "wait", untilMillis: dueMillis }
+  // Nothing will interrupt a wait that an earlier run has dropped, so the code has changed.
+  const dropped = [...run.waits.values()].find(({ id }) => run.history.turnOf(id) !== undefined)
+  if (dropped !== undefined) return { _tag: "revive", wait: dropped }
+  if (dueMillis - run.nowMillis <= maxSleepInRunMillis) return { _tag: "wait", untilMillis: dueMillis }
+  const children = run.journal.all("owned").size
+  const lingers = children > linger.minChildren && run.owned.namesIn("running", "released", "stopping").length > 0
+  const stayMillis = Math.max(
+    lingers ? Math.min(children * linger.millisEach, linger.maxMillis) : 0,
+    absent.length > 0 ? patienceMillis : 0,
+    // The function may wait for a fork through a queue, as a stream does. Each replay would start its timer again.
+    hasAbsent(run) && absent.some(comesBack) ? run.shared.settleMillis : 0
+  )
+  const stay = stayMillis > 0 ? waitUntil(run, Math.min(dueMillis, run.lastTurnMillis + stayMillis)) : undefined
+  return stay ?? { _tag: "suspend" }
+}
+
+export const nextMove = (run: WorkflowRun): Move => {
+  const { history, storage } = run
+  const replayed = endDeferral(run) ?? (history.next && repeat(run, history.next))
+  if (replayed !== undefined) return replayed
+  const waits = freshWaits(run)
+  const ended =
+    crossGap(run, waits) ?? settle(run, waits, true) ?? giveStep(run, waits, true) ?? giveArrival(run, waits)
+  if (ended !== undefined) return ended
+  const dues = waits.map((wait) => dueOf(run, wait) ?? Infinity).filter((due) => due > storage.knownMillis)
+  const dueMillis = dues.reduce((first, due) => Math.min(first, due), Infinity)
+  const mayHaveCome =
+    storage.inbox === "unknown" && waits.some(({ name, work }) => work === undefined && !isTimer(name))
+  if (dueMillis <= run.nowMillis || mayHaveCome) return { _tag: "readInbox" }
+  return stop(run, waits) ?? start(run, waits) ?? rest(run, waits, dueMillis)
+}

@@ -1,0 +1,209 @@
+/** Takes a run through its phases: the function, the end of all that it owns, and its compensations. */
+import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import * as Workflow from "effect/workflow/Workflow"
+import { messageOf } from "../../collections/queue/leases/describeCause.ts"
+import { type AnyExit, type Finalizer, finalizersOf, takeFinalizers } from "../../interop/compensations.ts"
+import { labelOf } from "../stored/entries.ts"
+import { decodeExit, encodeExit, stalls } from "../stored/outcomes.ts"
+import { listOf } from "../stored/timeline.ts"
+import type { Branch } from "./Branch.ts"
+import type { Probe } from "./DataWaits.ts"
+import { drive, lacksCompensations } from "./drive.ts"
+import { dueOf } from "./nextMove.ts"
+import type { WorkflowRun } from "./WorkflowRun.ts"
+
+/** A failure that waits for a resume. `label` names the work that has failed, if it was not the code around that. */
+export interface Halted {
+  readonly _tag: "Halted"
+  readonly error: unknown
+  readonly label: string | undefined
+  readonly forget: ReadonlyArray<string>
+  readonly isInCompensation: boolean
+}
+
+export interface Suspended {
+  readonly _tag: "Suspended"
+  readonly labels: ReadonlyArray<string>
+  readonly dueMillis: number
+  readonly probes: ReadonlyArray<Probe>
+}
+
+export type Result = { readonly _tag: "Ended"; readonly exit: AnyExit } | Halted | Suspended
+
+/** The shortest time until a suspended execution looks again at something that sends it no signal, in milliseconds. */
+const minLookAgainMillis = 60_000
+
+const isInterruption = (exit: AnyExit): boolean => Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
+
+const haltedBy = ({ failures }: Branch, cause: Cause.Cause<unknown>, isInCompensation: boolean): Halted => {
+  const error = Cause.squash(cause)
+  const forget = failures.labelsBehind(error)
+  return { _tag: "Halted", error, label: forget[0], forget, isInCompensation }
+}
+
+const allOf = (halts: ReadonlyArray<Halted>): Halted | undefined =>
+  halts[0] && { ...halts[0], forget: halts.flatMap(({ forget }) => forget) }
+
+/** Says what a run that has just closed is waiting for. */
+const pauseOf = (run: WorkflowRun, isInCompensation: boolean): Halted | Suspended => {
+  const { journal, nowMillis } = run
+  const waits = [...run.waits.values()]
+  for (const { name } of waits.filter(({ innerWaits }) => innerWaits > 0))
+    journal.put("begun", name, { at: run.resumed.get(name)?.cameMillis ?? nowMillis, value: "waiting" }, "later")
+  const halts = waits.flatMap(({ label, state }): Halted | [] =>
+    state._tag === "paused" && state.failure ? { _tag: "Halted", ...state.failure, label, isInCompensation } : []
+  )
+  // The function's finalizers can see why it stops, as in Effect's engines.
+  if (halts[0] !== undefined) Object.assign(run.instance, { failed: true, cause: Cause.die(halts[0].error) })
+  // A semaphore or a queue in memory most likely waits for another branch. If it does not, only a later run can find out.
+  const lookAgainMillis = Math.max(minLookAgainMillis, (nowMillis - journal.get("start")!.at) / 2)
+  const latest = run.branches.absent().some(({ isAwaited }) => isAwaited) ? nowMillis + lookAgainMillis : Infinity
+  const shown = waits.filter(({ kind, state }) => kind === "signal" || state._tag === "waitsForData")
+  const stopping = run.owned.namesIn("stopping").map((name) => labelOf("signal", name))
+  return (
+    allOf(halts) ?? {
+      _tag: "Suspended",
+      labels: [...new Set([...shown.map(({ label }) => label), ...stopping])],
+      dueMillis: waits.reduce((first, wait) => Math.min(first, dueOf(run, wait) ?? first), latest),
+      probes: waits.flatMap(({ state }) => (state._tag === "waitsForData" ? state.probe : []))
+    }
+  )
+}
+
+/** Drives a branch to its end, and then ends the fibers that it has detached. Returns `undefined` if the run must pause. */
+const exitOf = Effect.fnUntraced(function* (run: WorkflowRun, { fiber }: Branch) {
+  if (!(yield* drive(run, () => fiber.pollUnsafe() !== undefined))) return undefined
+  const exit = fiber.pollUnsafe()!
+  if (Exit.isFailure(exit) && stalls(exit.cause)) return yield* Effect.failCause(exit.cause)
+  if (run.waits.size === 0) return exit
+  run.branches.reason = Exit.isFailure(exit) ? "failed" : "lost"
+  const forks = [...run.waits.values()].flatMap(({ branch }) => (branch.step ? [] : branch.lineage.reverse()))
+  for (const branch of forks) branch.fiber.interruptUnsafe()
+  return (yield* drive(run, () => run.waits.size === 0)) ? exit : undefined
+})
+
+/** Returns the exit that the execution will have, or why it waits for a resume. Fails if the run must be retried. */
+const endingOf = Effect.fnUntraced(function* (run: WorkflowRun, root: Branch, exit: AnyExit) {
+  const { instance, journal } = run
+  const { annotations } = instance.workflow
+  const undo = journal.get("undo")
+  if (undo !== undefined)
+    return yield* Effect.mapError(decodeExit(instance.workflow, undo.value), (it) => run.unreadable("its function", it))
+  if (journal.has("interrupt", "unsafe")) return Exit.interrupt()
+  if (Exit.isSuccess(exit)) return exit
+  const halts = !isInterruption(exit) && Context.get(annotations, Workflow.SuspendOnFailure)
+  const escapes = isInterruption(exit) || (Exit.hasDies(exit) && !Context.get(annotations, Workflow.CaptureDefects))
+  // Someone who interrupts such an execution wants it to end.
+  if ((halts || escapes) && journal.has("interrupt")) return Exit.interrupt()
+  if (halts) return haltedBy(root, exit.cause, false)
+  if (escapes) return yield* Effect.die(Cause.squash(exit.cause))
+  return Exit.failCause(Cause.fromReasons(exit.cause.reasons.filter((reason) => !Cause.isInterruptReason(reason))))
+})
+
+/**
+ * Stores that the undoing begins. A compensation may wait or fail, and mended code may then replay the function. If that
+ * went on, the order would be shipped after its refund.
+ */
+const beginUndo = Effect.fnUntraced(function* (run: WorkflowRun, ending: AnyExit) {
+  const { instance, journal, owned } = run
+  if (journal.has("undo")) return
+  owned.releaseAll()
+  const hasWork = finalizersOf(instance.scope).length > 0 || owned.namesIn("released", "stopping").length > 0
+  if (hasWork)
+    journal.put("undo", "", { at: run.nowMillis, value: yield* encodeExit(instance.workflow, ending) }, "now")
+})
+
+/** Runs the finalizers, the last one first, and takes each from the list. If one fails, the others still run. */
+const finalize = Effect.fnUntraced(function* (
+  run: WorkflowRun,
+  finalizers: Array<Finalizer>,
+  ending: AnyExit,
+  context: Context.Context<never>
+) {
+  const halts: Array<Halted> = []
+  while (finalizers.length > 0) {
+    const finalizer = finalizers.pop()!
+    const [pays] = run.debts.labelsOf(finalizer)
+    if (pays !== undefined && Exit.isSuccess(ending)) continue
+    run.state = { _tag: "finalizing", pays }
+    const branch = run.fork(
+      run.debts.isPaid(finalizer) ? Effect.void : Effect.suspend(() => finalizer(ending)),
+      context
+    )
+    const exit = yield* exitOf(run, branch)
+    if (exit === undefined) {
+      const pause = pauseOf(run, true)
+      return allOf(pause._tag === "Halted" ? [...halts, pause] : halts) ?? pause
+    }
+    if (Exit.isFailure(exit)) halts.push(haltedBy(branch, exit.cause, true))
+    else run.debts.pay(finalizer)
+  }
+  return allOf(halts)
+})
+
+const untilStopped = (run: WorkflowRun) => drive(run, () => run.owned.namesIn("released", "stopping").length === 0)
+
+/** Stops what the execution still owns at its end. A child waits for that, because its parent may undo it at once. */
+const stopTheRest = Effect.fnUntraced(function* (run: WorkflowRun) {
+  const left = run.owned.namesIn("running").map((name) => labelOf("signal", name))
+  if (left.length > 0)
+    yield* run.warnOnce(
+      `has ended, and so interrupts ${listOf(left)}. Wait for a child, or start it with { discard: true, detached: true }`
+    )
+  run.owned.releaseAll()
+  return !run.journal.has("parents") || (yield* untilStopped(run)) ? undefined : pauseOf(run, false)
+})
+
+/** Runs the workflow until it ends or pauses, and releases the resources of the run. Fails if the run is broken. */
+export const runPhases = Effect.fnUntraced(function* <R>(
+  run: WorkflowRun,
+  body: Effect.Effect<unknown, unknown, R>,
+  context: Context.Context<R>
+): Effect.fn.Return<Result, unknown, Effect.Services<ReturnType<typeof drive>>> {
+  const { debts, instance, journal } = run
+  const finalizers: Array<Finalizer> = []
+  const releaseResources = Effect.suspend(() => {
+    const left = [...finalizers, ...takeFinalizers(instance.scope, Exit.void)].filter((each) => !debts.isDurable(each))
+    // A release that asks for a step interrupts its fiber, which must not be that of the job.
+    return Effect.forEach(left.reverse(), (release) =>
+      Effect.suspend(() => release(Exit.void)).pipe(
+        Effect.catchCauseIf(Cause.hasDies, (cause) =>
+          Effect.logWarning(`${run.label} can't release a resource`, cause)
+        ),
+        Effect.forkChild({ uninterruptible: true }),
+        Effect.flatMap(Fiber.await)
+      )
+    )
+  })
+  yield* Effect.addFinalizer(() => Effect.all([Effect.sync(() => debts.countUnnamed()), run.close, releaseResources]))
+
+  const root = run.fork(body, context)
+  const exit = yield* exitOf(run, root)
+  if (exit === undefined && !journal.has("undo")) return pauseOf(run, false)
+  // Mended code may go further than the function did when it failed.
+  if (exit === undefined) yield* run.close
+  const ending = yield* endingOf(run, root, exit ?? Exit.void)
+  if (ending._tag === "Halted") return ending
+
+  run.state = { _tag: "unwinding" }
+  instance.suspended = false
+  instance.interrupted = isInterruption(ending)
+  if (Exit.isFailure(ending)) {
+    if (debts.missing.length > 0) {
+      const cause = exit?._tag === "Failure" ? exit.cause : ending.cause
+      return yield* Effect.fail(lacksCompensations(run, `It ends with: ${messageOf(cause)}`, Cause.squash(cause)))
+    }
+    yield* beginUndo(run, ending)
+    if (!(yield* untilStopped(run))) return pauseOf(run, false)
+  }
+
+  debts.countUnnamed()
+  finalizers.push(...takeFinalizers(instance.scope, ending))
+  return (
+    (yield* finalize(run, finalizers, ending, context)) ?? (yield* stopTheRest(run)) ?? { _tag: "Ended", exit: ending }
+  )
+}, Effect.scoped)

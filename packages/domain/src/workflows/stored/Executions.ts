@@ -1,0 +1,329 @@
+/**
+ * Keeps the executions of workflows in a store. An execution that has not ended is a journal and exactly one job, and the
+ * state of that job is the state of the execution. docs/internals/WORKFLOWS.md has the design.
+ *
+ * This file knows no Schema of a workflow, and loads nothing of `effect/workflow`. So the command line can use it.
+ */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { storeNow } from "../../backend/time/storeTime.ts"
+import * as DMap from "../../collections/map/DMap.ts"
+import * as DJobs from "../../jobs/DJobs.ts"
+import { withoutInbox } from "../../jobs/inbox/handles.ts"
+import { Store } from "../../store/Store.ts"
+import { childSignal, Ending, Entry, isSameRef, Kind, type Outcome, type Owned, type Parents, Ref } from "./entries.ts"
+import { itemQueue } from "./items.ts"
+import type { Change } from "./Journal.ts"
+
+/** Names one wait for data, and who watches it (`DataWaits.ts`). */
+export const DataWait = Schema.Tuple([Schema.String, Schema.Int])
+export type DataWait = readonly [watcher: string, number: number]
+
+/** The value of an execution's job: what the last run has waited for. */
+const Suspension = Schema.Struct({
+  /** The first few of these, each made by `labelOf`. */
+  waitsFor: Schema.optionalKey(Schema.Array(Schema.String)),
+  /** Set if a step waits for data. */
+  wait: Schema.optionalKey(DataWait)
+})
+export type Suspension = typeof Suspension.Type
+
+type Key = readonly [workflow: string, id: string, Kind, name: string]
+export type Stored = ReadonlyArray<readonly [Key, Entry]>
+
+/** Most entries of a journal that one transaction deletes. */
+const maxDeleted = 500
+
+/** Makes the job of an execution dead, so that the execution waits for `resume`. After any other error it is retried. */
+export class WorkflowFailed extends Schema.TaggedError<WorkflowFailed>()("WorkflowFailed", {
+  message: Schema.String,
+  cause: Schema.optionalKey(Schema.Defect())
+}) {}
+
+/** The longest backoff of a stalled execution, in milliseconds. */
+export const maxBackoffMillis = 60_000
+
+const isFailed = Schema.is(WorkflowFailed)
+const retry = Schedule.min([Schedule.exponential("200 millis"), Schedule.spaced(maxBackoffMillis)]).pipe(
+  Schedule.while(({ input }) => !isFailed(input))
+)
+
+type Limits = Pick<DJobs.MakeOptions<never, never, never>, "maxActive" | "rateLimit">
+type Queue = DJobs.DJobs<Suspension, unknown, Store, unknown, number>
+
+export const together = { concurrency: "unbounded" } as const
+
+export const now: Effect.Effect<number, never, Store> = Effect.flatMap(Store, ({ engine }) => storeNow(engine.backend))
+
+/** The methods that change something must run inside a transaction. */
+export class Executions {
+  readonly name: string
+  readonly journal: DMap.DMap<Key, Entry>
+  /** The signals and interrupts that no run has moved to the journal yet. So a run reads and hears only what is new. */
+  readonly inbox: DMap.DMap<Key, Entry>
+  /** A copy of each entry of this kind, so that `weft problems` need not read journals. */
+  readonly unsettled: DMap.DMap<Ref, Entry>
+  /** For a while, what an execution could not undo before its end, in words. */
+  readonly neverUndone: DMap.DMap<Ref, string>
+  /** Callers wait for these. In the journal, each step of each execution would be reported to their processes. */
+  readonly results: DMap.DMap<Ref, Entry>
+  /** The executions that have a result, in the order in which they expire. */
+  readonly ended: DMap.DMap<readonly [workflow: string, at: number, id: string], Ending>
+  readonly #queues = new Map<string, Queue>()
+  readonly #itemQueues = new Map<string, DJobs.DJobs<unknown>>()
+  readonly #limits: Limits
+
+  constructor(name: string, limits: Limits = {}) {
+    const { Finite, String, Tuple } = Schema
+    this.name = name
+    const entries = { key: Tuple([String, String, Kind, String]), value: Entry }
+    this.journal = DMap.make(`${name}/journal`, entries)
+    this.inbox = DMap.make(`${name}/inbox`, entries)
+    this.unsettled = DMap.make(`${name}/unsettled`, { key: Ref, value: Entry })
+    this.neverUndone = DMap.make(`${name}/never-undone`, { key: Ref, value: String, timeToLive: "1 day" })
+    this.results = DMap.make(`${name}/results`, { key: Ref, value: Entry })
+    this.ended = DMap.make(`${name}/ended`, { key: Tuple([String, Finite, String]), value: Ending })
+    this.#limits = limits
+  }
+
+  queue(workflow: string): Queue {
+    let queue = this.#queues.get(workflow)
+    if (queue === undefined) {
+      // An operator may cancel the job. It is kept then, so that the execution shows as failed and can be resumed.
+      const options = { ...this.#limits, value: Suspension, checkpoint: Schema.Int, retry, keepCancelled: Infinity }
+      this.#queues.set(workflow, (queue = withoutInbox(DJobs.make(`${this.name}/runs/${workflow}`, options))))
+    }
+    return queue
+  }
+
+  /** Returns the job and the result of an execution. It has one of them, or does not exist. */
+  find(ref: Ref) {
+    return Effect.map(
+      Effect.all([this.queue(ref[0]).get(ref[1]), this.results.get(ref)], together),
+      ([job, result]) => ({
+        job: Option.getOrUndefined(job),
+        result: Option.getOrUndefined(result)
+      })
+    )
+  }
+
+  #itemQueue(name: string): DJobs.DJobs<unknown> {
+    let queue = this.#itemQueues.get(name)
+    if (queue === undefined) this.#itemQueues.set(name, (queue = itemQueue(name)))
+    return queue
+  }
+
+  /** Returns the inbox of an execution. Entries of one millisecond get fractions, in the order of their commits. */
+  readonly arrivals = Effect.fnUntraced({ self: this }, function* (ref: Ref) {
+    const all: Stored = yield* this.inbox.entries({ prefix: ref })
+    if (new Set(all.map(([, { at }]) => at)).size === all.length) return all
+    const found = yield* Effect.forEach(all, ([key]) => this.inbox.getVersioned(key), together)
+    return all
+      .map(([key, entry], i) => ({ key, entry, version: Option.getOrUndefined(found[i]!)?.version ?? 0 }))
+      .sort((a, b) => a.version - b.version)
+      .map(({ entry, key }, i) => [key, { ...entry, at: entry.at + i / all.length }] as const)
+  })
+
+  readonly write = Effect.fnUntraced({ self: this }, function* (ref: Ref, changes: ReadonlyArray<Change>) {
+    const [removed, taken]: [Array<Key>, Array<Key>] = [[], []]
+    for (const { entry, isFromInbox, kind, name } of changes) {
+      const key = [...ref, kind, name] as const
+      if (entry === undefined) removed.push(key)
+      else yield* this.journal.set(key, entry)
+      if (isFromInbox) taken.push(key)
+      if (kind === "unsettled") yield* entry ? this.unsettled.set(ref, entry) : this.unsettled.remove(ref)
+    }
+    if (removed.length > 0) yield* this.journal.removeMany(removed)
+    if (taken.length > 0) yield* this.inbox.removeMany(taken)
+  })
+
+  parents(ref: Ref): Effect.Effect<Parents, StoreError, Store> {
+    // The cast is right, because the kind of an entry says what it has.
+    return Effect.map(this.journal.get([...ref, "parents", ""]), (entry) =>
+      Option.isSome(entry) ? (entry.value.value as Parents) : { all: [] }
+    )
+  }
+
+  #setParents(ref: Ref, all: Parents["all"], owner: Ref | undefined) {
+    const value: Parents = { all, ...(owner && { owner }) }
+    return Effect.flatMap(now, (at) => this.journal.set([...ref, "parents", ""], { at, value }))
+  }
+
+  /** Starts an execution, unless it exists. Returns whether it is new. */
+  readonly start = Effect.fnUntraced({ self: this }, function* (ref: Ref, payload: Schema.Json) {
+    const key = [...ref, "start", ""] as const
+    const [{ job, result }, exists] = yield* Effect.all([this.find(ref), this.journal.has(key)], together)
+    if (result !== undefined) return false
+    // An operator may have removed the job. The steps in the journal belong to the first payload.
+    if (!exists) yield* this.journal.set(key, { at: yield* now, value: payload })
+    if (job === undefined) yield* this.queue(ref[0]).add({}, { id: ref[1] })
+    return !exists
+  })
+
+  /**
+   * Starts a child that the journal of `parent` does not have. Returns its outcome if it has one. Otherwise the parent gets
+   * that as a signal. A child that has ended under the same owner was stopped, or its owner has forgotten it. It starts anew.
+   */
+  readonly startChild = Effect.fnUntraced({ self: this }, function* (ref: Ref, payload: Schema.Json, parent: Ref) {
+    const [{ result }, before] = yield* Effect.all([this.find(ref), this.parents(ref)], together)
+    if (result !== undefined) {
+      // The cast is right, because each result is an outcome.
+      if (!isSameRef(before.owner, parent)) return result.value as Outcome
+      yield* this.#clearForRestart(ref, result, parent)
+    }
+    if (yield* this.start(ref, payload)) return yield* Effect.as(this.#setParents(ref, [parent], parent), undefined)
+    if (yield* this.#isAbove(ref, parent)) {
+      const defect = `${ref[0]}.execute: execution "${ref[1]}" cannot await itself, also not through a child. Give the child another idempotency key`
+      return { cause: [{ defect }] } satisfies Outcome
+    }
+    yield* this.#setParents(ref, [...before.all.filter((each) => !isSameRef(each, parent)), parent], before.owner)
+    return undefined
+  })
+
+  /** Deletes a child that has ended, and counts a new round if it was undone: by itself, or by an earlier round of its parent. */
+  readonly #clearForRestart = Effect.fnUntraced({ self: this }, function* (ref: Ref, result: Entry, parent: Ref) {
+    const keys = [
+      [...ref, "undo", ""],
+      [...ref, "round", ""],
+      [...parent, "round", ""]
+    ] as const
+    const [undo, own, ofParent] = (yield* this.journal.getMany(keys)).map(Option.getOrUndefined)
+    const wasUndone = undo !== undefined || (ofParent !== undefined && ofParent.at >= result.at)
+    const round = wasUndone ? { at: yield* now, value: Number(own?.value ?? 0) + 1 } : own
+    while (yield* this.deleteSome([ref[0], result.at, ref[1]]));
+    if (round !== undefined) yield* this.journal.set(keys[1], round)
+  })
+
+  /** Whether `ref` is `other`, or one of its ancestors. */
+  readonly #isAbove = Effect.fnUntraced({ self: this }, function* (ref: Ref, other: Ref) {
+    const seen = [other]
+    for (const each of seen) {
+      if (isSameRef(each, ref)) return true
+      for (const above of (yield* this.parents(each)).all)
+        if (!seen.some((it) => isSameRef(it, above))) seen.push(above)
+    }
+    return false
+  })
+
+  /** Lets an execution outlive its parents. */
+  disown(ref: Ref) {
+    return Effect.flatMap(this.parents(ref), ({ all, owner }) =>
+      owner ? this.#setParents(ref, all, undefined) : Effect.void
+    )
+  }
+
+  /** Stops work that `ref` owns under `name`, and returns its new state. A child that others need goes on for them. */
+  readonly release = Effect.fnUntraced({ self: this }, function* (ref: Ref, name: string, owned: Owned) {
+    if (yield* this.inbox.has([...ref, "signal", name])) return "stopping"
+    if ("item" in owned) {
+      const [queue, id] = [this.#itemQueue(owned.item[0]), owned.item[1]]
+      const job = Option.getOrUndefined(yield* queue.get(id))
+      // An item that has begun may have taken effect, so it runs to its end.
+      if (job !== undefined && job.attempts > 0 && job.finishedMillis === undefined) return "stopping"
+      if (job !== undefined) yield* queue.remove(id)
+      return "stopped"
+    }
+    const { all, owner } = yield* this.parents(owned.child)
+    const others = all.filter((each) => !isSameRef(each, ref))
+    if (isSameRef(owner, ref) && others.length === 0)
+      return (yield* this.resume(owned.child, "safe")) ? "stopping" : "stopped"
+    if (others.length < all.length)
+      yield* this.#setParents(owned.child, others, isSameRef(owner, ref) ? others[0] : owner)
+    return "stopped"
+  })
+
+  /** Whether the journal or the inbox has an entry. */
+  #has(key: Key) {
+    return Effect.map(Effect.all([this.journal.has(key), this.inbox.has(key)], together), (both) => both.includes(true))
+  }
+
+  /**
+   * Stores a signal, unless it has a value already, and wakes its execution. A run in progress needs no wake-up, because
+   * it suspends only if its inbox is empty.
+   *
+   * If the execution does not exist, the signal is kept for `earlyMillis`, or dropped without that.
+   */
+  readonly signal = Effect.fnUntraced(
+    { self: this },
+    function* (ref: Ref, name: string, value: Schema.Json, earlyMillis?: number) {
+      const key = [...ref, "signal", name] as const
+      const queue = this.queue(ref[0])
+      const [job, isKnown] = yield* Effect.all([queue.get(ref[1]), this.#has(key)], together)
+      if (isKnown) return
+      const entry = { at: yield* now, value }
+      if (Option.isSome(job)) {
+        yield* this.inbox.set(key, entry)
+        if (job.value.state === "delayed") yield* queue.retry(ref[1])
+      } else if (earlyMillis !== undefined && !(yield* this.results.has(ref)))
+        yield* this.inbox.set(key, entry, { timeToLive: earlyMillis })
+    }
+  )
+
+  /** Lets a suspended execution run. A failed one stays as it is. */
+  wake([workflow, id]: Ref) {
+    const queue = this.queue(workflow)
+    return Effect.flatMap(queue.get(id), (job) =>
+      Option.isSome(job) && job.value.state === "delayed" ? Effect.asVoid(queue.retry(id)) : Effect.void
+    )
+  }
+
+  /**
+   * Lets an execution run once more, even if it has failed or is running. With `interrupt`, that run ends it. Returns
+   * `false` if the execution has ended or does not exist.
+   */
+  readonly resume = Effect.fnUntraced({ self: this }, function* (ref: Ref, interrupt?: "safe" | "unsafe") {
+    const [workflow, id] = ref
+    const { job, result } = yield* this.find(ref)
+    // The journal decides whether the execution exists, because an operator may have removed its job.
+    if (result !== undefined || !(yield* this.journal.has([...ref, "start", ""]))) return false
+    for (const name of interrupt === undefined ? [] : interrupt === "safe" ? [""] : ["", "unsafe"]) {
+      const key = [...ref, "interrupt", name] as const
+      if (!(yield* this.#has(key))) yield* this.inbox.set(key, { at: yield* now, value: null })
+    }
+    if (interrupt === "unsafe" && job?.state === "active") yield* this.queue(workflow).cancel(id)
+    const value = Option.getOrElse(job?.value ?? Option.none(), () => ({}))
+    yield* this.queue(workflow).add(value, { id, onDuplicate: "debounce", delay: 0 })
+    return true
+  })
+
+  /** Stores the result of an execution whose job this transaction has completed, and tells its parents. */
+  readonly end = Effect.fnUntraced({ self: this }, function* (ref: Ref, outcome: Outcome, ending: Ending) {
+    const at = yield* now
+    const queue = this.queue(ref[0])
+    // A `resume` during the last run has added another job. Without one, `remove` would ask the store for the inbox.
+    if (Option.isSome(yield* queue.get(ref[1]))) yield* queue.remove(ref[1])
+    yield* this.results.set(ref, { at, value: outcome })
+    yield* this.ended.set([ref[0], at, ref[1]], ending)
+    for (const parent of (yield* this.parents(ref)).all) yield* this.signal(parent, childSignal(ref), outcome)
+  })
+
+  /**
+   * Deletes a part of an execution that has ended, and returns whether more is left. The result goes last. Until then the
+   * execution counts as ended, so no new one gets a part of its journal.
+   */
+  readonly deleteSome = Effect.fnUntraced({ self: this }, function* (key: readonly [string, number, string]) {
+    const { ended, inbox, journal, results } = this
+    const ref = [key[0], key[2]] as const
+    const page = { prefix: ref, limit: maxDeleted }
+    const [exists, keys, unread] = yield* Effect.all(
+      [ended.has(key), journal.keys(page), inbox.keys(page), results.has(ref)],
+      together
+    )
+    // Another process was faster, and the journal may be that of a new execution.
+    if (!exists) return false
+    for (const entry of yield* journal.getMany(keys.filter(([, , kind]) => kind === "owned"))) {
+      // The cast is right, because the kind of an entry says what it has.
+      const owned = Option.getOrThrow(entry).value as Owned
+      if ("item" in owned) yield* this.#itemQueue(owned.item[0]).remove(owned.item[1])
+    }
+    const isMore = keys.length === maxDeleted || unread.length === maxDeleted
+    // Its owner must recognize a child until that is gone.
+    yield* journal.removeMany(isMore ? keys.filter(([, , kind]) => kind !== "parents") : keys)
+    if (unread.length > 0) yield* inbox.removeMany(unread)
+    if (!isMore) yield* Effect.all([results.removeMany([ref]), ended.removeMany([key])])
+    return isMore
+  })
+}

@@ -1,0 +1,152 @@
+/** The journal of an execution as its run sees it: what is stored, and the changes that the next commit takes along. Pure. */
+import { isAscii } from "../../core/values/ValueCodec.ts"
+import { type Entry, type Kind, labelOf, partsOf, type Turn } from "./entries.ts"
+
+/** When a change must be stored: before the function gets another outcome, before more work starts, or with any commit. */
+export type Urgency = "now" | "beforeWork" | "later"
+
+export interface Change {
+  readonly kind: Kind
+  readonly name: string
+  /** `undefined` deletes the entry. */
+  readonly entry: Entry | undefined
+  readonly urgency: Urgency
+  /** Whether the same commit deletes the entry from the inbox. */
+  readonly isFromInbox: boolean
+}
+
+/** Most turns in one entry. */
+const maxTurns = 50
+
+/** What `maxJournalEntries` counts. The other kinds only say more about these. */
+const counted: ReadonlyArray<Kind> = ["start", "step", "clock", "signal", "owned", "detached"]
+
+const noEntries: ReadonlyMap<string, Entry> = new Map()
+
+const encoder = new TextEncoder()
+
+const bytesOf = (entry: Entry | undefined): number => {
+  const text = entry === undefined ? "" : JSON.stringify(entry)
+  return isAscii(text) ? text.length : encoder.encode(text).length
+}
+
+export class Journal {
+  readonly #kinds = new Map<Kind, Map<string, Entry>>()
+  readonly #unsaved = new Map<string, Change>()
+  readonly #urgencies: Record<Urgency, number> = { now: 0, beforeWork: 0, later: 0 }
+  #newTurns: Array<Turn> = []
+  #turnsUrgency: Urgency = "later"
+  #bytes = 0
+
+  /** Returns the entries of a kind by their names. */
+  all<K extends Kind>(kind: K): ReadonlyMap<string, Entry<K>> {
+    // The cast is right, because the kind of an entry says what it has.
+    return (this.#kinds.get(kind) ?? noEntries) as ReadonlyMap<string, Entry<K>>
+  }
+
+  #ofKind(kind: Kind): Map<string, Entry> {
+    let entries = this.#kinds.get(kind)
+    if (entries === undefined) this.#kinds.set(kind, (entries = new Map()))
+    return entries
+  }
+
+  get<K extends Kind>(kind: K, name = ""): Entry<K> | undefined {
+    return this.all(kind).get(name)
+  }
+
+  has(kind: Kind, name = ""): boolean {
+    return this.all(kind).has(name)
+  }
+
+  get size(): number {
+    return counted.reduce((sum, kind) => sum + this.all(kind).size, 0)
+  }
+
+  /** The size of all entries as JSON. */
+  get bytes(): number {
+    return this.#bytes
+  }
+
+  get turns(): ReadonlyArray<Turn> {
+    const parts = this.all("turns")
+    return [...Array.from({ length: parts.size }, (_, i) => parts.get(`${i}`)!.value).flat(), ...this.#newTurns]
+  }
+
+  /** Takes an entry that the store has. */
+  learn(kind: Kind, name: string, entry: Entry | undefined): void {
+    this.#bytes += bytesOf(entry) - bytesOf(this.get(kind, name))
+    if (entry === undefined) this.#ofKind(kind).delete(name)
+    else this.#ofKind(kind).set(name, entry)
+  }
+
+  put<K extends Kind>(kind: K, name: string, entry: Entry<K>, urgency: Urgency): void {
+    this.#change({ kind, name, entry, urgency, isFromInbox: false })
+  }
+
+  remove(kind: Kind, name: string, urgency: Urgency): void {
+    if (this.has(kind, name)) this.#change({ kind, name, entry: undefined, urgency, isFromInbox: false })
+  }
+
+  /** Moves an entry from the inbox to the journal, unless that has one. `undefined` only deletes it. */
+  takeFromInbox(kind: Kind, name: string, entry: Entry | undefined): void {
+    this.#change({ kind, name, entry: this.get(kind, name) ?? entry, urgency: "later", isFromInbox: true })
+  }
+
+  isTakenFromInbox(kind: Kind, name: string): boolean {
+    return this.#unsaved.get(labelOf(kind, name))?.isFromInbox === true
+  }
+
+  #change(change: Change): void {
+    const { entry, kind, name } = change
+    const before = this.#unsaved.get(labelOf(kind, name))
+    if (before !== undefined) this.saved([before])
+    const urgency = change.urgency === "later" ? (before?.urgency ?? "later") : change.urgency
+    const isFromInbox = change.isFromInbox || before?.isFromInbox === true
+    this.#unsaved.set(labelOf(kind, name), { kind, name, entry, urgency, isFromInbox })
+    this.#urgencies[urgency]++
+    this.learn(kind, name, entry)
+  }
+
+  addTurn(turn: Turn, urgency: "beforeWork" | "later"): void {
+    this.#newTurns.push(turn)
+    if (urgency !== "later") this.#turnsUrgency = urgency
+  }
+
+  /** Forgets the failures with these labels, and what they own, so that they happen anew. */
+  forget(labels: ReadonlyArray<string>): void {
+    for (const [kind, name] of labels.map(partsOf)) {
+      this.remove(kind, name, "now")
+      if (kind !== "signal") continue
+      this.remove("clock", name, "now")
+      this.remove("owned", name, "now")
+    }
+    if (labels.length > 0) this.addTurn(["forgotten", labels], "beforeWork")
+  }
+
+  /** Whether there are changes that are at least so urgent. */
+  hasUnsaved(urgency: Urgency): boolean {
+    if (urgency === "later") return this.#unsaved.size + this.#newTurns.length > 0
+    const { beforeWork, now } = this.#urgencies
+    return now > 0 || (urgency === "beforeWork" && (beforeWork > 0 || this.#turnsUrgency !== "later"))
+  }
+
+  /** Returns the changes, the oldest first. A turn comes after the outcome that it gives, so any beginning can be stored. */
+  unsaved(nowMillis: number): ReadonlyArray<Change> {
+    while (this.#newTurns.length > 0) {
+      const entry = { at: nowMillis, value: this.#newTurns.splice(0, maxTurns) }
+      this.put("turns", `${this.all("turns").size}`, entry, this.#turnsUrgency)
+    }
+    this.#turnsUrgency = "later"
+    return [...this.#unsaved.values()]
+  }
+
+  /** Notes that these changes are committed. An entry that has changed again meanwhile stays unsaved. */
+  saved(changes: ReadonlyArray<Change>): void {
+    for (const change of changes) {
+      const label = labelOf(change.kind, change.name)
+      if (this.#unsaved.get(label) !== change) continue
+      this.#unsaved.delete(label)
+      this.#urgencies[change.urgency]--
+    }
+  }
+}

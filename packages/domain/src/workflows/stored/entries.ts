@@ -1,0 +1,143 @@
+/** The entries of an execution's journal, and their names. Pure. */
+import * as Schema from "effect/Schema"
+import { effectPrefixes } from "../../interop/workflowNames.ts"
+
+/** Names an execution. */
+export const Ref = Schema.Tuple([Schema.String, Schema.String])
+export type Ref = readonly [workflow: string, id: string]
+
+export const isSameRef = (a: Ref | undefined, b: Ref): boolean => a?.[0] === b[0] && a[1] === b[1]
+
+/** An `Exit` as JSON: a value, or the reasons of a failure. A reason without fields is an interruption. */
+export type Outcome =
+  | { readonly value: Schema.Json }
+  | { readonly cause: ReadonlyArray<{ readonly error?: Schema.Json; readonly defect?: Schema.Json }> }
+
+export const Ending = Schema.Literals(["success", "failure", "defect", "interrupted"])
+export type Ending = typeof Ending.Type
+
+/** Who gets the outcome of an execution. Only its `owner` may stop it, or start it anew. */
+export type Parents = { readonly all: ReadonlyArray<Ref>; readonly owner?: Ref }
+
+/** Why an execution has failed and stopped, and the labels of what a resume forgets. */
+export type Halt = {
+  readonly defect: Schema.Json
+  readonly forget: ReadonlyArray<string>
+  readonly isInCompensation: boolean
+}
+
+/**
+ * Work outside the execution: a child, or an item of a `DurableQueue`. Its outcome is the signal with the same name.
+ *
+ * `released`: no branch needs it any more. `stopping`: it has been told so, and its outcome will come. `stopped`: none will.
+ */
+export type Owned = { readonly state: "running" | "released" | "stopping" | "stopped" } & (
+  | { readonly child: Ref }
+  | { readonly item: readonly [queue: string, id: string] }
+)
+
+/** `open`: the work has begun inside `withCompensation`. `owed`: Effect has registered that compensation. */
+export type Debt = "open" | "owed" | "paid"
+
+/** Names one wait within a run: the races and steps around it, and then itself. Each part is `LABEL#NUMBER`. */
+export type Path = ReadonlyArray<string>
+
+/** How a wait has begun or ended (`History.ts`), or the labels whose earlier turns a resume has forgotten. */
+export type Turn = readonly ["asked" | "given" | "late" | "dropped" | "forgotten", Path]
+
+/** The value of each kind of entry. A kind that occurs once has the name "". */
+export interface Values {
+  /** The payload. */
+  readonly start: Schema.Json
+  readonly parents: Parents
+  /** How often a child was undone, and has started anew. */
+  readonly round: number
+  readonly step: Outcome
+  /** A plain step that has no outcome yet, and must run again after a crash or a suspension, unless it has `lost` a race. */
+  readonly begun: "running" | "waiting" | "lost"
+  /** When a durable sleep ends. */
+  readonly clock: number
+  /** The outcome of a `DurableDeferred`, of a race, or of something owned. */
+  readonly signal: Outcome
+  readonly owned: Owned
+  /** A child that goes its own way. */
+  readonly detached: Ref
+  /** Its name is the label of what the compensation undoes. */
+  readonly debt: Debt
+  /** How many finalizers the function has added that belong to no step. */
+  readonly finalizers: number
+  /** A part of the history. Its name is its number. */
+  readonly turns: ReadonlyArray<Turn>
+  /** An unsafe interrupt has a second entry, with the name "unsafe". */
+  readonly interrupt: null
+  /** Stored before the first compensation runs. From then on the execution can only end with this failure. */
+  readonly undo: Outcome
+  /** The label of work that should have ended by the time of the entry. */
+  readonly unsettled: string
+  readonly halt: Halt
+}
+
+export type Kind = keyof Values
+export const Kind: Schema.Literals<ReadonlyArray<Kind>> = Schema.Literals([
+  "start",
+  "parents",
+  "round",
+  "step",
+  "begun",
+  "clock",
+  "signal",
+  "owned",
+  "detached",
+  "debt",
+  "finalizers",
+  "turns",
+  "interrupt",
+  "undo",
+  "unsettled",
+  "halt"
+])
+
+export const Entry = Schema.Struct({
+  /** The store's time when the entry was made. */
+  at: Schema.Finite,
+  value: Schema.Json,
+  /** How many milliseconds a step has run before `at`. */
+  took: Schema.optionalKey(Schema.Finite),
+  /** The labels of the failures inside a step or a race that have made it fail. */
+  causes: Schema.optionalKey(Schema.Array(Schema.String)),
+  /** The names of the children that a step has started without waiting. The branch around the step owns them. */
+  children: Schema.optionalKey(Schema.Array(Schema.String)),
+  /** Set for a step of a handler that began after the function had got its interrupt. */
+  unwinds: Schema.optionalKey(Schema.Boolean),
+  /** The debt whose compensation has run this step. */
+  pays: Schema.optionalKey(Schema.String),
+  /** Set for a race whose branches each replay must run again, because they add compensations or keep children. */
+  mustReplay: Schema.optionalKey(Schema.Boolean)
+})
+export type Entry<K extends Kind = Kind> = Omit<typeof Entry.Type, "value"> & { readonly value: Values[K] }
+
+/** Names an entry within its journal. */
+export const labelOf = (kind: Kind, name: string): string => `${kind} ${name}`
+
+/** Stands for the finalizers that belong to no step, in a list of debts. */
+export const unnamedDebts: string = labelOf("finalizers", "")
+
+export const partsOf = (label: string): readonly [Kind, name: string] => {
+  const space = label.indexOf(" ")
+  // The cast is right, because only `labelOf` makes labels.
+  return [label.slice(0, space) as Kind, label.slice(space + 1)]
+}
+
+/** The prefixes of the names that no user has chosen. */
+export const prefixes = {
+  ...effectPrefixes,
+  child: "child/"
+} as const
+
+/** The name of the signal that has the outcome of a child. */
+export const childSignal = ([workflow, id]: Ref): string => `${prefixes.child}${workflow}/${id}`
+
+/** Whether a step or a signal only reads the time, or waits for it. So there is nothing to undo. */
+export const isTimer = (name: string): boolean => name.startsWith(prefixes.clock) || name.startsWith(prefixes.retry)
+
+export const isFailure = ({ value }: Entry): boolean => typeof value === "object" && value !== null && "cause" in value

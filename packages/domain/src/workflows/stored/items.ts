@@ -1,0 +1,47 @@
+/** What workflows and `WeftPersistedQueue` share, so that an execution owns its items of a `DurableQueue`. */
+import * as Context from "effect/Context"
+import * as Duration from "effect/Duration"
+import type * as Effect from "effect/Effect"
+import type * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
+import { sharedByCopies } from "../../backend/copies.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import * as DJobs from "../../jobs/DJobs.ts"
+import { withoutInbox } from "../../jobs/inbox/handles.ts"
+import type { Store } from "../../store/Store.ts"
+import type { Transaction } from "../../transaction/Tx.ts"
+
+const value = Schema.fromJsonString(Schema.Unknown)
+
+/** Returns the job queue behind a `PersistedQueue`. Only its workers need `retry`. */
+export const itemQueue = (name: string, retry?: Schedule.Schedule<unknown>): DJobs.DJobs<unknown> =>
+  withoutInbox(DJobs.make(name, { value, keepCompleted: Duration.infinity, ...(retry && { retry }) }))
+
+export interface Item {
+  readonly store: Store.Shape
+  /** The name of its job queue. */
+  readonly queue: string
+  /** The name of its `PersistedQueue`. */
+  readonly name: string
+  readonly id: string
+  readonly element: unknown
+  readonly add: (id: string, element: unknown) => Effect.Effect<unknown, StoreError, Store>
+}
+
+/** Inside a workflow, gets each item that is offered. If it returns `true`, the run adds the item in a commit of its own. */
+export const TakeOverItem = Context.Reference<((item: Item) => Effect.Effect<boolean>) | undefined>(
+  "@weft/domain/WeftWorkflow/TakeOverItem",
+  { defaultValue: () => undefined }
+)
+
+export interface TakenItem {
+  readonly store: Store.Shape
+  /** Acknowledges the item in the current transaction. */
+  readonly complete: Effect.Effect<void, DJobs.JobLost | StoreError, Store | Transaction>
+}
+
+/**
+ * The item on which each fiber works. Effect sends its outcome first, and acknowledges it later. After a crash in between,
+ * it would run again, perhaps after its compensation. So the engine does both in one commit.
+ */
+export const takenItems: WeakMap<object, TakenItem> = sharedByCopies("takenItems", () => new WeakMap())

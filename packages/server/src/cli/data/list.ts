@@ -1,0 +1,28 @@
+/** The command `weft list`. It prints the collections of a store, and the types of their keys and values. */
+import * as Console from "effect/Console"
+import * as Effect from "effect/Effect"
+import type * as Schema from "effect/Schema"
+import * as Command from "effect/cli/Command"
+import type * as Catalog from "@weft/domain/Catalog"
+import * as Shape from "@weft/domain/core/values/Shape"
+import { describe } from "@weft/domain/core/values/ShapeDifference"
+import { readable } from "../collections.ts"
+import { checkAddress, onStore, showStoreError, target } from "../common.ts"
+import { printRows, type Row } from "../output.ts"
+
+const textOf = (schema: Schema.Constraint | undefined) => schema && describe(Shape.of(schema))
+
+const rowOf = (entry: Catalog.Entry | Catalog.Unreadable): Row =>
+  entry.kind === "unreadable"
+    ? { name: entry.name, kind: entry.storedKind.replace("()", ""), key: undefined, value: textOf(entry.value) }
+    : { name: entry.name, kind: entry.kind, key: textOf(entry.key), value: textOf(entry.value) }
+
+export const list = Command.make(
+  "list",
+  target,
+  Effect.fnUntraced(function* ({ json, ...options }) {
+    const entries = yield* onStore(options, readable)
+    if (entries.length === 0) return yield* Console.error(`The store has no collections. ${checkAddress}`)
+    yield* printRows(json, entries.map(rowOf))
+  }, showStoreError)
+).pipe(Command.withDescription("Lists the collections of a store, and what they contain"))

@@ -1,0 +1,124 @@
+/** The command `weft lock`. It runs a program while it holds a lock of the store, shows who holds locks, and frees stuck ones. */
+import { constants, hostname } from "node:os"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Runtime from "effect/Runtime"
+import * as Schema from "effect/Schema"
+import * as Argument from "effect/cli/Argument"
+import * as Command from "effect/cli/Command"
+import * as Flag from "effect/cli/Flag"
+import * as ChildProcess from "effect/process/ChildProcess"
+import { ChildProcessSpawner, type ExitStatus } from "effect/process/ChildProcessSpawner"
+import * as Lock from "@weft/domain/Lock"
+import { dateOf } from "../../admin/columns.ts"
+import { endSession, lockRequests } from "../../admin/processes.ts"
+import { administrator } from "../../admin/Viewer.ts"
+import type { LockRequest } from "../../protocol/operators/AdminAnswers.ts"
+import { NothingThere, onlyInNamedPlace, onStore, refuse, showStoreError, target } from "../common.ts"
+import { duration, optional, toggle } from "../flags.ts"
+import { printRows, type Row } from "../output.ts"
+
+const tree = Lock.make("default")
+
+/** The program has failed. `weft` ends with the same exit code. */
+export class ProgramFailed extends Schema.TaggedError<ProgramFailed>()("ProgramFailed", { exitCode: Schema.Int }) {
+  override readonly [Runtime.errorExitCode] = this.exitCode
+  override readonly [Runtime.errorReported] = false
+}
+
+/** The exit code of a program. If a signal has ended it, the one that a shell gives it. */
+const codeOf = (status: ExitStatus): number =>
+  status._tag === "Exited" ? status.code : 128 + (signals[status.signal] ?? 0)
+
+/** The numbers of the signals that this system has. */
+const signals: Readonly<Partial<Record<string, number>>> = constants.signals
+
+const run = Command.make(
+  "run",
+  {
+    ...target,
+    path: Argument.String("path").pipe(Argument.withDescription("The lock, such as /reports/2026")),
+    program: Argument.String("program").pipe(
+      Argument.withDescription("The program and its arguments. Write -- before it"),
+      Argument.atLeast(1)
+    ),
+    shared: toggle("shared", "Others may hold the lock at the same time, if they also say --shared"),
+    timeout: duration("timeout", "How long to wait for the lock, such as `5 minutes`. Default: until it is free")
+  },
+  Effect.fnUntraced(function* ({ path, program, shared, timeout, ...options }) {
+    const [file, ...args] = program
+    const lock = tree.request(
+      { [shared ? "read" : "write"]: [path] },
+      { timeout: Option.getOrUndefined(timeout), owner: `${program.join(" ")} (${process.pid} on ${hostname()})` }
+    )
+    const started = Effect.flatMap(ChildProcessSpawner, ({ spawn }) =>
+      spawn(ChildProcess.make(file!, args, { stdin: "inherit", stdout: "inherit", stderr: "inherit" }))
+    )
+    const exitCode = yield* onStore(
+      { ...options, create: true },
+      lock.withLock(Effect.scoped(Effect.flatMap(started, (child) => Effect.map(child.exitStatus, codeOf))))
+    ).pipe(
+      Effect.catchTags({
+        LockError: ({ message }) => refuse(message),
+        PlatformError: ({ reason }) => {
+          const why = reason._tag === "NotFound" ? "there is no such program" : reason.message
+          return refuse(`${file} was not started: ${why}. The lock is free again.`)
+        }
+      })
+    )
+    if (exitCode !== 0) return yield* new ProgramFailed({ exitCode })
+  }, showStoreError)
+).pipe(Command.withDescription("Runs a program while it holds a lock. If the lock is lost, the program is stopped"))
+
+const pathOf = ({ path }: LockRequest): string => `/${path.join("/")}`
+
+const rowOf = (request: LockRequest): Row => {
+  const { mode, owner, sinceMillis, state, tree } = request
+  return { tree, path: pathOf(request), state, mode, owner, since: sinceMillis && dateOf(sinceMillis) }
+}
+
+const list = Command.make(
+  "list",
+  target,
+  Effect.fnUntraced(function* ({ json, ...options }) {
+    yield* printRows(json, (yield* onStore(options, lockRequests(administrator))).map(rowOf))
+  }, showStoreError)
+).pipe(Command.withDescription("Shows who holds locks, and who waits for them"))
+
+const free = Command.make(
+  "free",
+  {
+    ...target,
+    path: Argument.String("path").pipe(Argument.withDescription("The lock, as `weft lock list` prints it")),
+    tree: optional(Flag.String("tree"), "Its tree, if several have this path"),
+    yes: toggle("yes", "Confirms that the holders lose all their locks, and that their jobs start again")
+  },
+  Effect.fnUntraced(function* ({ json, path, tree, yes, ...options }) {
+    const endHolders = Effect.gen(function* () {
+      yield* onlyInNamedPlace
+      const isNamed = (each: LockRequest) =>
+        pathOf(each) === path && each.tree === Option.getOrElse(tree, () => each.tree)
+      const holders = (yield* lockRequests(administrator)).filter((each) => isNamed(each) && each.state === "holds")
+      const trees = [...new Set(holders.map((each) => each.tree))]
+      if (trees.length > 1)
+        return yield* refuse(`${path} is held in the trees ${trees.join(", ")}. Nothing was done. Add --tree.`)
+      if (holders.length > 0 && !yes)
+        return yield* refuse(
+          `This ends the session of ${holders.map(({ owner }) => owner).join(" and ")}. A session loses all its locks, and its jobs start again. Nothing was done. To go on, add --yes.`
+        )
+      return yield* Effect.filter(holders, ({ session, stamp }) => endSession(administrator, session!, stamp))
+    })
+    const ended = yield* onStore(options, endHolders)
+    if (ended.length === 0)
+      return yield* new NothingThere({ message: `No process holds ${path}. See \`weft lock list\`.` })
+    yield* printRows(
+      json,
+      ended.map((each) => ({ ...rowOf(each), state: "ended" }))
+    )
+  }, showStoreError)
+).pipe(Command.withDescription("Frees a stuck lock, by ending the sessions that hold it"))
+
+export const lock = Command.make("lock").pipe(
+  Command.withDescription("Runs programs under locks, shows who holds them, and frees stuck ones"),
+  Command.withSubcommands([run, list, free])
+)

@@ -1,0 +1,81 @@
+/** The command `weft queue`. It adds, takes and lists the items of queues. */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Argument from "effect/cli/Argument"
+import * as Command from "effect/cli/Command"
+import * as Flag from "effect/cli/Flag"
+import { fromText, name, open, writable } from "../collections.ts"
+import { inStore, NothingThere, onStore, showStoreError, target } from "../common.ts"
+import { duration, limit, noteLimit, printPage, toggle, withDefault } from "../flags.ts"
+import { printRows, printValue, type Row } from "../output.ts"
+
+const openQueue = (name: string) => open(name, "DQueue", "DPriorityQueue")
+
+const offer = Command.make(
+  "offer",
+  {
+    ...target,
+    name,
+    value: Argument.String("value").pipe(Argument.withDescription("JSON, or a string")),
+    priority: withDefault(Flag.Int("priority"), 0, "Only for a priority queue"),
+    delay: duration("delay", "Hides the item for this time, such as `5 minutes`")
+  },
+  Effect.fnUntraced(function* ({ delay, name, priority, value }) {
+    const { handle, value: schema } = yield* Effect.flatMap(openQueue(name), writable)
+    const item: unknown = yield* fromText("value", schema, value)
+    yield* handle.offer(item, { delay: Option.getOrUndefined(delay), priority })
+  }, inStore)
+).pipe(Command.withDescription("Adds an item, even to a queue that is full: only its applications know the capacity"))
+
+const take = Command.make(
+  "take",
+  {
+    ...target,
+    name,
+    wait: toggle("wait", "Waits for an item")
+  },
+  Effect.fnUntraced(function* ({ json, name, wait }) {
+    const { handle, toJson } = yield* openQueue(name)
+    const item: Option.Option<unknown> = yield* wait ? Effect.asSome(handle.take) : handle.poll
+    if (Option.isNone(item)) return yield* new NothingThere({ message: `${name} is empty.` })
+    // Before the store closes, which may take long. An interruption would lose the item.
+    yield* printValue(json, toJson(item.value))
+  }, inStore)
+).pipe(Command.withDescription("Removes the next item and prints it"))
+
+const list = Command.make(
+  "list",
+  {
+    ...target,
+    name,
+    dead: toggle("dead", "Lists dead letters: items that failed too often"),
+    limit
+  },
+  Effect.fnUntraced(function* ({ dead, json, limit, name }) {
+    const { handle, toJson } = yield* openQueue(name)
+    const rows = dead
+      ? (yield* handle.deadLetters({ limit })).map(({ deliveries, failure, value }): Row => ({
+          deliveries,
+          failure,
+          value: Option.getOrUndefined(Option.map(value, toJson))
+        }))
+      : (yield* handle.values({ limit })).map((value): Row => ({ value: toJson(value) }))
+    yield* printPage(json, rows, limit)
+  }, inStore)
+).pipe(Command.withDescription("Prints the items that wait, without taking them"))
+
+const retry = Command.make(
+  "retry",
+  { ...target, name, limit },
+  Effect.fnUntraced(function* ({ json, limit, name, ...options }) {
+    const write = Effect.flatMap(openQueue(name), ({ handle }) => handle.retryDeadLetters(limit))
+    const count = yield* onStore(options, write)
+    yield* printRows(json, [{ retried: count }])
+    yield* noteLimit(limit, count)
+  }, showStoreError)
+).pipe(Command.withDescription("Requeues dead letters"))
+
+export const queue = Command.make("queue").pipe(
+  Command.withDescription("Offers, takes and lists the items of queues"),
+  Command.withSubcommands([offer, take, list, retry])
+)

@@ -1,0 +1,46 @@
+/** The command `weft topic`. It publishes messages, and prints those that are published. */
+import * as Effect from "effect/Effect"
+import * as Stream from "effect/Stream"
+import * as Argument from "effect/cli/Argument"
+import * as Command from "effect/cli/Command"
+import * as Flag from "effect/cli/Flag"
+import { subscriptionsOf } from "../../admin/status.ts"
+import { fromText, name, open, writable } from "../collections.ts"
+import { inStore, target } from "../common.ts"
+import { withDefault } from "../flags.ts"
+import { printLine, printRows } from "../output.ts"
+
+const publish = Command.make(
+  "publish",
+  { ...target, name, value: Argument.String("value").pipe(Argument.withDescription("JSON, or a string")) },
+  Effect.fnUntraced(function* ({ name, value }) {
+    const { handle, value: schema } = yield* Effect.flatMap(open(name, "DTopic"), writable)
+    yield* handle.publish(yield* fromText("value", schema, value))
+  }, inStore)
+).pipe(Command.withDescription("Publishes a message"))
+
+const watch = Command.make(
+  "watch",
+  {
+    ...target,
+    name,
+    last: withDefault(Flag.Int("last"), 0, "Begins with this many messages that are there already")
+  },
+  Effect.fnUntraced(function* ({ json, last, name }) {
+    const { handle, toJson } = yield* open(name, "DTopic")
+    yield* Stream.runForEach(handle.messages({ from: { last } }), ({ value }) => printLine(json, toJson(value)))
+  }, inStore)
+).pipe(Command.withDescription("Prints each message as it is published. Ctrl-C ends it"))
+
+const lag = Command.make(
+  "lag",
+  { ...target, name },
+  Effect.fnUntraced(function* ({ json, name }) {
+    yield* printRows(json, yield* subscriptionsOf(yield* open(name, "DTopic")))
+  }, inStore)
+).pipe(Command.withDescription("Prints how far each subscription is behind"))
+
+export const topic = Command.make("topic").pipe(
+  Command.withDescription("Publishes and prints messages"),
+  Command.withSubcommands([publish, watch, lag])
+)

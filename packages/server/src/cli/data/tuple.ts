@@ -1,0 +1,79 @@
+/** The command `weft tuple`. It puts, takes and reads the tuples of a tuple space. */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import type * as Schema from "effect/Schema"
+import * as Argument from "effect/cli/Argument"
+import * as Command from "effect/cli/Command"
+import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
+import { any } from "@weft/tuplespace/TupleSpace"
+import { fromText, name, parse, readable, toJson } from "../collections.ts"
+import { inStore, NothingThere, refuse, target } from "../common.ts"
+import { toggle } from "../flags.ts"
+import { printLine } from "../output.ts"
+
+/** Opens a space by its stored Schema, without the predicates of its applications. */
+const open = Effect.fnUntraced(function* (name: string) {
+  const entries = yield* readable
+  const spaces = entries.flatMap((entry) =>
+    entry.kind === "unreadable" && entry.storedKind === "TupleSpace" ? [entry] : []
+  )
+  const found = spaces.find((space) => space.name === name)
+  if (found?.value === undefined) {
+    const names = spaces.length === 0 ? "The store has none" : `Use one of ${spaces.map(({ name }) => name).join(", ")}`
+    return yield* refuse(`${JSON.stringify(name)} is no tuple space that can be used here. ${names}.`)
+  }
+  // The Schema of a space is one of tuples.
+  const tuple = found.value as Schema.Codec<ReadonlyArray<unknown>, unknown>
+  return { space: StoreTupleSpace.make(name, { tuple }), tuple }
+})
+
+const fields = (description: string) =>
+  Argument.String("field").pipe(Argument.withDescription(description), Argument.atLeast(1))
+
+/** JSON stays as it is, so that no number is rounded. Any other text becomes a JSON text. */
+const jsonTextOf = (field: string): string => (parse(field) === field ? JSON.stringify(field) : field)
+
+const out = Command.make(
+  "out",
+  { ...target, name, fields: fields("The values of the tuple, each as JSON or a string") },
+  Effect.fnUntraced(function* ({ name, fields }) {
+    const { space, tuple } = yield* open(name)
+    yield* space.out(yield* fromText("tuple", tuple, `[${fields.map(jsonTextOf).join()}]`))
+  }, inStore)
+).pipe(Command.withDescription("Puts a tuple into a space"))
+
+const template = fields("What a tuple must have in each field. _ stands for any value")
+const templateOf = (fields: ReadonlyArray<string>) =>
+  Effect.forEach(fields, (field) => (field === "_" ? Effect.succeed(any) : fromText("template", undefined, field)))
+
+const take = Command.make(
+  "take",
+  {
+    ...target,
+    name,
+    template,
+    wait: toggle("wait", "Waits for a tuple")
+  },
+  Effect.fnUntraced(function* ({ json, name, template, wait }) {
+    const { space, tuple } = yield* open(name)
+    const asked = yield* templateOf(template)
+    const found: Option.Option<unknown> = yield* wait ? Effect.asSome(space.take(asked)) : space.takeIfPresent(asked)
+    if (Option.isNone(found)) return yield* new NothingThere({ message: `${name} has no such tuple.` })
+    // Before the store closes, which may take long. An interruption would lose the tuple.
+    yield* printLine(json, toJson(tuple, found.value))
+  }, inStore)
+).pipe(Command.withDescription("Removes the oldest tuple that matches, and prints it"))
+
+const read = Command.make(
+  "read",
+  { ...target, name, template },
+  Effect.fnUntraced(function* ({ json, name, template }) {
+    const { space, tuple } = yield* open(name)
+    for (const found of yield* space.readAll(yield* templateOf(template))) yield* printLine(json, toJson(tuple, found))
+  }, inStore)
+).pipe(Command.withDescription("Prints all tuples that match, oldest first"))
+
+export const tuple = Command.make("tuple").pipe(
+  Command.withDescription("Puts, takes and reads the tuples of a space"),
+  Command.withSubcommands([out, take, read])
+)

@@ -1,0 +1,200 @@
+/** The command `weft workflow`. It lists, shows, interrupts and resumes the executions of durable workflows. */
+import * as Console from "effect/Console"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Argument from "effect/cli/Argument"
+import * as Command from "effect/cli/Command"
+import * as Flag from "effect/cli/Flag"
+import * as Workflows from "@weft/domain/internal/Workflows"
+import { cut, dateOf } from "../../admin/columns.ts"
+import { byIdOrKey, executionDetail, executionsIn } from "../../admin/workflows.ts"
+import {
+  type Execution,
+  type ExecutionDetail,
+  type ExecutionEvent,
+  ExecutionState
+} from "../../protocol/operators/AdminAnswers.ts"
+import { readable } from "../collections.ts"
+import { inStore, NothingThere, onlyInNamedPlace, refuse, target } from "../common.ts"
+import { limit, optional, printPage, toggle } from "../flags.ts"
+import { printRows, printValue, type Row, table, textOf } from "../output.ts"
+
+const name = Argument.String("workflow").pipe(Argument.withDescription("The name of the workflow"))
+
+const execution = Argument.String("execution").pipe(Argument.withDescription("Its id, or its idempotency key"))
+
+const all = Effect.map(readable, (entries) => Workflows.among(entries.map(({ name }) => name)))
+
+const open = Effect.fnUntraced(function* (name: string) {
+  const workflows = yield* all
+  const found = workflows.filter((each) => each.name === name || each.queue === name)
+  if (found.length === 1) return found[0]!
+  if (found.length > 1)
+    return yield* refuse(`Several workflows have this name. Use one of ${found.map(({ queue }) => queue).join(", ")}.`)
+  const others = workflows.length === 0 ? "" : ` Use one of ${workflows.map((each) => each.name).join(", ")}.`
+  return yield* refuse(`This store has no workflow ${JSON.stringify(name)} that you may read.${others}`)
+})
+
+const date = (millis: number | undefined) => (millis === undefined ? undefined : dateOf(millis))
+
+const short = (json: Execution["payload"]) => (json === undefined ? undefined : cut(json))
+
+const waitsOf = ({ waitsFor = [] }: Execution) =>
+  waitsFor.length === 0 ? undefined : waitsFor.map(({ kind, name }) => `${kind} ${name}`).join(", ")
+
+const rowOf = (row: Execution): Row => ({
+  id: row.id,
+  state: row.outcome === undefined ? row.state : `${row.state}: ${row.outcome}`,
+  started: date(row.startedMillis),
+  ended: date(row.endedMillis),
+  payload: short(row.payload),
+  waitsFor: waitsOf(row),
+  failure: short(row.failure)
+})
+
+/** What needs attention comes first. */
+const unended = ["failed", "stalled", "running", "ready", "suspended"] as const
+
+const list = Command.make(
+  "list",
+  {
+    ...target,
+    name: Argument.optional(name),
+    states: Flag.Literals("state", ExecutionState.literals).pipe(
+      Flag.withDescription("Only executions in this state. Repeat it for several. Default: all but ended"),
+      Flag.atLeast(0)
+    ),
+    limit
+  },
+  Effect.fnUntraced(function* ({ json, limit, name, states }) {
+    if (Option.isNone(name)) {
+      if (states.length > 0) return yield* refuse("--state needs the name of a workflow.")
+      const rows = yield* Effect.forEach(yield* all, (each) =>
+        Effect.map(Workflows.summaryOf(each), ({ counts }) => ({ name: each.name, ...counts }))
+      )
+      if (rows.length === 0) yield* Console.error("This store has no workflow that you may read.")
+      return yield* printRows(json, rows)
+    }
+    const workflow = yield* open(name.value)
+    const rows: Array<Execution> = []
+    for (const state of states.length > 0 ? new Set(states) : unended) {
+      if (rows.length < limit) rows.push(...(yield* executionsIn(workflow, state, undefined, limit - rows.length)).rows)
+    }
+    yield* printPage(json, json ? rows : rows.map(rowOf), limit)
+  }, inStore)
+).pipe(
+  Command.withDescription("Prints the executions of a workflow. Without a name, prints how many each workflow has")
+)
+
+const eventRow = ({ attempt = 1, child, endMillis, kind, name, outcome, startMillis, value }: ExecutionEvent): Row => ({
+  time: dateOf(startMillis),
+  kind,
+  name: child ? `${name} ${child.id}` : attempt > 1 ? `${name} (attempt ${attempt})` : name,
+  lasts:
+    endMillis === undefined || endMillis <= startMillis
+      ? undefined
+      : Duration.format(Duration.millis(Math.round(endMillis - startMillis))),
+  outcome: outcome === "none" ? undefined : outcome,
+  value: short(value)
+})
+
+const printDetail = Effect.fnUntraced(function* (found: ExecutionDetail) {
+  const { failures, isInterrupting, parents, timeline } = found
+  const fields = {
+    ...rowOf(found),
+    payload: found.payload,
+    failure: found.failure,
+    nextRun: date(found.nextMillis),
+    interrupt: isInterrupting ? "was requested" : undefined,
+    owed: found.owed.join(", ") || undefined,
+    parents: parents.length === 0 ? undefined : parents.map(({ id, workflow }) => `${workflow} ${id}`).join(", "),
+    result: found.result
+  }
+  for (const [field, each] of Object.entries(fields))
+    if (each !== undefined) yield* Console.log(`${field} `.padEnd(10) + textOf(each))
+  if (timeline.length > 0) yield* Console.log(`\n${table(timeline.map(eventRow), process.stdout.columns)}`)
+  const [last] = failures
+  if (last === undefined || found.failure === undefined) return
+  const ended = `${last.isCrash ? "crashed" : "failed"} at ${dateOf(last.finishedMillis)} in ${textOf(last.worker)}`
+  yield* Console.log(`\nThe last run has ${ended}:\n${(last.cause || last.message).replace(/^/gm, "  ")}`)
+})
+
+const show = Command.make(
+  "show",
+  { ...target, name, execution },
+  Effect.fnUntraced(function* ({ execution, json, name }) {
+    const found = yield* executionDetail(yield* open(name), execution, (session) => session)
+    if (found === null)
+      return yield* new NothingThere({ message: `There is no execution ${execution}. It may have expired.` })
+    yield* json ? printValue(json, found) : printDetail(found)
+  }, inStore)
+).pipe(Command.withDescription("Prints an execution: its steps, what it waits for, and why it has stalled or failed"))
+
+/** Prints an execution that was ended by force, with what a person must now undo. */
+const printOwed = Effect.fnUntraced(function* (workflow: Workflows.Found, id: string, json: boolean) {
+  const owed = (yield* Workflows.show(workflow, id))?.owed ?? []
+  if (json) return yield* printValue(json, { id, owed })
+  yield* Console.log([id, ...owed.map((what) => `  not undone: ${what}`)].join("\n"))
+})
+
+/** Prints each execution that it has changed. */
+const change = Effect.fnUntraced(function* (
+  workflow: Workflows.Found,
+  executions: ReadonlyArray<string>,
+  action: Parameters<typeof Workflows.change>[2],
+  json: boolean
+) {
+  const left: Array<string> = []
+  for (const text of executions) {
+    const id = yield* byIdOrKey(workflow, text, (id) =>
+      Effect.map(Workflows.change(workflow, id, action), (isDone) => (isDone ? id : undefined))
+    )
+    if (id === undefined) left.push(text)
+    else yield* action === "abort" ? printOwed(workflow, id, json) : printValue(json, id)
+  }
+  if (left.length > 0)
+    return yield* new NothingThere({ message: `There is no execution ${left.join(", ")}, or it has ended already.` })
+})
+
+const interrupt = Command.make(
+  "interrupt",
+  {
+    ...target,
+    name,
+    executions: Argument.atLeast(execution, 1),
+    force: toggle("force", "Ends them at once, without a worker. Runs no compensation, and lists those that are owed")
+  },
+  Effect.fnUntraced(function* ({ executions, force, json, name }) {
+    yield* onlyInNamedPlace
+    yield* change(yield* open(name), executions, force ? "abort" : "interrupt", json)
+  }, inStore)
+).pipe(Command.withDescription("Lets executions run their compensations and end. Prints their ids"))
+
+const resume = Command.make(
+  "resume",
+  {
+    ...target,
+    name,
+    executions: Argument.atLeast(execution, 0),
+    failed: toggle(
+      "failed",
+      "Resumes all failed executions, and prints how many. They start within the limits of the queue"
+    ),
+    error: optional(Flag.String("error"), "With --failed, only those whose error contains this text")
+  },
+  Effect.fnUntraced(function* ({ error, executions, failed, json, name }) {
+    if (failed === executions.length > 0 || (!failed && Option.isSome(error)))
+      return yield* refuse("Give either executions, or --failed with or without --error. Nothing was resumed.")
+    const workflow = yield* open(name)
+    if (!failed) return yield* change(workflow, executions, "resume", json)
+    yield* printValue(json, yield* Workflows.resumeFailed(workflow, Option.getOrUndefined(error)))
+  }, inStore)
+).pipe(
+  Command.withDescription("Runs failed or stalled executions again, from the step that has failed. Prints their ids")
+)
+
+export const workflow = Command.make("workflow").pipe(
+  Command.withDescription("Lists, shows, interrupts and resumes the executions of workflows"),
+  Command.withSubcommands([list, show, interrupt, resume])
+)

@@ -1,0 +1,99 @@
+/** The arguments and flags of `weft serve`. */
+import * as Config from "effect/Config"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import * as Argument from "effect/cli/Argument"
+import type * as Command from "effect/cli/Command"
+import * as Flag from "effect/cli/Flag"
+import { defaultHttpPort, defaultPort } from "../../protocol/connection/address.ts"
+import type { LoginOptions } from "../../serve/net/listen.ts"
+import type * as StoreServer from "../../StoreServer.ts"
+import { token } from "../common.ts"
+import { json, optional, toggle, withDefault } from "../flags.ts"
+
+/** A whole number from 1 on. The server has the default. */
+const setting = (name: string, description: string) =>
+  Flag.Int(name).pipe(
+    Flag.withSchema(Schema.Int.check(Schema.isGreaterThanOrEqualTo(1))),
+    Flag.withDescription(description),
+    Flag.optional,
+    Flag.map(Option.getOrUndefined)
+  )
+
+/** The path of a file that the server reads again when it changes. */
+const followed = (name: string, description: string) =>
+  Flag.map(optional(Flag.withMetavar(Flag.String(name), "file"), description), Option.getOrUndefined)
+
+export const options = {
+  store: Argument.String("store").pipe(
+    Argument.withDescription(
+      "file:PATH, redis://HOST:PORT, ceph://USER:KEY@MONITOR/POOL, raft://A=HOST:PORT,B=HOST:PORT?id=A&path=FILE or memory. Default: WEFT_STORE, which other users cannot see, or file:weft.db"
+    ),
+    Argument.withFallbackConfig(Config.String("WEFT_STORE")),
+    Argument.withDefault("file:weft.db")
+  ),
+  host: withDefault(
+    Flag.String("host"),
+    "127.0.0.1",
+    "Address to listen on. 0.0.0.0: all of this machine, which needs a token or --tls-ca"
+  ),
+  port: withDefault(Flag.Int("port"), defaultPort, "Port to listen on. 0: any free one"),
+  module: optional(
+    Flag.String("module"),
+    "A module that exports collections, locks, tuple spaces and functions. The port offers only them, also over WebSockets"
+  ),
+  rawStore: toggle(
+    "raw-store",
+    "With --module: offers the whole store and the web page to all, not only to administrators"
+  ),
+  origins: Flag.String("origin").pipe(
+    Flag.withDescription(
+      "A web site that may open WebSockets, such as https://shop.example. Default: all if there are tokens, else this machine"
+    ),
+    Flag.atLeast(0),
+    Flag.map((origins) => (origins.length === 0 ? undefined : origins))
+  ),
+  token,
+  adminTokens: followed("admin-tokens", "More tokens of administrators, as `weft token create --file` writes them"),
+  users: followed("users", "The tokens of users, in the same form. Users may do what an administrator has allowed"),
+  cert: followed("tls-cert", "The server's certificate, as PEM. Clients use wefts://"),
+  key: followed("tls-key", "The key of the certificate, as PEM"),
+  ca: followed("tls-ca", "The authorities that sign the certificates of clients, as PEM. Others are refused"),
+  admin: optional(Flag.String("admin"), "Common name in the administrator's certificate. All others are users"),
+  audit: toggle("audit", "Records who changes what, in the collection weft.audit"),
+  allowAnyone: toggle("allow-anyone", "Listens beyond this machine without tokens or client certificates"),
+  maxConnections: withDefault(Flag.Int("max-connections"), 1024, "Connections that may be open at once"),
+  maxCalls: setting("max-calls", "Calls that each connection may have in flight. Default 10,000"),
+  maxQueueMillis: setting("max-queue-millis", "Time that a call may wait under overload. Default 500"),
+  maxQueueBytes: setting("max-queue-bytes", "Bytes of calls that each connection may have in flight. Default 64 MiB"),
+  maxUserQueueBytes: setting("max-user-queue-bytes", "The same for all connections of a user. Default 256 MiB"),
+  maxClientBytes: setting("max-client-bytes", "Bytes of memory for all WebSockets. Default: a quarter of the heap"),
+  maxLiveBytes: setting(
+    "max-live-bytes",
+    "Bytes of memory for the live results of a connection. Default: up to 64 MiB"
+  ),
+  maxSubscriptions: setting("max-subscriptions", "Streams of changes that each connection may have. Default 1,024"),
+  handshakeMillis: setting("handshake-millis", "Time that a client has to say who it is. Default 10,000"),
+  failoverMillis: setting(
+    "failover-millis",
+    "Time in which clients go on at another server if this one fails. Default: failoverMillis of a Raft store, or 2,000"
+  ),
+  httpPort: optional(
+    Flag.Int("http-port"),
+    `Serves a web page, /healthz, /readyz, /metrics and /traces there, such as ${defaultHttpPort}`
+  ),
+  httpHost: withDefault(
+    Flag.String("http-host"),
+    "127.0.0.1",
+    "Address of the HTTP port. Whoever reaches it gets the responses"
+  ),
+  names: Flag.String("http-name").pipe(
+    Flag.withDescription("A host name under which browsers reach the web page. IP addresses and localhost always work"),
+    Flag.atLeast(0)
+  ),
+  traces: toggle("traces", "Records a span for each call. This takes up to half of the server's speed"),
+  json
+} satisfies Record<Exclude<keyof StoreServer.OptionsWithCollections, keyof LoginOptions | "tls" | "updates">, unknown> &
+  Record<string, unknown>
+
+export type ServeOptions = Command.Command.Config.Infer<typeof options>

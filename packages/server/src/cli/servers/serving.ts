@@ -1,0 +1,122 @@
+/** What `weft serve` does. Only that command loads this module, because the servers would slow the start of all others. */
+import * as Console from "effect/Console"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as FileSystem from "effect/FileSystem"
+import * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
+import * as Predicate from "effect/Predicate"
+import * as Redacted from "effect/Redacted"
+import * as Stream from "effect/Stream"
+import * as FetchHttpClient from "effect/http/FetchHttpClient"
+import { HttpServer } from "effect/http/HttpServer"
+import * as Otlp from "effect/observability/Otlp"
+import * as OtlpSerialization from "effect/observability/OtlpSerialization"
+import { SocketServer } from "effect/socket/SocketServer"
+import * as Backends from "@weft/backends/Backends"
+import { splitAddress } from "@weft/backends/Settings"
+import { Backend } from "@weft/domain/Backend"
+import { Description } from "@weft/domain/internal"
+import { OfferedNames } from "../../auth/rawStore.ts"
+import { checkSafety, tokenProblem } from "../../auth/safety.ts"
+import * as Monitoring from "../../Monitoring.ts"
+import * as Page from "../../Page.ts"
+import { readCredentials } from "../../serve/net/credentialFiles.ts"
+import { layerForwarding } from "../../serve/store/layerForwarding.ts"
+import * as StoreServer from "../../StoreServer.ts"
+import { announceWait, fileOf, refuse } from "../common.ts"
+import type { ServeOptions } from "./serveOptions.ts"
+import { loadModule } from "./userModule.ts"
+
+/** Sends logs, metrics and spans to a collector, if the environment variables of OpenTelemetry name one. */
+const collector = Otlp.layerFromConfig({ resource: { serviceName: "weft" } }).pipe(
+  Layer.provide([OtlpSerialization.layerJson, FetchHttpClient.layer])
+)
+
+const urlOf = (scheme: string, host: string, { address }: Pick<SocketServer["Service"], "address">): string =>
+  `${scheme}://${host.includes(":") ? `[${host}]` : host}:${"port" in address ? address.port : 0}`
+
+/**
+ * Fails once the store has stopped permanently, for example because its disk has failed. The server must end then.
+ * Otherwise its clients would get errors for ever, instead of going to another server or to this one after its next
+ * start.
+ */
+const untilStopped = Effect.flatMap(Backend, ({ read }) =>
+  read({ keys: [], ranges: [] }).pipe(
+    Effect.catchIf(
+      ({ reason }) => reason._tag !== "Closed",
+      () => Effect.void
+    ),
+    Effect.delay("1 second"),
+    Effect.forever
+  )
+)
+
+/** Runs the servers until the process or the store is stopped. */
+export const run = Effect.fnUntraced(function* (given: ServeOptions) {
+  const { allowAnyone, audit, httpHost, httpPort, json, names, store } = given
+  if (/^wefts?:/i.test(store)) {
+    return yield* refuse(
+      `${Backends.withoutPassword(store)} is a server, so nothing was started. Name the store to serve, such as file:PATH.`
+    )
+  }
+  // `Config` takes an empty variable for a missing one. But here a secret that failed to load must not open the server.
+  const fixed = Option.getOrElse(given.token, () => (process.env["WEFT_TOKEN"] === "" ? Redacted.make("") : undefined))
+  const paths = { adminTokens: given.adminTokens, users: given.users, cert: given.cert, key: given.key, ca: given.ca }
+  const { tls, token, updates, users } = yield* readCredentials(paths, fixed)
+  const admin = Option.getOrUndefined(given.admin)
+  const settings = { ...given, token, admin, users, tls, updates }
+  const members = Option.isSome(given.module) ? yield* loadModule(given.module.value) : undefined
+  // `loadModule` has checked the members.
+  const server = members === undefined ? StoreServer.layer(settings) : StoreServer.layerWith(members as {}, settings)
+  if (Option.isSome(httpPort)) yield* checkSafety({ host: httpHost, token, users, allowAnyone })
+  // The page knows no certificates. Without tokens it would let in those whom the server refuses.
+  const hasPage = token !== undefined || users !== undefined || (admin === undefined && tls?.ca === undefined)
+  const pageTokens = updates.pipe(Stream.filter((update) => tokenProblem({ ...update, host: httpHost }) === undefined))
+  const collections = Object.values(members ?? {}).filter(Predicate.isObject)
+  const offered =
+    members === undefined || given.rawStore
+      ? undefined
+      : new Set(collections.flatMap((handle) => Description.of(handle)?.base.name ?? []))
+  const path = fileOf(store)?.path
+  const file = store.startsWith("raft:")
+    ? (new URLSearchParams(splitAddress(store).query).get("path") ?? undefined)
+    : path
+  const page = hasPage
+    ? Page.routes({ token, users, allowAnyone, names, audit, collections, file, updates: pageTokens })
+    : Layer.empty
+  const monitoring = Option.match(httpPort, {
+    onNone: () => Layer.empty,
+    onSome: (port) =>
+      Monitoring.layer(
+        { host: httpHost, port, maxConnections: given.maxConnections, handshakeMillis: given.handshakeMillis },
+        page
+      )
+  })
+  const fs = yield* FileSystem.FileSystem
+  const isNew = path !== undefined && !(yield* Effect.orElseSucceed(fs.exists(path), () => true))
+  // A Raft node waits up to a minute for the others.
+  const waiting = yield* Effect.forkChild(json ? Effect.void : announceWait(store))
+  const serving = Effect.gen(function* () {
+    yield* Fiber.interrupt(waiting)
+    const url = urlOf(tls === undefined ? "weft" : "wefts", given.host, yield* SocketServer)
+    const http = yield* Effect.serviceOption(HttpServer)
+    const httpUrl = Option.isSome(http) ? urlOf("http", httpHost, http.value) : undefined
+    const shownStore = Backends.withoutPassword(store)
+    yield* Console.log(
+      json
+        ? JSON.stringify({ url, httpUrl, store: shownStore })
+        : `Serving ${shownStore}${isNew ? " (new)" : ""} on ${url}${httpUrl === undefined ? "" : `, and ${hasPage && (offered === undefined || token !== undefined) ? "a web page" : "metrics"} on ${httpUrl}`}. Ctrl-C stops the server.`
+    )
+    if (members !== undefined && !json)
+      yield* Console.log(`Offering ${Object.keys(members).join(", ")} there, and on ${url.replace("weft", "ws")}`)
+    return yield* untilStopped
+  })
+  const telemetry = Layer.provideMerge(given.traces ? Monitoring.layerTraces : Layer.empty, collector)
+  const servers = Layer.merge(server, monitoring).pipe(
+    Layer.provideMerge(layerForwarding()),
+    Layer.provideMerge(Backends.layer(store)),
+    Layer.provide([telemetry, Layer.succeed(OfferedNames, offered)])
+  )
+  return yield* Effect.provide(serving, servers)
+})

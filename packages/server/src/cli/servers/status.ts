@@ -1,0 +1,150 @@
+/** The commands `weft status`, `problems` and `clients`. They say what a server serves, what is wrong, and who is there. */
+import * as Clock from "effect/Clock"
+import * as Config from "effect/Config"
+import * as Console from "effect/Console"
+import * as Effect from "effect/Effect"
+import * as Runtime from "effect/Runtime"
+import * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
+import * as Argument from "effect/cli/Argument"
+import * as Command from "effect/cli/Command"
+import { Backend } from "@weft/domain/Backend"
+import * as Version from "@weft/domain/core/commits/Version"
+import { Store } from "@weft/domain/Store"
+import { diskProblems } from "../../admin/disk.ts"
+import { awaitWorkers } from "../../admin/lostWorkers.ts"
+import * as Processes from "../../admin/processes.ts"
+import { ofTheStore, statusOf } from "../../admin/status.ts"
+import { administrator } from "../../admin/Viewer.ts"
+import { writeProblemsOf } from "../../admin/writeProblems.ts"
+import * as Members from "../../Members.ts"
+import { problemLine } from "../../protocol/operators/problemLine.ts"
+import * as RemoteStore from "../../RemoteStore.ts"
+import { readable } from "../collections.ts"
+import {
+  checkAddress,
+  connectionTo,
+  credentials,
+  fileOf,
+  inEnvironment,
+  inStore,
+  onStore,
+  ownServer,
+  Server,
+  showStoreError,
+  target
+} from "../common.ts"
+import { json, limit, printPage } from "../flags.ts"
+import { printLine } from "../output.ts"
+
+/** On the machine of a server, this may name the store that it serves. */
+const serverInEnvironment = Config.map(Config.String("WEFT_STORE"), (store) =>
+  /^wefts?:/i.test(inEnvironment(store)) ? inEnvironment(store) : ownServer
+)
+
+const options = {
+  url: Argument.String("url").pipe(
+    Argument.withDescription(
+      "weft://HOST:PORT, or wefts:// for TLS. Default: the server in WEFT_STORE, or that of this machine"
+    ),
+    Argument.withFallbackConfig(serverInEnvironment),
+    Argument.withDefault(ownServer)
+  ),
+  ...credentials,
+  json
+}
+
+/** What a Raft node tells administrators. Other stores and other users get nothing. */
+const clusterAt = (connection: RemoteStore.Options) =>
+  Effect.flatMap(Members.make, ({ list }) => list).pipe(
+    Effect.scoped,
+    Effect.provide(RemoteStore.layerConnection(connection)),
+    Effect.timeout("5 seconds"),
+    Effect.map(({ identity, problems = [] }) => ({ ...(identity !== undefined && { cluster: identity }), problems })),
+    Effect.orElseSucceed(() => undefined)
+  )
+
+export const status = Command.make(
+  "status",
+  options,
+  Effect.fnUntraced(function* ({ json, url, ...credentials }) {
+    const query = Effect.gen(function* () {
+      const { capabilities, read } = yield* Backend
+      const before = yield* Clock.currentTimeMillis
+      const { version } = yield* read({ keys: [], ranges: [] })
+      const answerMillis = (yield* Clock.currentTimeMillis) - before
+      const { durability, name } = capabilities
+      return {
+        store: name,
+        durability,
+        epoch: Version.epochOf(version),
+        version,
+        answerMillis
+      }
+    })
+    // Servers that do not run are reported at once. A slow one has some time, and then the next one is asked.
+    const servers = url.split(",").length
+    const retry = Schedule.spaced("100 millis").pipe(Schedule.upTo({ times: servers - 1 }))
+    const connection = connectionTo(url, credentials)
+    const store = yield* Effect.provide(
+      query,
+      RemoteStore.layer({ ...connection, retry, timeout: `${5 * servers} seconds` })
+    )
+    const result = { ...store, ...(store.store.startsWith("raft") ? yield* clusterAt(connection) : undefined) }
+    if (json) return yield* Console.log(JSON.stringify(result))
+    const { problems = [], ...facts } = result
+    for (const [name, value] of [...Object.entries(facts), ...problems.map((text) => ["problem", text] as const)])
+      yield* Console.log(`${name.padEnd(13)}${value}`)
+  }, showStoreError)
+).pipe(Command.withDescription("Shows what a server serves, how fast it answers, and what is wrong"))
+
+/** Something is wrong. The exit code is 3, so that a script can tell this from a store that does not answer. */
+export class HasProblems extends Schema.TaggedError<HasProblems>()("HasProblems", {}) {
+  override readonly [Runtime.errorExitCode] = 3
+  override readonly [Runtime.errorReported] = false
+}
+
+export const problems = Command.make(
+  "problems",
+  target,
+  Effect.fnUntraced(function* ({ json, ...options }) {
+    const ofDisk = yield* diskProblems(fileOf(options.store)?.path)
+    const read = Effect.gen(function* () {
+      const server = yield* Server
+      const isCluster = server !== undefined && (yield* Store).capabilities.name.startsWith("raft")
+      const cluster = isCluster ? yield* clusterAt(server) : undefined
+      const entries = yield* readable
+      const ofWrites = yield* Effect.flatten(writeProblemsOf((yield* Store).engine.backend))
+      const ofStore = [...ofWrites, ...(cluster?.problems ?? ofDisk)]
+      // The server checks the rights, so this process need not.
+      const status = yield* statusOf(administrator, entries, ofStore, awaitWorkers)
+      return { found: status.problems, isEmpty: entries.length === 0 }
+    })
+    const { found, isEmpty } = yield* onStore(options, read).pipe(
+      // Opening a file needs some space, too.
+      Effect.catchTag("StoreError", (error) =>
+        ofDisk.length > 0 && error.isOutage
+          ? Effect.succeed({ found: [error.reason.message, ...ofDisk].map((line) => ofTheStore(line)), isEmpty: false })
+          : Effect.fail(error)
+      )
+    )
+    if (isEmpty) yield* Console.error(`The store has no collections. ${checkAddress}`)
+    else if (found.length === 0) yield* Console.error("Nothing is wrong.")
+    // A table would cut the lines to the terminal, and a long cause would hide what has failed.
+    for (const problem of found)
+      yield* printLine(json, json ? problem : `${problem.level.padEnd(9)}${problemLine(problem)}`)
+    if (found.some(({ level }) => level === "error")) return yield* new HasProblems()
+  }, showStoreError)
+).pipe(
+  Command.withDescription(
+    "Prints what fails or is overdue: transactions, jobs, workflows, queues, locks and more. Exit code 3 for errors"
+  )
+)
+
+export const clients = Command.make(
+  "clients",
+  { ...target, limit },
+  Effect.fnUntraced(function* ({ json, limit }) {
+    yield* printPage(json, (yield* Processes.clients(administrator, limit)).clients, limit)
+  }, inStore)
+).pipe(Command.withDescription("Prints the processes that run jobs, take items or hold locks"))

@@ -1,0 +1,257 @@
+/** The commands `weft export` and `weft import`. They write collections as lines of JSON, and store them again. */
+import * as Arr from "effect/Array"
+import * as Console from "effect/Console"
+import * as Effect from "effect/Effect"
+import * as FileSystem from "effect/FileSystem"
+import * as Option from "effect/Option"
+import { PlatformError } from "effect/PlatformError"
+import * as Pull from "effect/Pull"
+import type { Scope } from "effect/Scope"
+import * as Sink from "effect/Sink"
+import * as Stdio from "effect/Stdio"
+import * as Stream from "effect/Stream"
+import * as Argument from "effect/cli/Argument"
+import * as CliError from "effect/cli/CliError"
+import * as Command from "effect/cli/Command"
+import * as Flag from "effect/cli/Flag"
+import { Archive, type Store } from "@weft/domain"
+import type { ImportError } from "@weft/domain/Archive"
+import * as Catalog from "@weft/domain/internal/Catalog"
+import { StoreError } from "@weft/domain/StoreError"
+import { onStore, refuse, target } from "../common.ts"
+import { toggle } from "../flags.ts"
+import { escaped, printRows } from "../output.ts"
+import { progress } from "../progress.ts"
+
+const names = Argument.String("name").pipe(
+  Argument.withDescription("Names of collections. Default: all"),
+  Argument.variadic()
+)
+
+type Named = { readonly name: string }
+
+const isTupleSpace = (entry: Catalog.Entry | Catalog.Unreadable): boolean =>
+  entry.kind === "unreadable" && entry.storedKind === "TupleSpace"
+
+const onlyInBackups = (spaces: ReadonlyArray<Named>): string =>
+  `An export has no tuple spaces. Only \`weft backup\` copies ${spaces.map(({ name }) => name).join(", ")}.`
+
+/** The named collections, or all. Fails if one of them can't be exported. */
+const collectionsOf = Effect.fnUntraced(function* (
+  entries: ReadonlyArray<Catalog.Entry | Catalog.Unreadable>,
+  names: ReadonlyArray<string>
+) {
+  const wanted = entries.filter(({ name }) => names.length === 0 || names.includes(name))
+  const missing = names.filter((name) => !wanted.some((entry) => entry.name === name))
+  if (missing.length > 0) {
+    return yield* refuse(`There is no collection ${missing.join(", ")}. Nothing was exported. \`weft list\` shows all.`)
+  }
+  const spaces = wanted.filter(isTupleSpace)
+  if (names.length > 0 && spaces.length > 0) return yield* refuse(`${onlyInBackups(spaces)} Nothing was exported.`)
+  return yield* Effect.forEach(
+    wanted.filter((entry) => !isTupleSpace(entry)),
+    handleOf
+  )
+})
+
+const handleOf = (entry: Catalog.Entry | Catalog.Unreadable): Effect.Effect<Named, CliError.UserError> => {
+  if (entry.kind !== "unreadable") return Effect.succeed(entry.handle)
+  const message = `${JSON.stringify(entry.name)} can't be exported: ${entry.reason}. Nothing was exported. To export the other collections, name them.`
+  return Effect.catch(
+    Effect.try(() => Catalog.forArchive(entry.name, entry.storedKind)),
+    () => refuse(message)
+  )
+}
+
+/** How often an export of all collections begins again because another one has appeared. */
+const maxRestarts = 10
+
+/**
+ * The lines of an export. Its version is fixed only with its first line. A collection that has appeared by then would be
+ * missing, so the export begins again.
+ */
+export const linesOf = (
+  names: ReadonlyArray<string>,
+  restarts = 0
+): Stream.Stream<string, StoreError | CliError.UserError, Store> =>
+  Effect.gen(function* () {
+    // An export of all collections must not leave out those that a user may not read.
+    const entries = yield* names.length === 0
+      ? Catalog.list
+      : Effect.map(Effect.forEach(new Set(names), Catalog.get), Arr.getSomes)
+    const pull = yield* Stream.toPull(Archive.export(yield* collectionsOf(entries, names)))
+    // An export has at least two lines.
+    const first = yield* Pull.catchDone(pull, () => Effect.succeed([]))
+    const known = new Set(entries.map(({ name }) => name))
+    if (names.length > 0 || (yield* Catalog.list).every(({ name }) => known.has(name))) {
+      const leftOut = names.length > 0 ? [] : entries.filter(isTupleSpace)
+      if (leftOut.length > 0)
+        yield* Console.error(`This is not a complete copy of the store. ${onlyInBackups(leftOut)}`)
+      return Stream.concat(Stream.fromIterable(first), Stream.fromPull(Effect.succeed(pull)))
+    }
+    if (restarts < maxRestarts) return linesOf(names, restarts + 1)
+    return yield* refuse(
+      "New collections appear all the time. Nothing was exported. Name the collections, or use `weft backup`."
+    )
+  }).pipe(Stream.unwrap)
+
+/** Ends a command: shows its errors, and removes the line of its progress. */
+const handleErrors = <A, E, R>(self: Effect.Effect<A, E | ImportError | PlatformError | StoreError, R>) =>
+  Effect.scoped(self).pipe(
+    Effect.catchIf(
+      (error): error is (ImportError | PlatformError | StoreError) & E =>
+        Archive.ImportError.is(error) || error instanceof PlatformError || StoreError.is(error),
+      (error) => refuse(textOf(error).replace("`replace: true`", "--replace"))
+    )
+  )
+
+const textOf = (error: Error): string => (StoreError.is(error) ? error.reason.message : error.message)
+
+/** Writes beside the file, and renames when all is on the disk. So the file is complete, or as it was before. */
+const writeFile = Effect.fnUntraced(function* <E, R>(path: string, bytes: Stream.Stream<Uint8Array, E, R>) {
+  const fs = yield* FileSystem.FileSystem
+  const partial = `${path}.${process.pid}.partial`
+  const write = Effect.gen(function* () {
+    yield* fs.remove(partial, { force: true })
+    // An export has all data of the store, so only its owner may read it.
+    const file = yield* fs.open(partial, { flag: "wx", mode: 0o600 })
+    yield* Stream.runForEach(bytes, (chunk) => file.writeAll(chunk))
+    yield* file.sync
+  })
+  yield* Effect.scoped(write).pipe(
+    Effect.andThen(fs.rename(partial, path)),
+    Effect.onError(() => Effect.ignore(fs.remove(partial)))
+  )
+})
+
+/** Effect's sink does not wait for its last write, so it would miss that write's error. */
+const flushStdout = Effect.callback<void, Error>((resume) => {
+  process.stdout.write("", (error) => resume(error ? Effect.fail(process.stdout.errored ?? error) : Effect.void))
+})
+
+const writeStdout = Effect.fnUntraced(function* <E, R>(bytes: Stream.Stream<Uint8Array, E, R>) {
+  const { stdout } = yield* Stdio.Stdio
+  const errors: Array<Error> = []
+  const note = (error: Error) => void errors.push(error)
+  yield* Effect.acquireRelease(
+    Effect.sync(() => process.stdout.on("error", note)),
+    () => Effect.sync(() => process.stdout.off("error", note))
+  )
+  yield* Stream.run(
+    bytes,
+    Sink.mapError(stdout({ endOnDone: false }), ({ cause }) => cause as Error)
+  )
+  yield* flushStdout
+  if (errors.length > 0) return yield* Effect.fail(errors[0]!)
+})
+
+/** Refuses to replace anything but an export, such as the store itself or a device. */
+const checkReplaceable = Effect.fnUntraced(function* (path: string) {
+  const fs = yield* FileSystem.FileSystem
+  if (!(yield* fs.exists(path))) return
+  const isFile = (yield* fs.stat(path)).type === "File"
+  const start = isFile ? yield* Stream.mkString(Stream.decodeText(fs.stream(path, { bytesToRead: 16 }))) : undefined
+  if (start === "" || start?.startsWith('{"weft"') === true) return
+  return yield* refuse(`${path} exists and is not an export. Nothing was exported. Remove it, or choose another file.`)
+})
+
+export const exported = Command.make(
+  "export",
+  {
+    ...target,
+    names,
+    output: Flag.String("output").pipe(
+      Flag.withMetavar("file"),
+      Flag.withDescription("Writes to this file, which is replaced only by a complete export. Default: stdout"),
+      Flag.optional
+    )
+  },
+  Effect.fnUntraced(function* ({ names, output, ...options }) {
+    if (Option.isSome(output)) yield* checkReplaceable(output.value)
+    const count = yield* progress("lines")
+    const left = Option.isSome(output) ? `${output.value} is unchanged` : "Discard what was written"
+    const isShown = Option.isNone(output) && (yield* (yield* Stdio.Stdio).stdoutIsTerminal)
+    const bytes = linesOf(names).pipe(
+      Stream.chunks,
+      Stream.tap((lines) => count(lines.length)),
+      Stream.map((lines) => (isShown ? escaped(lines.join("")) : lines.join(""))),
+      Stream.encodeText
+    )
+    const incomplete = (why: string) => `The export is not complete${why}. ${left}.`
+    const written: Effect.Effect<void, Error, Store | Scope | FileSystem.FileSystem | Stdio.Stdio> = Option.match(
+      output,
+      { onNone: () => writeStdout(bytes), onSome: (path) => writeFile(path, bytes) }
+    )
+    const write = written.pipe(
+      Effect.catch((error) => {
+        if (error instanceof CliError.UserError) return Effect.fail(error)
+        return refuse(
+          incomplete(
+            StoreError.is(error) ? `: ${textOf(error)}` : `, because it could not be written: ${error.message}`
+          )
+        )
+      }),
+      Effect.catchDefect((defect) => refuse(incomplete(`: ${String(defect)}`))),
+      Effect.onInterrupt(() => Console.error(incomplete(", because it was interrupted")))
+    )
+    yield* onStore(options, write)
+  }, handleErrors)
+).pipe(Command.withDescription("Writes collections as JSON lines of one version"))
+
+/** Fails if an export was cut off, for example by a full disk. `--replace` would delete what the rest of it had. */
+const checkComplete = Effect.fnUntraced(function* (file: string, bytes: number) {
+  const fs = yield* FileSystem.FileSystem
+  const end = yield* Stream.mkString(Stream.decodeText(fs.stream(file, { offset: Math.max(0, bytes - maxEndBytes) })))
+  if (/\{\s*"end"\s*:\s*true\s*\}\s*$/.test(end)) return
+  return yield* refuse(
+    `${file} is not a complete export: its last line is not {"end":true}. Nothing was changed. Use another export. To import the lines that this one has, end it with that line.`
+  )
+})
+
+/** The last line and some empty ones, in bytes. */
+const maxEndBytes = 1024
+
+export const imported = Command.make(
+  "import",
+  {
+    ...target,
+    file: Argument.File("file", { mustExist: true }).pipe(Argument.withDescription("What `weft export` has written")),
+    replace: toggle("replace", "Replaces what the collections contain. Otherwise they must be empty"),
+    dryRun: toggle("dry-run", "Only checks the file and the store. --replace does that first, too")
+  },
+  Effect.fnUntraced(function* ({ dryRun, file, json, replace, ...options }) {
+    const fs = yield* FileSystem.FileSystem
+    const text = Stream.decodeText(fs.stream(file))
+    const first = yield* Stream.runHead(Stream.splitLines(text))
+    const collections = yield* Effect.try({
+      try: () => Catalog.ofExport(Option.getOrElse(first, () => "")),
+      catch: String
+    }).pipe(
+      Effect.catch((problem) =>
+        refuse(
+          `${file} is not an export that this version can read (${problem}). Nothing was changed. For a backup, use \`weft restore\``
+        )
+      )
+    )
+    const bytes = Number((yield* fs.stat(file)).size)
+    yield* checkComplete(file, bytes)
+    const count = yield* progress("bytes", replace && !dryRun ? 2 * bytes : bytes)
+    const counted = text.pipe(Stream.tap((part) => count(Buffer.byteLength(part))))
+    let lines = 0
+    const hasChanged = () => replace || lines > 0
+    const incomplete = () =>
+      `The import is not complete: ${lines} lines are stored. Import ${file} again with --replace`
+    const store = Archive.import(collections, counted, { replace }).pipe(
+      Stream.runForEach(({ line }) => Effect.sync(() => void (lines = line))),
+      Effect.catchTag("StoreError", (error): Effect.Effect<never, CliError.UserError | StoreError> =>
+        hasChanged() ? refuse(`${incomplete()} when this is solved: ${textOf(error)}`) : Effect.fail(error)
+      ),
+      Effect.onInterrupt(() => (hasChanged() ? Console.error(`${incomplete()}.`) : Effect.void))
+    )
+    // A wrong line must not come to light after the collections were emptied.
+    const check = Stream.runLast(Archive.import(collections, counted, { replace, dryRun: true }))
+    const checked = Effect.map(check, (last) => void (lines = Option.getOrThrow(last).line))
+    yield* onStore({ ...options, create: !dryRun }, dryRun ? checked : replace ? Effect.andThen(check, store) : store)
+    yield* printRows(json, [{ collections: collections.length, lines }])
+  }, handleErrors)
+).pipe(Command.withDescription("Stores what `weft export` has written"))

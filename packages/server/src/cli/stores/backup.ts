@@ -1,0 +1,176 @@
+/** The commands `weft backup` and `weft restore`. They copy a whole store of any kind into a file, and back. */
+import { dirname, join } from "node:path"
+import * as Console from "effect/Console"
+import * as Effect from "effect/Effect"
+import * as FileSystem from "effect/FileSystem"
+import * as Layer from "effect/Layer"
+import { PlatformError } from "effect/PlatformError"
+import * as Argument from "effect/cli/Argument"
+import * as Command from "effect/cli/Command"
+import * as FileBackend from "@weft/backends/FileBackend"
+import { Backend } from "@weft/domain/Backend"
+import * as Backup from "@weft/domain/Backup"
+import * as Version from "@weft/domain/core/commits/Version"
+import { Store } from "@weft/domain/Store"
+import type { StoreError } from "@weft/domain/StoreError"
+import { hasCode } from "@weft/domain/internal/errors"
+import { checkAddress, fileOf, onStore, refuse, showStoreError, target, type Target } from "../common.ts"
+import { toggle } from "../flags.ts"
+import { printRows } from "../output.ts"
+import { progress } from "../progress.ts"
+import { settingsOf } from "./file.ts"
+
+type FileSettings = NonNullable<ReturnType<typeof fileOf>>
+
+const units = { backup: "bytes copied", verify: "bytes verified", clear: "bytes written", write: "bytes written" }
+
+/** Returns how to show the progress of each phase. `totalBytes`: the size of the backup, if it is known. */
+const showProgress = Effect.fnUntraced(function* (totalBytes?: number) {
+  const counters = new Map<string, { count: (bytes: number) => Effect.Effect<void>; bytes: number }>()
+  for (const [phase, unit] of Object.entries(units)) {
+    counters.set(phase, { count: yield* progress(unit, totalBytes), bytes: 0 })
+  }
+  return ({ bytes, phase }: Backup.Progress) => {
+    const counter = counters.get(phase)!
+    const more = bytes - counter.bytes
+    counter.bytes = bytes
+    return counter.count(more)
+  }
+})
+
+const printSummary = (
+  json: boolean,
+  file: string,
+  { bytes, checksum, records, takenMillis, version }: Backup.Summary
+) => {
+  const row = { file, taken: new Date(takenMillis).toISOString(), version: Version.format(version), records, bytes }
+  return printRows(json, [json ? { ...row, version, checksum } : row])
+}
+
+/** Shows an error of the file system after `meaning`, which says what it means for the data. */
+const showFileError = <A, E, R>(self: Effect.Effect<A, E | PlatformError, R>, meaning: () => string) =>
+  Effect.catchIf(
+    self,
+    (error): error is PlatformError & E => error instanceof PlatformError,
+    (error) => refuse(`${meaning()}: ${error.cause instanceof Error ? error.cause.message : error.message}`)
+  )
+
+/** Returns what is corrupt in a file store. Reads would not notice a key that a corrupt page hides. */
+const corruptionOf = (settings: FileSettings): Effect.Effect<ReadonlyArray<string>, StoreError> =>
+  Effect.catchReason(
+    Effect.map(FileBackend.integrity(settings), ({ corruptions }) => corruptions),
+    "StoreError",
+    "Corrupt",
+    ({ message }) => Effect.succeed([message])
+  )
+
+const exists = (path: string) => Effect.flatMap(FileSystem.FileSystem, (fs) => fs.exists(path))
+
+/** Returns the store to copy: the given one unless it is corrupt, or what can be read of it. */
+const sourceOf = Effect.fnUntraced(function* (store: string, to: string, isCorrupted: boolean) {
+  if (isCorrupted) {
+    const fs = yield* FileSystem.FileSystem
+    const directory = yield* fs.makeTempDirectoryScoped({ directory: dirname(to), prefix: "weft-salvage-" })
+    const copy = join(directory, "store")
+    const { corruptions } = yield* FileBackend.salvage({ path: (yield* settingsOf(store)).path, to: copy })
+    yield* Effect.forEach(corruptions, (corruption) => Console.error(`Not copied: ${corruption}`), { discard: true })
+    return FileBackend.layer({ path: copy, journal: "rollback" })
+  }
+  const settings = fileOf(store)
+  const corruptions = settings !== undefined && (yield* exists(settings.path)) ? yield* corruptionOf(settings) : []
+  if (corruptions.length === 0) return undefined
+  return yield* refuse(
+    `No backup was made, because the store is corrupt. Keep the earlier backups. ${corruptions.slice(0, 3).join(" ")}`
+  )
+})
+
+export const backup = Command.make(
+  "backup",
+  {
+    ...target,
+    to: Argument.Path("file").pipe(Argument.withDescription("The new file")),
+    isCorrupted: toggle(
+      "corrupted",
+      "Saves what can still be read of a corrupt file store. No process may have it open"
+    ),
+    force: toggle(
+      "force",
+      "Copies the old place of a store that has moved, as it was then. For a new place that is lost"
+    )
+  },
+  ({ force, isCorrupted, json, to, ...options }) =>
+    Effect.gen(function* () {
+      const salvaged = yield* sourceOf(options.store, to, isCorrupted)
+      const copy = Backup.toFile(to, { force, onProgress: yield* showProgress() })
+      return yield* salvaged === undefined
+        ? onStore(options, copy)
+        : Effect.provide(copy, Store.layer(salvaged, { reportMillis: 0 }))
+    }).pipe(
+      Effect.scoped,
+      Effect.tap((summary) => printSummary(json, to, summary)),
+      Effect.flatMap(({ records }) =>
+        records > 0 ? Effect.void : Console.error(`The backup is empty. ${checkAddress}`)
+      ),
+      (self) => showFileError(self, () => "No backup was made"),
+      Effect.catchIf(
+        (error) => hasCode(error, "Moved"),
+        ({ message }) => refuse(`${message} If the new place is lost, add --force to copy the old one.`)
+      ),
+      showStoreError
+    )
+).pipe(Command.withDescription("Copies a whole store of any kind into a new file, also while it is in use"))
+
+/** Runs a restore. A file that is missing or corrupt is made anew, and gets its name only when it is complete. */
+const onTarget = Effect.fnUntraced(function* <A, E, R>(
+  options: Target,
+  replace: boolean,
+  restore: (isInPlace: boolean) => Effect.Effect<A, E, R>
+) {
+  const settings = fileOf(options.store)
+  const isAnew =
+    settings !== undefined &&
+    (!(yield* exists(settings.path)) || (replace && (yield* corruptionOf(settings)).length > 0))
+  if (!isAnew) return yield* onStore({ ...options, create: true }, restore(true))
+  const fill = Effect.flatMap(Backend, (backend) =>
+    Effect.provide(restore(false), Store.layer(Layer.succeed(Backend, backend)))
+  )
+  return yield* FileBackend.replace(settings, fill)
+})
+
+export const restore = Command.make(
+  "restore",
+  {
+    ...target,
+    from: Argument.File("file", { mustExist: true }).pipe(Argument.withDescription("What `weft backup` has written")),
+    replace: toggle("replace", "Deletes everything that the store has. Otherwise it must be empty"),
+    isCheck: toggle("check", "Only checks that the backup is complete and unchanged. Needs no store")
+  },
+  ({ from, isCheck, json, replace, ...options }) => {
+    let hasBegun = false
+    const state = () =>
+      hasBegun ? "The restore is not complete, and no process can use the store. Run it again" : "Nothing was changed"
+    return Effect.gen(function* () {
+      const show = yield* showProgress(Number((yield* (yield* FileSystem.FileSystem).stat(from)).size))
+      if (isCheck) return yield* Backup.verify(Backup.fromFile(from), { onProgress: show })
+      return yield* onTarget(options, replace, (isInPlace) =>
+        Backup.restore(Backup.fromFile(from), {
+          replace,
+          onProgress: (done) => {
+            hasBegun = isInPlace && done.phase !== "verify"
+            return show(done)
+          }
+        })
+      )
+    }).pipe(
+      Effect.scoped,
+      Effect.onInterrupt(() => (hasBegun ? Console.error(`${state()}.`) : Effect.void)),
+      Effect.flatMap((summary) => printSummary(json, from, summary)),
+      (self) => showFileError(self, state),
+      Effect.catchIf(
+        (error) => hasCode(error, "NotEmpty"),
+        () => refuse("The store is not empty. Nothing was changed. To replace all that it has, add --replace.")
+      ),
+      showStoreError
+    )
+  }
+).pipe(Command.withDescription("Makes a store of any kind equal to a backup"))

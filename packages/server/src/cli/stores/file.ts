@@ -1,0 +1,36 @@
+/** The commands `weft check` and `weft compact`, which look after the file of a store. */
+import * as Effect from "effect/Effect"
+import * as FileSystem from "effect/FileSystem"
+import * as Command from "effect/cli/Command"
+import * as FileBackend from "@weft/backends/FileBackend"
+import { fileOf, refuse, showStoreError, target } from "../common.ts"
+import { printRows } from "../output.ts"
+
+/** The settings of a file store. Refuses other stores. */
+export const settingsOf = (store: string) =>
+  Effect.catch(Effect.fromNullishOr(fileOf(store)), () => refuse("This is only for file stores. Nothing was changed."))
+
+const { json, store } = target
+
+export const check = Command.make(
+  "check",
+  { store, json },
+  Effect.fnUntraced(function* ({ json, store }) {
+    const { cells, corruptions } = yield* FileBackend.integrity(yield* settingsOf(store))
+    if (corruptions.length > 0) return yield* refuse(`The store is corrupted:\n${corruptions.join("\n")}`)
+    yield* printRows(json, [{ cells, corruptions: 0 }])
+  }, showStoreError)
+).pipe(Command.withDescription("Looks for corruption in a whole file store, which may be in use"))
+
+export const compact = Command.make(
+  "compact",
+  { store, json },
+  Effect.fnUntraced(function* ({ json, store }) {
+    const settings = yield* settingsOf(store)
+    const size = Effect.map((yield* FileSystem.FileSystem).stat(settings.path), (file) => Number(file.size))
+    const before = yield* Effect.orElseSucceed(size, () => 0)
+    yield* FileBackend.compact(settings)
+    const bytes = yield* size
+    yield* printRows(json, [{ file: settings.path, bytes, freedBytes: before - bytes }])
+  }, showStoreError)
+).pipe(Command.withDescription("Makes a file store as small as its contents, also while it is in use"))

@@ -1,0 +1,96 @@
+/** The command `weft move`. It moves a store to another place while its processes run. */
+import * as Console from "effect/Console"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Argument from "effect/cli/Argument"
+import * as Command from "effect/cli/Command"
+import * as Flag from "effect/cli/Flag"
+import { completeAddress, placeName } from "@weft/backends/internal"
+import { hasCode } from "@weft/domain/internal/errors"
+import * as Move from "@weft/domain/Move"
+import { backendOf, credentials, refuse, refuseUnusedTls, showStoreError, type Target } from "../common.ts"
+import { json, optional, toggle } from "../flags.ts"
+import { printRows } from "../output.ts"
+import { progress } from "../progress.ts"
+
+const units: Record<Move.Progress["phase"], string> = {
+  check: "cells checked",
+  copy: "cells copied",
+  compare: "cells compared",
+  follow: "changes copied",
+  fence: "last changes copied, while writes wait",
+  handOver: "cells left. Handing over"
+}
+
+/** Returns how to show the progress. No store knows its size, so the bar appears once a phase has read all cells. */
+const showProgress = Effect.map(Effect.context<Effect.Services<ReturnType<typeof progress>>>(), (context) => {
+  let shown: { phase: string; cells: number; count: (cells: number) => Effect.Effect<void> } | undefined
+  return Effect.fnUntraced(function* ({ cells, phase }: Move.Progress) {
+    if (shown?.phase !== phase) {
+      const total = phase === "copy" || phase === "compare" ? shown?.cells || undefined : undefined
+      shown = { phase, cells: 0, count: yield* Effect.provideContext(progress(units[phase], total), context) }
+    }
+    yield* shown.count(cells - shown.cells)
+    shown.cells = cells
+  })
+})
+
+/** Other users can see the arguments of a command. So a bare address gets its credentials from the configuration. */
+const open = Effect.fnUntraced(function* (target: Target) {
+  if (target.store.startsWith("raft:"))
+    return yield* refuse("A command can't be a node of Raft. Nothing was changed. Name the servers: weft://HOST,HOST.")
+  return yield* backendOf({ ...target, store: yield* completeAddress(target.store) })
+})
+
+const notComplete = "The move is not complete, and writes may wait for it. Run the command again, or add --cancel."
+
+const reportOf = (name: string, { cells, pauseMillis }: Move.Summary): string =>
+  [
+    `The store has moved to ${name}`,
+    cells === 0 && pauseMillis === 0
+      ? "An earlier run has copied it."
+      : `Copied and compared ${cells.toLocaleString("en-US")} cells. Writes paused for ${pauseMillis} ms.`,
+    "Give your processes and backups the new address. Keep the old place until none has the old one."
+  ].join("\n")
+
+export const move = Command.make(
+  "move",
+  {
+    from: Argument.String("from").pipe(Argument.withDescription("The address of the store")),
+    to: Argument.String("to").pipe(Argument.withDescription("The address of its new place, which must be empty")),
+    knownAs: optional(
+      Flag.String("known-as"),
+      "The address by which your processes reach the new place, if it differs"
+    ),
+    force: toggle(
+      "force",
+      "Also moves if a process can't follow, a cell barely fits, the new place has no disk, or your own SQL shares transactions with the store"
+    ),
+    cancel: toggle("cancel", "Undoes a move that is not complete, and empties the new place"),
+    ...credentials,
+    json
+  },
+  Effect.fnUntraced(
+    function* ({ cancel, force, from, json, knownAs, to, ...credentials }) {
+      yield* refuseUnusedTls([from, to], credentials)
+      const places = {
+        from: yield* open({ ...credentials, store: from }),
+        to: yield* open({ ...credentials, store: to, create: true })
+      }
+      const name = placeName(Option.getOrElse(knownAs, () => to))
+      const names = { from: placeName(from), to: name }
+      if (cancel) return yield* printRows(json, [{ ...names, cancelled: yield* Move.cancel({ ...places, name }) }])
+      const summary = yield* showProgress.pipe(
+        Effect.flatMap((onProgress) => Move.run({ ...places, name, force, onProgress })),
+        Effect.scoped,
+        Effect.onInterrupt(() => Console.error(notComplete)),
+        Effect.catchIf(
+          (error) => hasCode(error, "NeedsForce"),
+          ({ reason }) => refuse(`${reason.message} (--force).`)
+        )
+      )
+      yield* json ? printRows(json, [{ ...names, ...summary }]) : Console.log(reportOf(name, summary))
+    },
+    (self) => showStoreError(self)
+  )
+).pipe(Command.withDescription("Moves a store to another place, while its processes go on"))

@@ -1,0 +1,37 @@
+/** Makes the ids by which a server recognizes a retried call or request (`protocol/calls/callId.ts`). */
+import * as Context from "effect/Context"
+import type { CallId } from "../../protocol/calls/callId.ts"
+
+/**
+ * 96 random bits in 16 characters of base64url. Up to 32 characters, an id is decoded several times as fast. Effect's
+ * encoder would add half a kilobyte to a page.
+ */
+export const randomName = (): string =>
+  btoa(String.fromCharCode(...globalThis.crypto.getRandomValues(new Uint8Array(12))))
+    .replaceAll("+", "-")
+    .replaceAll("/", "_")
+
+/** Makes the names that become keys of the store. Their order affects timing, so a simulation takes them from its seed. */
+export const RandomNames = Context.Reference<() => string>("@weft/server/RandomNames", {
+  defaultValue: () => randomName
+})
+
+/** Numbers the calls of one client. As many series are open as calls were ever in flight at once. */
+export class CallIds {
+  readonly #ended: Array<CallId> = []
+  readonly #randomName: () => string
+
+  constructor(randomName: () => string) {
+    this.#randomName = randomName
+  }
+
+  next(): CallId {
+    const last = this.#ended.pop() ?? { series: this.#randomName(), sequence: 0 }
+    return { series: last.series, sequence: last.sequence + 1 }
+  }
+
+  /** The call has ended, and the client needs its result no more. */
+  release(id: CallId): void {
+    this.#ended.push(id)
+  }
+}

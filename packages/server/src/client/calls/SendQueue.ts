@@ -1,0 +1,239 @@
+/**
+ * Decides when a call may be sent. It waits here while there is no connection, while the send window is full, and while
+ * an earlier call of its pipeline (`protocol/calls/callOrder.ts`) is not sent. So a client knows which calls it has never
+ * sent, and calls that are retried arrive in their first order. The mutations of a page wait here for as long as an
+ * outage lasts.
+ */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import { RpcClientDefect, RpcClientError } from "effect/rpc/RpcClientError"
+import { orderToText } from "../../protocol/calls/callOrder.ts"
+import { maxSentMutations } from "../../protocol/live/mutations.ts"
+import { denialOf } from "./retry.ts"
+import { SendWindow } from "./SendWindow.ts"
+
+interface Pipeline {
+  readonly name: string
+  last: QueuedCall | undefined
+  /** Whether a call has ended without an outcome. This stays set, because a later success may be a stored result. */
+  followsUnknown: boolean
+  /** Only for the queue of a page: the calls that have a copy on its way. */
+  readonly mutations: Set<QueuedCall> | undefined
+}
+
+/** A call in the send queue. */
+export interface QueuedCall {
+  readonly number: number
+  /** What the call takes of the window. With 0, the window does not hold it back. */
+  readonly bytes: number
+  pipeline: Pipeline | undefined
+  /** An earlier call of its pipeline. See `previousOf`. */
+  previous: QueuedCall | undefined
+  /** The position in the send window after its last copy. */
+  sentUpTo: number
+  /** `idle`: before its first copy, or in a backoff. `starting`: its payload is being encoded. */
+  state: "idle" | "queued" | "starting" | "sent"
+  resume: ((turn: Effect.Effect<void, RpcClientError>) => void) | undefined
+}
+
+/** Returns the last call before this one that is still in the pipeline. */
+const previousOf = (call: QueuedCall): QueuedCall | undefined => {
+  while (call.previous !== undefined && call.previous.pipeline === undefined) call.previous = call.previous.previous
+  return call.previous
+}
+
+/**
+ * A server answers a call only when the earlier calls that it had then have ended, or wait. So a call that is still
+ * open after that success waits, and has left the pipeline. This says nothing of a copy that was sent later.
+ */
+const hasPassed = (call: QueuedCall, earlier: QueuedCall | undefined): boolean =>
+  earlier?.state === "sent" && earlier.sentUpTo < call.sentUpTo
+
+const isFull = (pipeline: Pipeline | undefined): boolean => (pipeline?.mutations?.size ?? 0) >= maxSentMutations
+
+export interface Options {
+  readonly isConnected: () => boolean
+  readonly randomName: () => string
+  /** Runs a task in a later turn. */
+  readonly later: (task: () => void) => void
+  /** Sends a probe for this window. */
+  readonly probe: (window: SendWindow) => void
+}
+
+export class SendQueue {
+  readonly #options: Options
+  readonly #pipelines = new Map<string, Pipeline>()
+  /** The calls that are not `sent`. */
+  readonly #unsent = new Set<QueuedCall>()
+  /** The calls of pipelines that are `starting`, by their header. */
+  readonly #starting = new Map<string, QueuedCall>()
+  readonly #window = new SendWindow()
+  #count = 0
+  #isDue = false
+  /** Why the last attempt to connect has failed. */
+  #failure: RpcClientError | undefined
+  /** Whether that failure ends mutations, too. */
+  #isFinal = false
+  #wasConnected: boolean
+
+  constructor(options: Options) {
+    this.#options = options
+    this.#wasConnected = options.isConnected()
+  }
+
+  /** Adds a call. The caller must `remove` it. */
+  add(bytes = 0, pipelineKey?: string, isMutation = false): QueuedCall {
+    let pipeline = pipelineKey === undefined ? undefined : this.#pipelines.get(pipelineKey)
+    if (pipelineKey !== undefined && pipeline === undefined) {
+      const mutations = isMutation ? new Set<QueuedCall>() : undefined
+      pipeline = { name: this.#options.randomName(), last: undefined, followsUnknown: false, mutations }
+      this.#pipelines.set(pipelineKey, pipeline)
+    }
+    const number = ++this.#count
+    const call: QueuedCall = {
+      number,
+      bytes,
+      pipeline,
+      previous: pipeline?.last,
+      sentUpTo: 0,
+      state: "idle",
+      resume: undefined
+    }
+    if (pipeline !== undefined) pipeline.last = call
+    return call
+  }
+
+  /** Returns whether a call may be sent at once. If not, wait for its `turn`. */
+  mayStart(call: QueuedCall): boolean {
+    if (this.#failure !== undefined || !this.#options.isConnected() || isFull(call.pipeline)) return false
+    const isFirst = this.#unsent.size === 0 || (this.#unsent.size === 1 && this.#unsent.has(call))
+    return (call.bytes === 0 && call.pipeline === undefined) || (isFirst && this.#window.hasRoom())
+  }
+
+  /**
+   * Makes the later calls of a pipeline wait for this one. Call it as soon as a call is known to need a `turn`. Returns
+   * whether its last copy was sent.
+   */
+  hold(call: QueuedCall): boolean {
+    const wasSent = call.state === "sent"
+    call.pipeline?.mutations?.delete(call)
+    call.state = "idle"
+    this.#unsent.add(call)
+    return wasSent
+  }
+
+  /** Waits until a call may be sent. Fails if an attempt to connect has failed. */
+  turn(call: QueuedCall): Effect.Effect<void, RpcClientError> {
+    return Effect.callback((resume) => {
+      if (this.#failure !== undefined && this.#endsAtFailure(call)) return resume(Effect.fail(this.#failure))
+      if (this.mayStart(call)) return resume(Effect.void)
+      this.#unsent.add(call)
+      call.state = "queued"
+      call.resume = resume
+      this.wake()
+    })
+  }
+
+  /** Counts a copy that is about to be sent. Returns the text of its `orderHeader`, if it is in a pipeline. */
+  start(call: QueuedCall): string | undefined {
+    const { bytes, pipeline, number } = call
+    if (bytes > 0) call.sentUpTo = this.#window.add(bytes)
+    if (pipeline === undefined) return void this.#markSent(call)
+    const previous = previousOf(call)?.number ?? 0
+    const { followsUnknown, mutations, name } = pipeline
+    const header = orderToText({
+      pipeline: name,
+      number,
+      previous,
+      followsUnknown,
+      isMutation: mutations !== undefined
+    })
+    mutations?.add(call)
+    call.state = "starting"
+    this.#unsent.add(call)
+    this.#starting.set(header, call)
+    return header
+  }
+
+  /** Called when a call with this header goes to the transport. Its fiber may have paused since `start`. */
+  written(header: string): void {
+    const call = this.#starting.get(header)
+    this.#starting.delete(header)
+    if (call?.state === "starting") this.#markSent(call)
+  }
+
+  #markSent(call: QueuedCall): void {
+    call.state = "sent"
+    this.#unsent.delete(call)
+    if (this.#unsent.size > 0 || this.#window.needsProbe) this.wake()
+  }
+
+  remove(call: QueuedCall, outcome: "succeeded" | "failed" | "unknown"): void {
+    const { pipeline } = call
+    if (call.state === "sent" && outcome !== "unknown") this.#window.arrived(call.sentUpTo)
+    if (this.#unsent.size > 0 && this.#unsent.delete(call)) this.wake()
+    if (call.state === "starting")
+      for (const [header, starting] of this.#starting) if (starting === call) this.#starting.delete(header)
+    call.state = "idle"
+    call.pipeline = undefined
+    if (pipeline === undefined) return
+    if (outcome === "unknown" && call.sentUpTo > 0) pipeline.followsUnknown = true
+    if (pipeline.mutations?.delete(call) && this.#unsent.size > 0) this.wake()
+    // A mutation that waits stays in its queue, because the store keeps its number.
+    const passes = outcome === "succeeded" && pipeline.mutations === undefined
+    // For other outcomes, `previousOf` still lets go of the calls that have ended.
+    while (hasPassed(call, previousOf(call)) && passes) call.previous!.pipeline = undefined
+  }
+
+  readonly connected = (): void => {
+    this.#failure = undefined
+    this.#wasConnected = true
+    this.#window.reset()
+    this.wake()
+  }
+
+  notConnected(failure: RpcClientError): void {
+    if (this.#options.isConnected()) return
+    const denial = denialOf(Cause.fail(failure))
+    // The user may log in again. A client that has had a user never connects as another one (`ClientLogin.ts`).
+    const mayReturn = denial === undefined || (denial.reason._tag === "Unauthenticated" && this.#wasConnected)
+    this.#fail(failure, !mayReturn)
+  }
+
+  close(): void {
+    const reason = new RpcClientDefect({ message: "the client was closed", cause: undefined })
+    this.#fail(new RpcClientError({ reason }), true)
+  }
+
+  #endsAtFailure(call: QueuedCall): boolean {
+    return this.#isFinal || call.pipeline?.mutations === undefined
+  }
+
+  #fail(failure: RpcClientError, isFinal: boolean): void {
+    this.#isFinal = isFinal
+    this.#failure = failure
+    for (const call of this.#unsent)
+      if (call.state === "queued" && this.#endsAtFailure(call)) call.resume!(Effect.fail(failure))
+  }
+
+  /** Looks soon for calls that may go. */
+  wake(): void {
+    if (this.#isDue) return
+    this.#isDue = true
+    this.#options.later(() => {
+      this.#isDue = false
+      if (this.#options.isConnected()) this.#release()
+    })
+  }
+
+  #release(): void {
+    const heldPipelines = new Set<Pipeline | undefined>()
+    for (const call of [...this.#unsent].sort((a, b) => a.number - b.number)) {
+      const { bytes, pipeline } = call
+      const isHeld = heldPipelines.has(pipeline) || isFull(pipeline)
+      if (call.state === "queued" && !isHeld && (bytes === 0 || this.#window.hasRoom())) call.resume!(Effect.void)
+      if (pipeline !== undefined && this.#unsent.has(call)) heldPipelines.add(pipeline)
+    }
+    if (this.#window.needsProbe) this.#options.probe(this.#window)
+  }
+}

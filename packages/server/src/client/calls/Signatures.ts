@@ -1,0 +1,85 @@
+/**
+ * Finds out for each connection whether the server accepts the client's declarations (`protocol/calls/signatures.ts`). No call
+ * waits for that: until the answer has come, each takes its signature along.
+ */
+import * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
+import { hasCode } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
+import { type Signature, signaturesTag } from "../../protocol/calls/signatures.ts"
+import type { Servers } from "../Servers.ts"
+
+interface Client {
+  readonly ask: (tag: string, payload: unknown) => Effect.Effect<any, StoreError>
+  readonly fork: (effect: Effect.Effect<void>) => Fiber.Fiber<unknown, unknown>
+}
+
+/** Comparisons of one client in flight. After a deploy, all pages ask at once. */
+const concurrency = 4
+
+export class Signatures {
+  /** It stays as it is after a reconnect, until the new server has answered. So a page's warning does not flicker. */
+  isOutdated = false
+  onChange = (): void => {}
+  /** By the tags of their members. */
+  readonly #own = new Map<string, Signature>()
+  /** The members whose signature the present server need not see again. */
+  readonly #accepted = new Set<string>()
+  /** Whether anything has not fitted the present server. */
+  #hasMisfit = false
+
+  constructor(members: Iterable<{ readonly tag: string; readonly signature: (() => Signature) | undefined }>) {
+    for (const { signature, tag } of members) if (signature !== undefined) this.#own.set(tag, signature())
+  }
+
+  /** Returns the signature that a call of a member must take along now. */
+  textFor(tag: string): string | undefined {
+    return this.#accepted.has(tag) ? undefined : this.#own.get(tag)?.text
+  }
+
+  noteMisfit(): void {
+    this.#hasMisfit = true
+    this.#publish()
+  }
+
+  noteError(error: unknown): void {
+    if (hasCode(error, "Outdated") || hasCode(error, "OtherStore")) this.noteMisfit()
+  }
+
+  /** Compares on each new connection, until the scope ends. */
+  watch({ isConnected, onConnect, onDisconnect, reportsConnections }: Servers, client: Client) {
+    let comparing: Fiber.Fiber<unknown, unknown> | undefined
+    const restart = () => {
+      comparing?.interruptUnsafe()
+      this.#accepted.clear()
+      this.#hasMisfit = false
+      if (isConnected()) comparing = client.fork(Effect.map(this.#compareAll(client), () => this.#publish()))
+    }
+    // Any call may then reach another server.
+    if (!reportsConnections) return Effect.void
+    for (const listeners of [onConnect, onDisconnect]) listeners.add(restart)
+    restart()
+    return Effect.addFinalizer(() => Effect.sync(() => [onConnect, onDisconnect].map((each) => each.delete(restart))))
+  }
+
+  /** A failure does no harm, because the calls of that member keep their signature. */
+  #compareAll({ ask }: Client): Effect.Effect<void> {
+    if (this.#own.size === 0) return Effect.void
+    const digests = Array.from(this.#own, ([tag, { digest }]) => [tag, digest])
+    const compare = (tag: string) =>
+      Effect.map(ask(`${tag}.compare`, { text: this.textFor(tag) }), (fit) => {
+        if (fit !== "none") this.#accepted.add(tag)
+        if (fit !== "all") this.noteMisfit()
+      })
+    return Effect.flatMap(ask(`${signaturesTag}.differing`, { digests }), (differing: ReadonlyArray<string>) => {
+      for (const tag of this.#own.keys()) if (!differing.includes(tag)) this.#accepted.add(tag)
+      return Effect.forEach(differing, (tag) => Effect.ignore(compare(tag)), { concurrency })
+    }).pipe(Effect.ignore)
+  }
+
+  #publish(): void {
+    if (this.isOutdated === this.#hasMisfit) return
+    this.isOutdated = this.#hasMisfit
+    this.onChange()
+  }
+}

@@ -1,0 +1,182 @@
+/** Sends the calls of remote handles over a connection (`connection.ts`). It knows their stores and their Schemas. */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Schema from "effect/Schema"
+import * as SchemaIssue from "effect/SchemaIssue"
+import * as Stream from "effect/Stream"
+import type * as Rpc from "effect/rpc/Rpc"
+import * as RpcClient from "effect/rpc/RpcClient"
+import type * as RpcGroup from "effect/rpc/RpcGroup"
+import { defaultGraceMillis, Grace, OutageLog } from "@weft/domain/internal/client"
+import { invalidInput, unavailable } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
+import { type Mode, waits, writes } from "../../protocol/calls/Mode.ts"
+import { payloadBytes } from "../../protocol/calls/payloadBytes.ts"
+import { sessionsTag } from "../../protocol/calls/sessionHeaders.ts"
+import { outdated, type Signature } from "../../protocol/calls/signatures.ts"
+import { liveTag } from "../../protocol/live/liveFrames.ts"
+import { isUnknownCall, isUnreadableError, isUnreadableResult } from "../../protocol/protocolError.ts"
+import type { Identified } from "../../protocol/store/storeIdentity.ts"
+import { SeenStores } from "../SeenStores.ts"
+import { type Call, connect, type Connected, type Options, type Sent } from "./connection.ts"
+import type { Resume } from "./resume.ts"
+import { Signatures } from "./Signatures.ts"
+
+/** What a client knows of the operation with a tag. */
+export interface Route {
+  readonly mode: Mode
+  readonly isUpkeep: boolean
+  /** Whether it runs in one transaction of its store. */
+  readonly isTransaction: boolean
+  /** The key of its member's store. */
+  readonly store: string | undefined
+  /** The same for all operations of one collection or function. */
+  readonly member: string
+  /** The name of its member in the record. */
+  readonly tag: string
+  readonly signature: (() => Signature) | undefined
+}
+
+export type Client = Effect.Success<ReturnType<typeof make>>
+
+/** A call takes at least so many bytes of the send window, because its response needs room, too. */
+const minCallBytes = 1024
+
+interface How extends Pick<Call, "cutOff" | "dated" | "headers" | "isMutation" | "unknown" | "afterInterrupt"> {
+  /** What the call takes of the send window at least. */
+  readonly minBytes?: number | undefined
+  /** Called when a copy leaves the client. */
+  readonly onSend?: (sent: Sent) => void
+}
+
+type Send = (tag: string, payload: unknown, sent: Sent) => unknown
+
+/** The result of a stream is the list of all its elements. */
+const sendCopy = (send: Send, tag: string, payload: unknown, sent: Sent): Effect.Effect<unknown, unknown> => {
+  try {
+    const copy = send(tag, payload, sent)
+    return Stream.isStream(copy)
+      ? Stream.runCollect(copy as Stream.Stream<unknown, unknown>)
+      : (copy as Effect.Effect<unknown, unknown>)
+  } catch (error) {
+    return Effect.fail(invalidPayload(tag, error))
+  }
+}
+
+/** Returns the error of a function or a query for a defect which shows that the two sides differ, and that nothing was changed. */
+const misfitOf = ({ mode, signature, tag }: Route, defect: unknown): StoreError | undefined => {
+  if (signature === undefined && !tag.startsWith(liveTag(""))) return undefined
+  if (isUnknownCall(defect)) return outdated(tag, "the server does not have it")
+  const isUnreadable = isUnreadableResult(defect) ? !writes(mode) : isUnreadableError(defect)
+  return isUnreadable ? outdated(tag, `the client can't read the response: ${String(defect)}`) : undefined
+}
+
+/** Returns the function that turns the defect of a call into an error, if it can tell the reason. */
+const explaining =
+  (
+    group: RpcGroup.RpcGroup<any>,
+    routes: ReadonlyMap<string, Route>,
+    { protocol }: Connected<any>,
+    signatures: Signatures
+  ) =>
+  (tag: string, payload: unknown, defect: unknown): StoreError | undefined => {
+    const rpc: Rpc.AnyWithProps | undefined = group.requests.get(tag)
+    if (rpc === undefined) return notInLayer(tag)
+    // If the protocol cannot encode a payload, it was not sent.
+    const encoded = Schema.encodeUnknownExit(protocol.codecFor(rpc.payloadSchema) as Schema.Codec<unknown>)(payload)
+    if (Exit.isFailure(encoded)) return invalidPayload(tag, Cause.squash(encoded.cause))
+    signatures.noteMisfit()
+    return misfitOf(routes.get(tag)!, defect)
+  }
+
+/** Makes a client for the calls of `group`. Sends them with the `RpcClient.Protocol` of the context. */
+export const make = Effect.fnUntraced(function* (
+  group: RpcGroup.RpcGroup<any>,
+  routes: ReadonlyMap<string, Route>,
+  options: Pick<Options, "maxTimeoutMillis" | "retry" | "timeout">
+) {
+  const stores = new SeenStores({
+    send: (store, sent) =>
+      sendCopy(send, `${sessionsTag(store)}.identity`, {}, sent) as Effect.Effect<Identified, unknown>,
+    fork: (effect) => connection.fork(effect)
+  })
+  const identityOf = (tag: string): string | undefined => {
+    const store = routes.get(tag)?.store
+    return store === undefined ? undefined : stores.headerFor(store)
+  }
+  const waiting = new Set([...routes].flatMap(([tag, { mode }]) => (waits(mode) ? [tag] : [])))
+  const signatures = new Signatures(routes.values())
+  const connection: Connected<any> = yield* connect(group, {
+    ...options,
+    waits: waiting,
+    identityOf,
+    signatureOf: (tag) => (tag.endsWith(".compare") ? undefined : signatures.textFor(routes.get(tag)?.tag ?? "")),
+    sendsTraces: true
+  }).pipe(Effect.updateService(RpcClient.Protocol, (protocol) => stores.watching(protocol)))
+  connection.onDisconnect.add(stores.forgetServer)
+  yield* Effect.addFinalizer(() => Effect.sync(() => connection.onDisconnect.delete(stores.forgetServer)))
+  // Here the group is known only by its tags. `Collections.remote` has the types.
+  const send = connection.client as unknown as Send
+  const errorOf = explaining(group, routes, connection, signatures)
+  const onRefusal = (error: unknown) => signatures.noteError(error)
+
+  /** Retries a call until there is a result or the time is over. */
+  const ask = (tag: string, payload: unknown, how: How = {}): Effect.Effect<unknown, StoreError> => {
+    const route = routes.get(tag)
+    if (route === undefined) return Effect.fail(notInLayer(tag))
+    const { isUpkeep, member, mode, store } = route
+    const { cutOff, dated, headers, isMutation, unknown, afterInterrupt } = how
+    const bytes = isUpkeep ? 0 : Math.max(how.minBytes ?? minCallBytes, payloadBytes(payload, Number.POSITIVE_INFINITY))
+    const pipeline = isMutation ? store : writes(mode) && !waits(mode) && !isUpkeep ? member : undefined
+    const explain = (defect: unknown) => errorOf(tag, payload, defect)
+    return connection.ask(
+      { tag, bytes, pipeline, explain, onRefusal, cutOff, dated, headers, isMutation, unknown, afterInterrupt },
+      (sent) => {
+        how.onSend?.(sent)
+        return sendCopy(send, tag, payload, sent)
+      }
+    )
+  }
+
+  /** Opens a stream. With `resume`, it goes on after a lost connection. A function gives the payload of each copy. */
+  const listen = (tag: string, payload: unknown, headers?: Call["headers"], resume?: Resume<any, any>) =>
+    connection.listen(
+      { tag, headers, onRefusal, explain: (defect) => errorOf(tag, present(payload), defect) },
+      payload,
+      (next, sent) => send(tag, present(next), sent) as Stream.Stream<unknown, unknown>,
+      resume && { resume, isPatient: true }
+    )
+
+  const identityTag = [...routes.keys()].find((tag) => tag.endsWith(".identity"))
+  const probe = Effect.suspend(() => {
+    // A call would cut the backoff of a page short (`Backoff.ts`).
+    if (!connection.isConnected() && connection.interruption() === undefined)
+      return Effect.fail(unavailable("The client has no connection"))
+    return identityTag === undefined ? Effect.void : ask(identityTag, {})
+  })
+  const { clock, fork, logs, retry, timeoutMillis } = connection
+  const log = new OutageLog({ label: "the server", probe, fork })
+  logs.add(log)
+  const grace = new Grace({ graceMillis: defaultGraceMillis, clock, log })
+  yield* signatures.watch(connection, { ask, fork })
+
+  return { ask, listen, fork, grace, log, retry, signatures, timeoutMillis }
+})
+
+const present = (payload: unknown): unknown => (typeof payload === "function" ? payload() : payload)
+
+/** The handle comes from another record than the connection. */
+const notInLayer = (tag: string): StoreError =>
+  invalidInput(
+    `${tag} was not sent: the client's Layer has no such member. Nothing was changed. Give the Layer the same record as the remote handles`
+  )
+
+const formatIssue = SchemaIssue.makeFormatterDefault()
+
+/** The payload does not fit the Schema of the call. */
+const invalidPayload = (tag: string, error: unknown): StoreError => {
+  const issue = error instanceof Error ? error.cause : undefined
+  const detail = SchemaIssue.isIssue(issue) ? formatIssue(issue) : String(error)
+  return invalidInput(`${tag} was not sent: ${detail}. Nothing was changed`)
+}

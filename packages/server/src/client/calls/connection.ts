@@ -1,0 +1,349 @@
+/**
+ * The connection under every client: `RemoteBackend`, remote handles and `Members`. It works on any protocol of
+ * `effect/rpc`. It sends calls in order, limits their time, retries them, leaves a server that has lost its store, and
+ * opens streams again.
+ */
+import * as Cause from "effect/Cause"
+import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import { memoize } from "effect/Function"
+import * as Schedule from "effect/Schedule"
+import * as Scheduler from "effect/Scheduler"
+import * as Stream from "effect/Stream"
+import * as Rpc from "effect/rpc/Rpc"
+import * as RpcClient from "effect/rpc/RpcClient"
+import type { RpcClientError } from "effect/rpc/RpcClientError"
+import type * as RpcGroup from "effect/rpc/RpcGroup"
+import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
+import { closed, overloaded } from "@weft/domain/internal/errors"
+import { StoreError } from "@weft/domain/StoreError"
+import type { OutageLog } from "@weft/domain/internal/client"
+import { orderHeader } from "../../protocol/calls/callOrder.ts"
+import { signatureHeader } from "../../protocol/calls/signatures.ts"
+import { receivingPushes } from "../../protocol/connection/pushes.ts"
+import { defectOf, isUnknownCall, misunderstanding, protocolError } from "../../protocol/protocolError.ts"
+import { identityHeader } from "../../protocol/store/storeIdentity.ts"
+import { background } from "../background.ts"
+import { steadyMillis, withCallTimeouts } from "../callTimeouts.ts"
+import { Servers } from "../Servers.ts"
+import { RandomNames } from "./CallIds.ts"
+import { type Resumption, resuming } from "./resume.ts"
+import * as Retry from "./retry.ts"
+import { SendQueue, type QueuedCall } from "./SendQueue.ts"
+import { withTraces } from "./withTraces.ts"
+
+export type Headers = Readonly<Record<string, string>>
+
+export interface Options {
+  /** Whether calls name the span of their caller. A batch of the raw store has many callers, so it names none. */
+  readonly sendsTraces?: boolean | undefined
+  /** Tags of calls that may take any time. */
+  readonly waits?: ReadonlySet<string> | undefined
+  readonly retry?: Schedule.Schedule<unknown> | undefined
+  readonly timeout?: Duration.Input | undefined
+  readonly maxTimeoutMillis?: number | undefined
+  readonly failoverMillis?: number | undefined
+  /** Those of each call that has none of its own. */
+  readonly headers?: Headers | undefined
+  /** Returns what the client has seen of the store that a call is for (`protocol/store/storeIdentity.ts`). */
+  readonly identityOf?: ((tag: string) => string | undefined) | undefined
+  /** Returns the signature that a call must take along now (`protocol/calls/signatures.ts`). */
+  readonly signatureOf?: ((tag: string) => string | undefined) | undefined
+}
+
+export interface Call extends Retry.Retried {
+  readonly headers?: Headers | undefined
+  /** Returns the error for a defect, if the caller knows its reason. Otherwise the two sides misunderstand each other. */
+  readonly explain?: ((defect: unknown) => StoreError | undefined) | undefined
+  /** Called with the error or the defect that a server has answered with. */
+  readonly onRefusal?: ((error: unknown) => void) | undefined
+  /** What the call takes of the send window. Without this, only a lost connection holds it back. */
+  readonly bytes?: number | undefined
+  /** Calls with the same pipeline take effect in order. */
+  readonly pipeline?: string | undefined
+  /** A shorter time limit than that of the connection, in milliseconds. */
+  readonly maxMillis?: number | undefined
+  /** For a write. If its caller is interrupted, the call goes on while this runs. It may wait for `outcome`. */
+  readonly afterInterrupt?:
+    | ((outcome: Effect.Effect<Exit.Exit<unknown, unknown>>) => Effect.Effect<unknown>)
+    | undefined
+}
+
+/** The options of `RpcClient` for one copy of a call. */
+export interface Sent {
+  readonly headers: Headers | undefined
+}
+
+type Send<A> = (sent: Sent) => A
+
+/** No server has this call, so each refuses it at once. That shows that all before it has arrived (`SendWindow.ts`). */
+const Probe = Rpc.make("probe")
+
+type Protocol = RpcClient.Protocol["Service"]
+
+/** Tells the send queue what the protocol does. */
+const reporting = (protocol: Protocol, sendQueue: SendQueue): Protocol => ({
+  ...protocol,
+  send: (clientId, request, transferables) => {
+    if (request._tag === "Request")
+      for (const [name, text] of request.headers) if (name === orderHeader) sendQueue.written(text)
+    return protocol.send(clientId, request, transferables)
+  },
+  run: (clientId, receive) =>
+    protocol.run(clientId, (message) => {
+      if (message._tag === "ClientProtocolError" && Retry.wasNotSent(Cause.fail(message.error)))
+        sendQueue.notConnected(message.error)
+      return receive(message)
+    })
+})
+
+/** Tells `logs` of each retry and each silence. The client adds its log once it is open. */
+const reportsToLogs = (servers: Servers) => {
+  const logs = new Set<OutageLog>()
+  const onRetry = (why: string) => logs.forEach((log) => log.attemptFailed(`The last attempt has failed: ${why}`))
+  const onSilence = () => logs.forEach((log) => log.suspect("The server or its store does not respond."))
+  servers.onSilence.add(onSilence)
+  return Effect.as(
+    Effect.addFinalizer(() => Effect.sync(() => servers.onSilence.delete(onSilence))),
+    { logs, onRetry }
+  )
+}
+
+/** Returns the function that sends one copy of a call, with its headers. */
+const starting =
+  (sendQueue: SendQueue, options: Options) =>
+  <A>({ dated, headers = options.headers, tag }: Call, queued: QueuedCall, send: Send<A>): A => {
+    const identity = options.identityOf?.(tag)
+    const signature = options.signatureOf?.(tag)
+    const order = sendQueue.start(queued)
+    if ((identity ?? signature ?? order ?? dated) === undefined) return send({ headers })
+    const all = { ...headers, ...dated?.headers() }
+    if (identity !== undefined) all[identityHeader] = identity
+    if (signature !== undefined) all[signatureHeader] = signature
+    if (order !== undefined) all[orderHeader] = order
+    return send({ headers: all })
+  }
+
+const open = Effect.fnUntraced(function* <R extends Rpc.Any>(group: RpcGroup.RpcGroup<R>, options: Options) {
+  const { maxTimeoutMillis = Number.POSITIVE_INFINITY, waits = new Set<string>() } = options
+  const [servers, clock, given] = [yield* Servers, yield* Clock.Clock, yield* RpcClient.Protocol]
+  /** A failover takes as long as the slower side needs. */
+  const failoverMillis = () => Math.max(options.failoverMillis ?? 0, servers.failoverMillis() ?? 0) || undefined
+  const setMillis = options.timeout === undefined ? undefined : Duration.toMillis(options.timeout)
+  const timeoutMillis = () => Math.min(setMillis ?? timeoutsOf(failoverMillis()).callMillis, maxTimeoutMillis)
+  const fork = yield* background
+  const dispatcher = yield* Effect.withFiber((fiber) => Effect.succeed(fiber.currentDispatcher))
+  const sendQueue: SendQueue = new SendQueue({
+    isConnected: servers.isConnected,
+    randomName: yield* RandomNames,
+    later: (task) => dispatcher.scheduleTask(task, 0),
+    probe: (window) => {
+      const ended = window.probe(steadyMillis(clock))
+      fork(
+        Effect.map(Effect.exit(probe), () => {
+          ended(steadyMillis(clock))
+          sendQueue.wake()
+        })
+      )
+    }
+  })
+  const protocol = reporting(yield* withCallTimeouts(receivingPushes(given), timeoutMillis, waits), sendQueue)
+  const made = RpcClient.make(group.add(Probe), { flatten: true, disableTracing: true })
+  const sending = options.sendsTraces === true ? withTraces(protocol) : protocol
+  const untyped: unknown = yield* Effect.provideService(made, RpcClient.Protocol, sending)
+  const client = untyped as RpcClient.RpcClient.Flat<R, RpcClientError>
+  const probe = (untyped as RpcClient.RpcClient.Flat<typeof Probe>)("probe", undefined)
+  // After the client has closed, no call gets a response.
+  let isClosed = false
+  servers.onConnect.add(sendQueue.connected)
+  yield* Effect.addFinalizer(() =>
+    Effect.sync(() => {
+      isClosed = true
+      servers.onConnect.delete(sendQueue.connected)
+      sendQueue.close()
+    })
+  )
+  const retry = Schedule.while(options.retry ?? Retry.retryOf(timeoutsOf(failoverMillis())), () => !isClosed)
+
+  /** No retry helps a caller whose client is closed. */
+  const orClosed = <E>(error: E): E | StoreError =>
+    isClosed && StoreError.is(error) && error.isRetryable
+      ? closed(
+          "The client was closed while this process still used it. Nothing was changed. Keep its Layer open until all fibers have ended"
+        )
+      : error
+
+  return {
+    ...servers,
+    ...(yield* reportsToLogs(servers)),
+    orClosed,
+    client,
+    clock,
+    failoverMillis,
+    fork,
+    sendQueue,
+    protocol,
+    retry,
+    start: starting(sendQueue, options),
+    timeoutMillis,
+    waits
+  }
+})
+
+type Opened = Omit<Effect.Success<ReturnType<typeof open>>, "client">
+
+/** Makes a client for the calls of `group`, over the protocol in the context. */
+export const connect = <R extends Rpc.Any>(group: RpcGroup.RpcGroup<R>, options: Options) =>
+  Effect.map(open(group, options), (opened) => ({ ...opened, ask: asking(opened), listen: listening(opened) }))
+
+export type Connected<R extends Rpc.Any> = Effect.Success<ReturnType<typeof connect<R>>>
+
+/**
+ * `RpcClient` installs its interruption handler one step before it forks the fiber that this handler interrupts. A caller
+ * that yields in between and is interrupted there dies without running any finalizer. So a copy starts without a yield.
+ */
+const withoutYields = <A, E>(copy: Effect.Effect<A, E>): Effect.Effect<A, E> => Effect.updateContext(copy, unyielding)
+
+/** A fiber looks up all its settings again in each new context, which would cost a tenth of a call. */
+const unyielding = memoize((context: Context.Context<never>) =>
+  Context.add(context, Scheduler.PreventSchedulerYield, true)
+)
+
+/** `effect/rpc` reports an unknown call, a wrong payload or an unreadable response as a defect. Callers get an error. */
+const withoutDefect = (
+  { explain, onRefusal, tag, unknown }: Call,
+  cause: Cause.Cause<StoreError>
+): Cause.Cause<StoreError> => {
+  onRefusal?.(Cause.squash(cause))
+  const died = defectOf(cause)
+  if (died === undefined) return cause
+  const { defect } = died
+  // A transport throws a `StoreError` for a message that is too long to send.
+  const known = StoreError.is(defect) ? defect : explain?.(defect)
+  if (known !== undefined || isUnknownCall(defect)) return Cause.fail(known ?? protocolError(tag, defect))
+  return Cause.fail(unknown?.(misunderstanding(tag, defect), defect) ?? protocolError(tag, defect))
+}
+
+/** A call may wait for the send window for so much of its time limit. The rest is for its response. */
+const maxQueuedShare = 0.75
+
+const behindBurst = (tag: string, max: number): StoreError =>
+  overloaded(
+    `${tag} was not sent, because earlier calls of this client have filled the link for most of its timeout of ${max} ms. Nothing was changed. Start fewer calls at once, or raise timeout`,
+    { limit: "timeout", max }
+  )
+
+/** Retries a call until there is a result or its time is over. A call that was never sent fails with `Unavailable`. */
+const asking = (opened: Opened) => {
+  const { clock, hurry, leave, onRetry, orClosed, sendQueue, protocol, retry, start, timeoutMillis, waits } = opened
+  /** The way of a call that has to wait, or whose `first` copy has failed after `spentMillis`. */
+  const retried = <A, E>(
+    call: Call,
+    send: Send<Effect.Effect<A, E>>,
+    queued: QueuedCall,
+    first?: Cause.Cause<E>,
+    spentMillis = 0
+  ) => {
+    const { maxMillis = Number.POSITIVE_INFINITY, isMutation, tag } = call
+    const millis = (waits.has(tag) || isMutation ? maxMillis : Math.min(timeoutMillis(), maxMillis)) - spentMillis
+    // A call behind a long burst would be sent just before its time is over, and its outcome would then be unknown.
+    let latestMillis = first === undefined ? steadyMillis(clock) + millis * maxQueuedShare : Number.POSITIVE_INFINITY
+    const copy = Effect.flatMap(sendQueue.turn(queued), (): Effect.Effect<A, E | StoreError> =>
+      queued.bytes > 0 && steadyMillis(clock) > latestMillis
+        ? Effect.fail(behindBurst(tag, millis))
+        : withoutYields(start(call, queued, send))
+    )
+    const endCopy = () => {
+      latestMillis = Number.POSITIVE_INFINITY
+      if (!waits.has(tag)) hurry()
+      return sendQueue.hold(queued)
+    }
+    if (first === undefined) sendQueue.hold(queued)
+    if (isMutation) hurry()
+    return Retry.untilAnswered<A, unknown>(copy, {
+      ...call,
+      endCopy,
+      explained: (cause) => withoutDefect(call, cause),
+      first,
+      leave,
+      millis,
+      onRetry,
+      retry,
+      waits: waits.has(tag)
+    }).pipe(Effect.mapError(orClosed))
+  }
+
+  return <A, E>(call: Call, send: Send<Effect.Effect<A, E>>): Effect.Effect<A, StoreError> =>
+    Effect.uninterruptibleMask((restore) => {
+      const { afterInterrupt, isMutation } = call
+      // The requests of HTTP, which has no acknowledgements, arrive in any order. Mutations may do that.
+      const queued = sendQueue.add(
+        call.bytes,
+        protocol.supportsAck || isMutation ? call.pipeline : undefined,
+        isMutation
+      )
+      const removed = (asked: Effect.Effect<A, StoreError>) =>
+        Effect.onExitPrimitive(asked, (exit) => void sendQueue.remove(queued, outcomeOf(exit)))
+      const run = (asked: Effect.Effect<A, StoreError>) => {
+        if (afterInterrupt === undefined) return removed(restore(asked))
+        return Effect.flatMap(Effect.forkDetach(removed(asked), { startImmediately: true }), (fiber) =>
+          Effect.onInterrupt(restore(Fiber.join(fiber)), () =>
+            Effect.andThen(afterInterrupt(Fiber.await(fiber)), Fiber.interrupt(fiber))
+          )
+        )
+      }
+      if (call.cutOff !== undefined || call.maxMillis !== undefined || !sendQueue.mayStart(queued))
+        return run(retried(call, send, queued))
+      // Most calls are answered, and need no timer of their own (`callTimeouts.ts`).
+      const sentMillis = steadyMillis(clock)
+      const asked = Effect.catchCause(withoutYields(start(call, queued, send)), (cause) =>
+        Retry.isFinal(cause)
+          ? Effect.failCause(withoutDefect(call, cause))
+          : retried(call, send, queued, cause, steadyMillis(clock) - sentMillis)
+      )
+      return run(asked)
+    })
+}
+
+/** Opens a stream. It fails with `Unavailable` if the connection breaks, unless it has a `resumption`. */
+const listening =
+  (connection: Opened) =>
+  <P, A, E>(
+    call: Call,
+    payload: P,
+    send: (payload: P, sent: Sent) => Stream.Stream<A, E>,
+    resumption?: Resumption<P, A>
+  ) => {
+    const { orClosed, sendQueue, start, unresumable } = connection
+    const opened = (next: P) =>
+      Effect.suspend(() => {
+        const queued = sendQueue.add()
+        const started = Effect.map(sendQueue.turn(queued), () => start(call, queued, (sent) => send(next, sent)))
+        return Effect.onExitPrimitive(started, () => void sendQueue.remove(queued, "failed"))
+      }).pipe(Stream.unwrap)
+    const stream =
+      resumption === undefined
+        ? Stream.unwrap(Effect.as(counted(unresumable), opened(payload)))
+        : resuming(opened, payload, resumption, connection)
+    return Stream.catchCause(stream, (cause): Stream.Stream<never, StoreError> =>
+      Retry.isAnswer(cause)
+        ? Stream.failCause(withoutDefect(call, cause))
+        : Stream.fail(Retry.denialOf(cause) ?? orClosed(Retry.notAnswered(call.tag, Retry.whyUnanswered(cause))))
+    )
+  }
+
+const counted = (open: { count: number }) =>
+  Effect.acquireRelease(
+    Effect.sync(() => open.count++),
+    () => Effect.sync(() => open.count--)
+  )
+
+/** An interrupted call may still take effect, too. */
+const outcomeOf = (exit: Exit.Exit<unknown, unknown>) => {
+  if (Exit.isSuccess(exit)) return "succeeded"
+  return Retry.isAnswer(exit.cause) ? "failed" : "unknown"
+}

@@ -1,0 +1,71 @@
+/** Opens a stream again after its connection has broken, on whichever server the client reaches next. */
+import type * as Cause from "effect/Cause"
+import type * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import * as Schedule from "effect/Schedule"
+import * as Stream from "effect/Stream"
+import { hasCode } from "@weft/domain/internal/errors"
+import { steadyMillis } from "../callTimeouts.ts"
+import { denialOf, hasLostStore, isAnswer, refusalForNow, wasNotSent, whyUnanswered } from "./retry.ts"
+
+/** Returns the payload by which a stream goes on after its element `last`. */
+export type Resume<P, A> = (payload: P, last: A) => P
+
+export interface Resumption<P, A> {
+  readonly resume: Resume<P, A>
+  /**
+   * Whether the stream outlasts any outage once it has had an element. Otherwise it fails after the time limit of a call,
+   * and as soon as its only server refuses it. That suits the engine, which has retries of its own.
+   */
+  readonly isPatient: boolean
+}
+
+interface Options {
+  readonly clock: Clock.Clock
+  readonly retry: Schedule.Schedule<unknown>
+  readonly timeoutMillis: () => number
+  /** See `Servers`. */
+  readonly leave: Effect.Effect<void> | undefined
+  /** Called with the reason before each backoff. */
+  readonly onRetry: (why: string) => void
+}
+
+/** The stream fails with the cause of its last copy. */
+export const resuming = <P, A, E>(
+  open: (payload: P) => Stream.Stream<A, E>,
+  payload: P,
+  { isPatient, resume }: Resumption<P, A>,
+  { clock, leave, onRetry, retry, timeoutMillis }: Options
+): Stream.Stream<A, E> =>
+  Stream.suspend(() => {
+    let next = payload
+    let hasBegun = false
+    /** The time limit applies to one outage. The stream may have been open for hours before it. */
+    let outageMillis: number | undefined
+    const copy = Stream.mapArray(
+      Stream.suspend(() => open(next)),
+      (elements) => {
+        next = resume(payload, elements.at(-1)!)
+        hasBegun = true
+        outageMillis = undefined
+        return elements
+      }
+    )
+    const goesOn = ({ input: cause }: { readonly input: Cause.Cause<E> }) => {
+      const now = steadyMillis(clock)
+      // A stream of the engine may have no element for hours. A lost connection then begins a new outage.
+      if (outageMillis === undefined || !(isPatient || isAnswer(cause) || wasNotSent(cause))) outageMillis = now
+      if (!(isPatient && hasBegun) && now - outageMillis > timeoutMillis()) return false
+      if (!isAnswer(cause)) return denialOf(cause) === undefined
+      const refusal = refusalForNow(cause)
+      const isTransient = refusal !== undefined && !hasCode(refusal, "ServerFault")
+      return leave !== undefined && hasLostStore(refusal) ? Effect.as(leave, true) : isPatient && isTransient
+    }
+    const report = ({ input: cause }: { readonly input: Cause.Cause<E> }) =>
+      Effect.sync(() => onRetry(whyUnanswered(cause)))
+    const schedule: Schedule.Schedule<unknown, Cause.Cause<E>> = retry
+    return Stream.catchCause(copy, (cause) => Stream.fail(cause)).pipe(
+      Stream.retry(Schedule.tap(Schedule.while(schedule, goesOn), report)),
+      Stream.catch(Stream.failCause)
+    )
+  })

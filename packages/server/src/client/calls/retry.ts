@@ -1,0 +1,216 @@
+/**
+ * Retries a call to a server whose response was lost, and tells lost responses from errors that the server has sent.
+ */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Schedule from "effect/Schedule"
+import { RpcClientError } from "effect/rpc/RpcClientError"
+import * as Schema from "effect/Schema"
+import type { Timeouts } from "@weft/domain/core/sessions/Timeouts"
+import { make, StoreError } from "@weft/domain/StoreError"
+import { hasCode, isRefusedBy, isTransient, unavailable } from "@weft/domain/internal/errors"
+import { speaksOfOneCopy } from "../../protocol/calls/callId.ts"
+import { isFinalRefusal } from "../../protocol/connection/introduction.ts"
+import {
+  type ClockSkew,
+  defectOf,
+  isClockSkew,
+  isOutOfTurn,
+  isTooEarly,
+  isUnknownCall,
+  type OutOfTurn
+} from "../../protocol/protocolError.ts"
+import type { Dated } from "./datedCalls.ts"
+
+export const retryOf = ({ backoffMillis }: Timeouts): Schedule.Schedule<unknown> =>
+  Schedule.jittered(Schedule.min([Schedule.exponential("50 millis"), Schedule.spaced(backoffMillis)]))
+
+/**
+ * Whether the server has reported the result of the call. If it doesn't know the outcome of a commit, the client asks
+ * again.
+ */
+export const isAnswer = (cause: Cause.Cause<unknown>): cause is Cause.Cause<StoreError> =>
+  cause.reasons.every((reason) => reason._tag === "Die" || (reason._tag === "Fail" && !isLoss(reason.error)))
+
+/** All other errors are those that an operation declares. */
+const isLoss = (error: unknown): boolean =>
+  Schema.is(RpcClientError)(error) || (StoreError.is(error) && error.reason._tag === "CommitUnknown")
+
+/** Says why a call got no response. */
+export const whyUnanswered = (cause: Cause.Cause<unknown>): string => {
+  const reason = cause.reasons[0]
+  if (reason?._tag !== "Fail") return "the server stopped while it worked on the call"
+  const error = notOpened(reason.error) ?? reason.error
+  if (!Schema.is(RpcClientError)(error)) return error instanceof Error ? error.message : String(error)
+  return error.reason._tag.startsWith("Socket") ? "the connection broke" : error.reason.message
+}
+
+/** Why the connection could not be opened. This may be what the server has said (`handshake.ts`). */
+const notOpened = (error: unknown): unknown =>
+  Schema.is(RpcClientError)(error) && error.reason._tag === "SocketOpenError" ? error.reason.cause : undefined
+
+export const wasNotSent = (cause: Cause.Cause<unknown>): boolean =>
+  cause.reasons.some((reason) => reason._tag === "Fail" && notOpened(reason.error) !== undefined)
+
+/** The error of a server that will never let this client in. */
+export const denialOf = (cause: Cause.Cause<unknown>): StoreError | undefined => {
+  const reason = cause.reasons[0]
+  const denial = reason?._tag === "Fail" ? notOpened(reason.error) : undefined
+  return isFinalRefusal(denial) ? make(denial) : undefined
+}
+
+/** Whether no other copy of a call could have another result. */
+export const isFinal = (cause: Cause.Cause<unknown>): cause is Cause.Cause<StoreError> =>
+  isAnswer(cause) &&
+  refusalForNow(cause) === undefined &&
+  !isClockSkew(Cause.squash(cause)) &&
+  !isOutOfTurn(Cause.squash(cause))
+
+export const notAnswered = (tag: string, loss: string): StoreError =>
+  unavailable(`${tag} was not answered: ${loss}. Nothing was changed. Check that the server runs, and try again`)
+
+/** What decides how a call ends if it gets no response. */
+export interface Retried {
+  readonly tag: string
+  /**
+   * Makes the error of a call that writes, if a copy may have taken effect. Without this, it is `Unavailable`. `defect`:
+   * one side could not read the message of the other.
+   */
+  readonly unknown?: ((loss: string, defect?: unknown) => StoreError) | undefined
+  /** Called when a copy is lost that may have taken effect. */
+  readonly onLoss?: (() => void) | undefined
+  readonly dated?: Dated | undefined
+  /** A mutation has no time limit, and is retried after each refusal that can pass (`protocol/live/mutations.ts`). */
+  readonly isMutation?: boolean | undefined
+  /** When this ends, the call ends as if its time were over. */
+  readonly cutOff?: Effect.Effect<void> | undefined
+}
+
+interface Retries<E> extends Retried {
+  /** How the first copy has failed, if it was sent already. */
+  readonly first?: Cause.Cause<E> | undefined
+  readonly retry: Schedule.Schedule<unknown>
+  /** The time that is left. */
+  readonly millis: number
+  readonly waits: boolean
+  /** If the server can't reach its store, the call is retried on another one (`Servers`). */
+  readonly leave: Effect.Effect<void> | undefined
+  /** Turns the defect of a copy into an error. */
+  readonly explained: (cause: Cause.Cause<StoreError>) => Cause.Cause<StoreError>
+  /** Called with the reason before each backoff. */
+  readonly onRetry?: ((why: string) => void) | undefined
+  /** Called when a copy has failed, or the time is over. Returns whether that copy has left the client. */
+  readonly endCopy: () => boolean
+}
+
+/** A refusal of the last copy must not hide that a lost one may have taken effect. */
+const errorAfter = (
+  refusal: StoreError | ClockSkew | OutOfTurn,
+  isLost: boolean,
+  { tag, unknown, waits }: Retries<unknown>
+): StoreError => {
+  if (isClockSkew(refusal) || isOutOfTurn(refusal)) {
+    const loss = isClockSkew(refusal) ? refusal.message : "the server can't tell its outcome any more"
+    return unknown?.(loss) ?? notAnswered(tag, loss)
+  }
+  const isOfOneCopy = speaksOfOneCopy(refusal, waits) || refusalForNow(Cause.fail(refusal)) !== undefined
+  return unknown !== undefined && isLost && isOfOneCopy ? unknown(refusal.reason.message) : refusal
+}
+
+/**
+ * Sends copies of a call until there is a result or the time is over. A server that shuts down interrupts its calls, which
+ * counts as a loss.
+ */
+export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<E>): Effect.Effect<A, StoreError> => {
+  const { cutOff, dated, endCopy, explained, first, leave, millis, onLoss, retry, tag, unknown } = retries
+  let isLost = false
+  let lastLoss: string | undefined
+  /** The last response, if that was a refusal. */
+  let refusal: StoreError | undefined
+  const refused = (error: StoreError) => errorAfter(error, isLost, retries)
+  /** Returns the end of the call, or fails if it needs another copy. */
+  const judge = (cause: Cause.Cause<E>): Effect.Effect<Effect.Effect<A, StoreError>, void> => {
+    const wasSent = endCopy()
+    if (isAnswer(cause)) {
+      refusal = refusalForNow(cause)
+      // A test's clock is wrong, too, and would never end a backoff.
+      if (dated?.corrects(Cause.squash(cause))) return next
+      // A server without this call can't look up what a lost copy has done.
+      if (isLost && !retries.waits && unknown !== undefined && isUnknownCall(defectOf(cause)?.defect))
+        return Effect.succeed(Effect.fail(unknown("the next server has no such call")))
+      if (isTooEarly(Cause.squash(cause))) return again
+      const leaving = hasLostStore(refusal) ? leave : undefined
+      // A fault of one mutation would block its queue for ever.
+      const goesOn = retries.isMutation
+        ? isTransient(refusal)
+        : isLost || leaving !== undefined || hasCode(refusal, "StoreLost")
+      if (refusal === undefined || !goesOn)
+        return Effect.succeed(Effect.failCause(Cause.map(explained(cause), refused)))
+      lastLoss = refusal.message
+      retries.onRetry?.(lastLoss)
+      return Effect.andThen(leaving ?? Effect.void, again)
+    }
+    refusal = undefined
+    lastLoss = whyUnanswered(cause)
+    const denial = denialOf(cause)
+    if (denial !== undefined) return Effect.succeed(Effect.fail(refused(denial)))
+    if (wasSent && !wasNotSent(cause)) {
+      isLost = true
+      dated?.freeze()
+      onLoss?.()
+    }
+    retries.onRetry?.(lastLoss)
+    return again
+  }
+  const next: Effect.Effect<Effect.Effect<A, StoreError>, void> = Effect.matchCauseEffect(copy, {
+    onSuccess: (value) => Effect.succeed(Effect.succeed(value)),
+    onFailure: judge
+  })
+  const all = Effect.catch(first === undefined ? next : judge(first), () => retryAfter(next, retry))
+  const timed = Number.isFinite(millis)
+    ? Effect.timeoutOrElse(all, { duration: Math.max(0, millis), orElse: () => again })
+    : all
+  const ended = Effect.andThen(cutOff ?? Effect.void, () => {
+    lastLoss = "the caller's session has ended"
+    return again
+  })
+  return Effect.matchEffect(cutOff === undefined ? timed : Effect.raceFirst(timed, ended), {
+    onSuccess: (result) => result,
+    onFailure: () => {
+      if (!(endCopy() || isLost))
+        return Effect.fail(refusal ?? notAnswered(tag, lastLoss ?? "it could not be sent in time"))
+      const loss = lastLoss ?? "its time was over"
+      return Effect.fail(unknown?.(loss) ?? notAnswered(tag, loss))
+    }
+  })
+}
+
+const again = Effect.fail<void>(undefined)
+
+/** Retries a call that has failed once. Most calls never fail, and need not pay for starting a schedule. */
+const retryAfter = <A>(call: Effect.Effect<A, void>, retry: Schedule.Schedule<unknown>) => {
+  let tries = 0
+  return Effect.retry(
+    Effect.suspend(() => (tries++ === 0 ? again : call)),
+    retry
+  )
+}
+
+/**
+ * The error of a server that may answer later. After a lost response, it says only that the retried call had no effect.
+ * The first one may have had one.
+ */
+export const refusalForNow = (cause: Cause.Cause<StoreError>): StoreError | undefined => {
+  for (const failure of cause.reasons) {
+    if (failure._tag !== "Fail" || !StoreError.is(failure.error)) continue
+    // A wait has no time limit, so its retries would make this limit void.
+    if (isRefusedBy(failure.error, "maxWaiters")) continue
+    if (failure.error.isRetryable && !hasCode(failure.error, "Overtaken")) return failure.error
+  }
+  return undefined
+}
+
+/** Whether a server can't reach its store, so that another one may do better. */
+export const hasLostStore = (refused: StoreError | undefined): refused is StoreError =>
+  refused?.reason._tag === "Unavailable" &&
+  !(hasCode(refused, "ServerFault") || hasCode(refused, "Contended") || hasCode(refused, "Resetting"))

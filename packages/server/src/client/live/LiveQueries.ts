@@ -1,0 +1,253 @@
+/** Keeps the snapshot of a client's live queries, and lets each write wait until the snapshot has its change. */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
+import * as Stream from "effect/Stream"
+import { StoreError } from "@weft/domain/StoreError"
+import { headerOf, liveHeader } from "../../protocol/live/liveFrames.ts"
+import type { Client } from "../calls/calls.ts"
+import type { Headers } from "../calls/connection.ts"
+import { notAnswered } from "../calls/retry.ts"
+import type { Servers } from "../Servers.ts"
+import { LiveFeed, type OwnCall } from "./LiveFeed.ts"
+import type { LiveClient, LiveQuery, Shown, Snapshot } from "./LiveTypes.ts"
+import type { SentMutation } from "./SentMutations.ts"
+import { closedError, overloaded } from "@weft/domain/internal/errors"
+
+/** Ends the optimistic update of the present mutation. Idempotent. */
+const OnArrival = Context.Reference<(() => void) | undefined>("@weft/server/OnArrival", {
+  defaultValue: () => undefined
+})
+
+export const isInMutation = (fiber: Fiber.Fiber<unknown, unknown>): boolean => fiber.getRef(OnArrival) !== undefined
+
+const tooManyMutations = (max: number): StoreError =>
+  overloaded(
+    `The mutation was not sent: ${max} others have not ended yet (maxPendingMutations). Nothing was changed. Wait until the server has taken them, or raise the limit`,
+    { limit: "maxPendingMutations", max }
+  )
+
+const snapshotOf = (results: ReadonlyMap<string, Shown>, connection: Snapshot["connection"]): Snapshot => {
+  const exitOf = <A, E>({ key, "~request": { refusal } }: LiveQuery<A, E>, mayBeOld: boolean) => {
+    const shown = results.get(key)
+    // The query with this key has decoded the result.
+    return refusal ?? (mayBeOld || shown?.isCurrent ? (shown?.exit as Exit.Exit<A, E | StoreError>) : undefined)
+  }
+  return { connection, get: (query) => exitOf(query, false), latest: (query) => exitOf(query, true) }
+}
+
+/** Whether the data has made the server refuse a write. After any other error, there may be no server to wait for. */
+const isRefusal = (error: unknown): boolean => !StoreError.is(error) || error.reason._tag === "NotUnique"
+
+export class LiveQueries implements LiveClient {
+  readonly #client: Client
+  readonly #servers: Servers
+  /** `false` for HTTP, where a write may reach another server than the stream. */
+  readonly #isOneServer: boolean
+  readonly #feeds = new Map<string, LiveFeed>()
+  readonly #listeners = new Set<(snapshot: Snapshot) => void>()
+  #snapshot: Snapshot
+  /** Those of `#snapshot`. */
+  #results = new Map<string, Shown>()
+  readonly #maxPendingMutations: number
+  #pendingMutations = 0
+  #isClosed = false
+  #interruption: ReturnType<Servers["interruption"]>
+
+  constructor(client: Client, servers: Servers, isOneServer: boolean, maxPendingMutations: number) {
+    this.#maxPendingMutations = maxPendingMutations
+    this.#client = client
+    this.#servers = servers
+    this.#isOneServer = isOneServer
+    this.#snapshot = snapshotOf(new Map(), servers.isConnected() ? "connected" : "connecting")
+    servers.onConnect.add(this.#onConnection)
+    servers.onDisconnect.add(this.#onConnection)
+    servers.onStoreNotice.add(this.#showConnection)
+    client.signatures.onChange = this.#showConnection
+  }
+
+  /** Ends the streams and the waits of writes. */
+  close(): void {
+    this.#isClosed = true
+    this.#servers.onConnect.delete(this.#onConnection)
+    this.#servers.onDisconnect.delete(this.#onConnection)
+    this.#servers.onStoreNotice.delete(this.#showConnection)
+    for (const feed of this.#feeds.values()) feed.close(closedError())
+  }
+
+  readonly snapshot = (): Snapshot => this.#snapshot
+
+  readonly subscribe = (query: LiveQuery<unknown, unknown>): (() => void) => {
+    const { refusal, store } = query["~request"]
+    return refusal === undefined && !this.#isClosed ? this.#feedOf(store).subscribe(query) : () => {}
+  }
+
+  readonly onSnapshot = (listener: (snapshot: Snapshot) => void): (() => void) => {
+    const own = (snapshot: Snapshot) => listener(snapshot)
+    this.#listeners.add(own)
+    return () => void this.#listeners.delete(own)
+  }
+
+  readonly mutate = <A, E, R>(call: Effect.Effect<A, E, R>, onEnd?: () => void): Effect.Effect<A, E | StoreError, R> =>
+    Effect.uninterruptibleMask((restore) => {
+      let hasEnded = false
+      const end = () => {
+        if (hasEnded) return
+        hasEnded = true
+        onEnd?.()
+      }
+      const max = this.#maxPendingMutations
+      const admitted: Effect.Effect<A, E | StoreError, R> =
+        this.#pendingMutations++ < max
+          ? Effect.provideService(call, OnArrival, end)
+          : Effect.fail(tooManyMutations(max))
+      const ended = Effect.onExitPrimitive(admitted, () => {
+        this.#pendingMutations--
+        return void (hasEnded || this.#publish([], end))
+      })
+      // An interrupted write waits for its outcome, which could take days here. Later mutations may rely on this one.
+      return Effect.flatMap(Effect.forkDetach(ended, { startImmediately: true }), (fiber) => restore(Fiber.join(fiber)))
+    })
+
+  /** Streams the results of a query, up to its first error. Each pull takes the newest one. Run it only once. */
+  stream<A, E>(query: LiveQuery<A, E>): Stream.Stream<A, E | StoreError> {
+    const { refusal, store, tag } = query["~request"]
+    if (refusal !== undefined) return Stream.fromEffect(refusal)
+    const changed = Latch.makeUnsafe()
+    let last: unknown
+    const next: Effect.Effect<readonly [A], E | StoreError> = Effect.suspend(() => {
+      // A stream can't say that its last result is old, so it fails. The query has decoded that failure.
+      const misfit = this.#feedOf(store).entries.get(query.key)?.shown?.misfit as Exit.Exit<A, E> | undefined
+      const exit = misfit ?? this.#snapshot.latest(query)
+      if (exit !== undefined && exit !== last) return Effect.map((last = exit), (value) => [value] as const)
+      changed.closeUnsafe()
+      return Effect.andThen(changed.await, next)
+    })
+    const subscribed = Effect.acquireRelease(
+      Effect.sync(() => [this.subscribe(query), this.onSnapshot(() => changed.openUnsafe())]),
+      (ends) => Effect.sync(() => ends.forEach((end) => end()))
+    )
+    // The snapshot may have the query already. The first result must still have all commits from before the stream began.
+    const caughtUp = Effect.suspend(() => {
+      const feed = this.#feedOf(store)
+      return this.#untilArrived(feed, feed.begin())
+    })
+    const pull = Effect.flatMap(Effect.andThen(subscribed, caughtUp), (isInTime) =>
+      isInTime ? Effect.succeed(next) : Effect.fail(notAnswered(`${tag}.live`, "its time was over"))
+    )
+    return Stream.scoped(Stream.fromPull(pull))
+  }
+
+  /** Sends a write with some more headers. Then waits until the snapshot has its change, or the reason for its refusal. */
+  write<A, E>(
+    store: string | undefined,
+    fiber: Fiber.Fiber<unknown, unknown>,
+    send: (headers: Headers | undefined, onMutation?: (sent: SentMutation) => void) => Effect.Effect<A, E>
+  ): Effect.Effect<A, E> {
+    if (store === undefined) return send(undefined)
+    const feed = this.#feedOf(store)
+    const onArrival = fiber.getRef(OnArrival)
+    let call: OwnCall | undefined
+    // A query may be added while the call is in flight.
+    const untilShown = () => (!feed.hasQueries ? Effect.void : this.#untilArrived(feed, call ?? feed.begin()))
+    if (!feed.hasQueries && onArrival === undefined) return Effect.tap(send(undefined), untilShown)
+    const sent = Effect.suspend(() => {
+      const { name, state } = feed
+      call = feed.begin(onArrival)
+      if (state === "open" && this.#isOneServer) call.knownTo = name
+      const onMutation = onArrival && ((mutation: SentMutation) => feed.sent(call!, mutation))
+      return send({ [liveHeader]: headerOf({ name, call: call.number }) }, onMutation)
+    })
+    // If another user was faster, the page would show the old state between the refusal and that user's change.
+    // The same holds for a mutation that has failed, and may have taken effect.
+    const onFailure = (error: E) => {
+      const mayShow = onArrival !== undefined && StoreError.is(error) && error.mayHaveTakenEffect
+      if (!isRefusal(error) && !mayShow) return Effect.fail(error)
+      call?.noteRefusal()
+      return Effect.andThen(untilShown(), Effect.fail(error))
+    }
+    const shown = Effect.matchEffect(sent, { onSuccess: (value) => Effect.as(untilShown(), value), onFailure })
+    return Effect.onExitPrimitive(shown, () => void (call && feed.end(call)))
+  }
+
+  /** Returns `false` if the time of a call has passed first. A mutation has no such time. */
+  #untilArrived(feed: LiveFeed, call: OwnCall): Effect.Effect<boolean> {
+    if (this.#isClosed || call.arrived.isOpen()) return Effect.succeed(!this.#isClosed)
+    feed.answered(call)
+    if (call.onArrival !== undefined) return Effect.as(call.arrived.await, true)
+    let isInTime = true
+    const giveUp = Effect.sync(() => {
+      isInTime = false
+      feed.giveUp(call)
+    })
+    const timer = this.#client.fork(Effect.delay(giveUp, this.#client.timeoutMillis()))
+    const arrived = Effect.map(call.arrived.await, () => isInTime)
+    return Effect.onExitPrimitive(arrived, () => void timer.interruptUnsafe())
+  }
+
+  #feedOf(store: string): LiveFeed {
+    let feed = this.#feeds.get(store)
+    if (feed === undefined) {
+      feed = new LiveFeed(store, { ...this.#client, publish: (arrived) => this.#publish(arrived) })
+      this.#feeds.set(store, feed)
+    }
+    return feed
+  }
+
+  readonly #onConnection = (): void => {
+    const isConnected = this.#servers.isConnected()
+    for (const feed of this.#feeds.values()) {
+      if (!isConnected && feed.state === "open") feed.state = "broken"
+      // The user has logged in again, perhaps in another tab. Or this server may be of another release.
+      if (isConnected && (StoreError.is(this.#interruption) || this.#isOutdated())) feed.reopen()
+    }
+    if (!isConnected || StoreError.is(this.#interruption)) this.#interruption = this.#servers.interruption()
+    // A stream would learn of the refusal only at its next attempt, and never if the network fails before that.
+    const denial = this.#interruption
+    if (StoreError.is(denial)) for (const feed of this.#feeds.values()) feed.deny(denial)
+    this.#showConnection()
+  }
+
+  readonly #showConnection = (): void => {
+    if (this.#connection() !== this.#snapshot.connection) this.#publish([])
+  }
+
+  #isOutdated(): boolean {
+    for (const { entries } of this.#feeds.values())
+      for (const { shown } of entries.values()) if (shown?.misfit !== undefined) return true
+    return this.#client.signatures.isOutdated
+  }
+
+  #connection(): Snapshot["connection"] {
+    const isUp = this.#servers.isConnected() && ![...this.#feeds.values()].some(({ state }) => state === "broken")
+    if (isUp) this.#interruption = undefined
+    if (this.#servers.hasLostStore()) return "unavailable"
+    // The renewal of a login takes a round trip, and is no reason to warn the user.
+    if (isUp || this.#interruption === "moving") return this.#isOutdated() ? "outdated" : "connected"
+    if (StoreError.is(this.#interruption)) return "denied"
+    return this.#snapshot.connection === "connecting" ? "connecting" : "reconnecting"
+  }
+
+  #publish(arrived: ReadonlyArray<OwnCall>, onEnd?: () => void): void {
+    const results = new Map<string, Shown>()
+    for (const feed of this.#feeds.values()) feed.addResults(results, this.#results)
+    this.#results = results
+    const snapshot = (this.#snapshot = snapshotOf(results, this.#connection()))
+    for (const { onArrival } of arrived) this.#tell(onArrival)
+    this.#tell(onEnd)
+    // A listener may end an optimistic call. All listeners have then heard of a newer snapshot.
+    for (const listener of this.#listeners) if (this.#snapshot === snapshot) this.#tell(() => listener(snapshot))
+    for (const call of arrived) call.arrived.openUnsafe()
+  }
+
+  /** A listener that throws must not end the stream of the others. */
+  #tell(listener: (() => void) | undefined): void {
+    try {
+      listener?.()
+    } catch (defect) {
+      this.#client.fork(Effect.logError("A listener of live queries has thrown an error", defect))
+    }
+  }
+}

@@ -1,0 +1,91 @@
+/**
+ * The mutations that a page has sent to one store, and that its snapshot still lacks. Meanwhile the page follows the
+ * `Progress` of its queue as one more live query, which is thus of the same version as all results.
+ */
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type { Order } from "../../protocol/calls/callOrder.ts"
+import { valueMark } from "../../protocol/live/liveFrames.ts"
+import { includes, type Progress, progressTag } from "../../protocol/live/mutations.ts"
+import type { Fork } from "../background.ts"
+import type { LiveClient, LiveQuery, Shown } from "./LiveTypes.ts"
+
+/** The page follows the query so long after a mutation, because the next one often comes soon. Then it costs nothing. */
+const lingerMillis = 10_000
+
+export interface SentMutation extends Order {
+  /** Whether it was sent so long ago that the store may have forgotten its number. */
+  readonly isExpired: () => boolean
+}
+
+type Feed = Pick<LiveClient, "subscribe">
+
+const decode = (text: string) =>
+  text.startsWith(valueMark) ? Exit.succeed(JSON.parse(text.slice(1))) : Exit.fail(text)
+
+export class SentMutations<Call> {
+  /** The key of the query. */
+  readonly key: string
+  readonly #store: string
+  readonly #feed: Feed
+  readonly #fork: Fork
+  readonly #sent = new Map<Call, SentMutation & { readonly unsubscribe: () => void }>()
+  /** Those of which the last frame does not say whether it has their changes. */
+  readonly #uncertain = new Set<Call>()
+  #isRefused = false
+
+  constructor(store: string, feed: Feed, fork: Fork) {
+    this.key = progressTag(store)
+    this.#store = store
+    this.#feed = feed
+    this.#fork = fork
+  }
+
+  /**
+   * Whether the page knows which mutations the last frame includes. If not, it could show a change twice.
+   * `soon`: the query is loading or late. `no`: the server has refused the query, for example by a limit.
+   */
+  get isKnown(): "yes" | "soon" | "no" {
+    return this.#uncertain.size === 0 ? "yes" : this.#isRefused ? "no" : "soon"
+  }
+
+  /** Called for each copy. */
+  add(call: Call, mutation: SentMutation): void {
+    if (this.#sent.has(call)) return
+    const payload = JSON.stringify({ pipeline: mutation.pipeline })
+    const query: LiveQuery<Progress, string> = {
+      key: this.key,
+      "~request": { store: this.#store, tag: this.key, payload, refusal: undefined, decode }
+    }
+    this.#sent.set(call, { ...mutation, unsubscribe: this.#feed.subscribe(query) })
+  }
+
+  /** Returns whether the last frame was uncertain about this call. */
+  remove(call: Call): boolean {
+    const unsubscribe = this.#sent.get(call)?.unsubscribe
+    if (unsubscribe !== undefined) this.#fork(Effect.delay(Effect.sync(unsubscribe), lingerMillis))
+    this.#sent.delete(call)
+    return this.#uncertain.delete(call)
+  }
+
+  /** Called after each frame, with its result of the query. Returns the mutations that it includes. */
+  compare(shown: Shown | undefined): ReadonlyArray<Call> {
+    if (this.#sent.size === 0) return []
+    // A query that is asked for again keeps its earlier failure until it has loaded.
+    this.#isRefused = shown?.isCurrent === true && Exit.isFailure(shown.exit)
+    if (shown?.isCurrent !== true || Exit.isFailure(shown.exit)) {
+      for (const call of this.#sent.keys()) this.#uncertain.add(call)
+      return []
+    }
+    this.#uncertain.clear()
+    const progress = shown.exit.value as Progress // see `add`
+    const hasEnded = ({ isExpired, number }: SentMutation) =>
+      progress.last === 0 ? isExpired() : includes(progress, number)
+    return [...this.#sent].flatMap(([call, mutation]) => (hasEnded(mutation) ? call : []))
+  }
+
+  /** Called when no result of the last frame is current any more. */
+  forgetFrame(): void {
+    this.#uncertain.clear()
+  }
+}

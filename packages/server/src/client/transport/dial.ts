@@ -1,0 +1,163 @@
+/** Opens a connection to the first of several servers that answers and reaches its store. */
+import * as Cause from "effect/Cause"
+import * as Clock from "effect/Clock"
+import * as Deferred from "effect/Deferred"
+import * as Effect from "effect/Effect"
+import * as Latch from "effect/Latch"
+import type * as Layer from "effect/Layer"
+import type { RpcSerialization } from "effect/rpc/RpcSerialization"
+import type * as Scope from "effect/Scope"
+import type * as Socket from "effect/socket/Socket"
+import type { Timeouts } from "@weft/domain/core/sessions/Timeouts"
+import { Denied } from "@weft/domain/StoreError"
+import type { Server } from "../../protocol/connection/address.ts"
+import { isFinalRefusal, type ServerState } from "../../protocol/connection/introduction.ts"
+import { steadyMillis } from "../callTimeouts.ts"
+
+/** An open connection. These are the members of Node's `Socket` that a client needs. */
+export interface Link {
+  readonly destroyed: boolean
+  readonly bytesRead: number
+  readonly bytesWritten: number
+  /** Above 0 while the client has not read all that has arrived. */
+  readonly readableLength: number
+  readonly writable: boolean
+  readonly writableLength: number
+  write(message: Uint8Array | string): unknown
+  destroy(error?: Error): unknown
+  /** Sends what is queued, and then closes. */
+  destroySoon(): void
+}
+
+/** How a client reaches its servers: by TCP or by WebSockets. */
+export interface Transport<L extends Link> {
+  /** The window, if the client is a web page. Pages are many, so they back off further in a long outage (`Backoff.ts`). */
+  readonly page?: Partial<EventTarget> | undefined
+  /** Runs before each round of attempts to connect. The client stays without a connection if this fails. */
+  readonly prepare?: Effect.Effect<void, Error> | undefined
+  /**
+   * Opens a link, and does the handshake. Adds the link to `opened` at once, for the caller to close. Runs `heard` when the
+   * link is open, and after each line of the server.
+   */
+  readonly connect: (server: Server, opened: Set<L>, heard: Effect.Effect<void>) => Effect.Effect<Connection<L>, Error>
+  /** Returns a socket that runs `open` each time it is opened. */
+  readonly socketOf: (
+    open: Effect.Effect<L, Socket.SocketError, Scope.Scope>,
+    current: () => L | undefined
+  ) => Effect.Effect<Socket.Socket>
+  readonly serialization: Layer.Layer<RpcSerialization>
+}
+
+/** Returns `Denied` if Node has refused the certificate of a server. No retry would change that. */
+export const certificateError = (error: { readonly code?: unknown; readonly message: string } | undefined) =>
+  /CERT|UNABLE_TO_VERIFY/.test(String(error?.code))
+    ? new Denied({
+        code: "Certificate",
+        message: `The client does not trust the server's certificate: ${error?.message}. Nothing was sent. Check the server's name, and set tls.ca to its authority`
+      })
+    : undefined
+
+/** A connection after its handshake. */
+export interface Connection<L extends Link> extends ServerState {
+  readonly server: Server
+  readonly socket: L
+  /** How long the first line of the handshake has waited for its response. */
+  readonly roundTripMillis?: number
+}
+
+/** Says that a new connection replaces one that was silent for `millis`. */
+export const logSilence = ({ host, port }: Server, millis: number): Effect.Effect<void> =>
+  Effect.logWarning(
+    `A connection to the server at ${host}:${port} is silent: no response within ${millis} ms, though a new connection got one. It is replaced, and its calls are sent again. If this repeats, check the server and the network.`
+  )
+
+/** Only silence has a time limit, because a slow link needs several round trips, and a login may wait behind thousands. */
+const attempt = Effect.fnUntraced(function* <L extends Link>(
+  server: Server,
+  connect: (heard: Effect.Effect<void>) => Effect.Effect<Connection<L>, Error>,
+  { connectMillis, failoverMillis }: Timeouts,
+  triesTwice: boolean
+) {
+  const clock = yield* Clock.Clock
+  /** The start, and each time at which the server was heard. */
+  const times = [steadyMillis(clock)]
+  const connected = connect(Effect.sync(() => void times.push(steadyMillis(clock))))
+  const silence = Effect.fnUntraced(function* (millis: number) {
+    for (let seen = 0; seen < times.length;) {
+      seen = times.length
+      yield* Effect.sleep(times.at(-1)! + millis - steadyMillis(clock))
+    }
+  })
+  const second = Effect.matchEffect(Effect.andThen(silence(failoverMillis), connected), {
+    onFailure: () => Effect.never,
+    onSuccess: (connection) => Effect.as(logSilence(server, failoverMillis), connection)
+  })
+  const timedOut = Effect.andThen(silence(connectMillis), () =>
+    Effect.fail(new Cause.TimeoutError(`${server.host}:${server.port} was silent for ${connectMillis} ms`))
+  )
+  const connection = yield* Effect.raceFirst(triesTwice ? Effect.raceFirst(connected, second) : connected, timedOut)
+  const [, opened = 0, greeted = opened] = times
+  return { ...connection, roundTripMillis: greeted - opened }
+})
+
+/**
+ * Tries the servers in order. Each has a head start of `checkMillis`, so a silent one delays the others only that long.
+ * A server whose store is late is returned only if all others have failed, or after `settleMillis`. Fails if all have
+ * failed. The caller must close the connection.
+ */
+export const dial = <L extends Link>(
+  servers: ReadonlyArray<Server>,
+  transport: Transport<L>,
+  timeouts: Timeouts,
+  settleMillis: number
+): Effect.Effect<Connection<L>, Error> =>
+  Effect.suspend(() => {
+    const [{ page, prepare }, { callMillis, checkMillis }] = [transport, timeouts]
+    const sockets = new Set<L>()
+    const outcomes = new Map<Server, Connection<L> | Error>()
+    const result = Deferred.makeUnsafe<Connection<L>, Error>()
+    let isSettling = false
+    const decide = (): void => {
+      const all = servers.flatMap((server) => outcomes.get(server) ?? [])
+      const open = all.filter((outcome): outcome is Connection<L> => !(outcome instanceof Error))
+      const errors = all.filter((outcome) => outcome instanceof Error)
+      const isComplete = all.length === servers.length
+      const best = open.find(({ isLate }) => isLate !== true) ?? (isComplete || isSettling ? open[0] : undefined)
+      if (best !== undefined) Deferred.doneUnsafe(result, Effect.succeed(best))
+      else if (isComplete) Deferred.doneUnsafe(result, Effect.fail(errors.find(isFinalRefusal) ?? errors[0]!))
+    }
+    // Another server can stand in for a silent handshake. Pages are many, and would double the logins of a busy server.
+    const triesTwice = servers.length === 1 && page === undefined
+    const keepTrying = (server: Server, hasAnswered: Latch.Latch) =>
+      attempt(server, (heard) => transport.connect(server, sockets, heard), timeouts, triesTwice).pipe(
+        Effect.catch((error) => Effect.succeed(error)),
+        Effect.map((outcome) => {
+          if (Deferred.isDoneUnsafe(result)) return
+          const before = outcomes.get(server)
+          if (before !== undefined && !(before instanceof Error)) before.socket.destroy()
+          outcomes.set(server, outcome)
+          decide()
+          if (!Deferred.isDoneUnsafe(result)) hasAnswered.openUnsafe()
+        }),
+        Effect.andThen(Effect.sleep(checkMillis)),
+        Effect.forever
+      )
+    const tryAll = Effect.gen(function* () {
+      if (prepare !== undefined) yield* Effect.timeout(prepare, callMillis)
+      for (const server of servers) {
+        const hasAnswered = Latch.makeUnsafe()
+        yield* Effect.forkChild(keepTrying(server, hasAnswered))
+        yield* Effect.timeoutOption(hasAnswered.await, checkMillis)
+      }
+      yield* Effect.sleep(settleMillis)
+      isSettling = true
+      decide()
+      return yield* Effect.never
+    })
+    return Effect.onExit(Effect.raceFirst(Deferred.await(result), tryAll), (exit) =>
+      Effect.sync(() => {
+        if (exit._tag === "Success") sockets.delete(exit.value.socket)
+        for (const socket of sockets) socket.destroy()
+      })
+    )
+  })

@@ -1,0 +1,97 @@
+/** Reaches servers from Node: by TCP or by WebSockets, with or without TLS. */
+import * as net from "node:net"
+import * as tls from "node:tls"
+import * as NodeSocket from "@effect/platform-node/NodeSocket"
+import { WebSocket } from "@effect/platform-node/NodeWS"
+import * as Effect from "effect/Effect"
+import * as Redacted from "effect/Redacted"
+import { invalidInput } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
+import type { Server } from "../../protocol/connection/address.ts"
+import { batchWrites } from "../../protocol/connection/batchWrites.ts"
+import { introduce } from "../../protocol/connection/handshake.ts"
+import { layerSerialization } from "../../protocol/store/StoreRpcs.ts"
+import type { LoginOptions } from "./ClientLogin.ts"
+import { certificateError, type Connection, type Transport } from "./dial.ts"
+import { webSocketTransport } from "./webSocketTransport.ts"
+
+/** PEM strings for TLS. */
+export interface Certificates {
+  readonly ca?: string | undefined
+  readonly cert?: string | undefined
+  readonly key?: Redacted.Redacted | undefined
+}
+
+/** Fails with `InvalidInput` if Node would ignore a part of the certificates, or can't read them. */
+export const checkCertificates = (certificates: Certificates | undefined): Effect.Effect<void, StoreError> =>
+  Effect.try({
+    try: () => {
+      if (certificates === undefined) return
+      const { ca, cert, key } = tlsOptions("", 0, certificates)
+      // Without an authority, Node trusts all public ones.
+      if (certificates.ca?.includes("CERTIFICATE-----") === false) throw new Error("`ca` has no certificate")
+      if (cert === "" || key === "" || (cert === undefined) !== (key === undefined))
+        throw new Error("`cert` and `key` go together")
+      tls.createSecureContext({ ca, cert, key })
+    },
+    catch: (cause) => invalidInput(`The option tls can't be used: ${String(cause)}. Nothing was opened`)
+  })
+
+interface Credentials {
+  readonly token?: Redacted.Redacted | undefined
+  /** If left out, the connection is not encrypted. */
+  readonly certificates?: Certificates | undefined
+}
+
+export const tcpTransport = (credentials: Credentials): Transport<net.Socket> => ({
+  connect: (server, opened, heard) => connect(server, credentials, opened, heard),
+  socketOf: (open, current) => Effect.map(NodeSocket.fromDuplex(open), (socket) => batchWrites(socket, current)),
+  serialization: layerSerialization
+})
+
+/** Node's own `WebSocket` takes no certificates. */
+export const nodeWebSocketTransport = ({ certificates, credentials, token }: Credentials & LoginOptions) =>
+  webSocketTransport({
+    credentials,
+    isSecure: certificates !== undefined,
+    token,
+    open: (url, { host, port }) => new WebSocket(url, certificates && tlsOptions(host, port, certificates))
+  })
+
+const connect = (
+  server: Server,
+  { certificates, token }: Credentials,
+  sockets: Set<net.Socket>,
+  heard: Effect.Effect<void>
+): Effect.Effect<Connection<net.Socket>, Error> =>
+  Effect.callback<net.Socket, Error>((resume) => {
+    const { host, port } = server
+    const socket =
+      certificates === undefined
+        ? net.connect({ host, port, noDelay: true })
+        : tls.connect(tlsOptions(host, port, certificates))
+    // Each call that waits for room in the socket has listeners of its own.
+    sockets.add(socket.setMaxListeners(0))
+    // It stays, because an error that nobody listens to ends the process. One can come after the connection was left.
+    socket.on("error", (cause) => resume(Effect.fail(certificateError(cause) ?? explained(cause))))
+    socket.once(certificates === undefined ? "connect" : "secureConnect", () => resume(Effect.succeed(socket)))
+  }).pipe(
+    Effect.tap(heard),
+    Effect.flatMap((socket) => Effect.map(introduce(socket, token, heard), (state) => ({ ...state, server, socket })))
+  )
+
+/** OpenSSL reports a server without TLS as one with a wrong version number. */
+const explained = (error: NodeJS.ErrnoException): Error =>
+  error.code === "ERR_SSL_WRONG_VERSION_NUMBER"
+    ? new Error("the server does not use TLS. Start it with --tls-cert and --tls-key, or use weft://", { cause: error })
+    : error
+
+const tlsOptions = (host: string, port: number, { ca, cert, key }: Certificates) => ({
+  host,
+  port,
+  // A name is needed to choose the certificate. An IP address is checked without it.
+  ...(net.isIP(host) === 0 ? { servername: host } : {}),
+  ...(ca === undefined ? {} : { ca }),
+  ...(cert === undefined ? {} : { cert }),
+  ...(key === undefined ? {} : { key: Redacted.value(key) })
+})

@@ -1,0 +1,90 @@
+/**
+ * The id of an RPC call that writes. It lets a server recognize a retried call, so that the call takes effect once.
+ *
+ * A client numbers its calls within a series. It begins the next call of a series when it no longer needs the outcome of
+ * the last one. So a server keeps only one outcome for each series.
+ *
+ * Servers forget outcomes, and a client can't tell how long it has slept. So an id also says when the call began, by the
+ * server's clock. A server does not run a copy that is so old that it may have forgotten another one.
+ */
+import * as Effect from "effect/Effect"
+import type { Headers } from "effect/http/Headers"
+import { commitUnknown, invalidInput, isDenial } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
+import { ClockSkew } from "../protocolError.ts"
+import { hasNoSession } from "./sessionHeaders.ts"
+
+export interface CallId {
+  /** A secret of the client. Secret results are encrypted with it. */
+  readonly series: string
+  /** From 1. */
+  readonly sequence: number
+  /** When the call began, in milliseconds since 1970. Without it, a server runs a call of any age. */
+  readonly atMillis?: number | undefined
+}
+
+/** How long servers keep an outcome at least, in milliseconds. */
+export const deduplicationMillis = 3_600_000
+
+/**
+ * A server runs a call only if its time is within these bounds, in milliseconds. Their sum is less than
+ * `deduplicationMillis`, so the outcome of the first copy outlives the last moment at which another one could run.
+ */
+export const maxAgeMillis = 2_400_000
+export const maxLeadMillis = 600_000
+
+/** A time that each server refuses as too old. */
+export const longAgoMillis = 1
+
+const header = "weft-call"
+
+export const toHeaders = ({ atMillis, sequence, series }: CallId): Record<string, string> => ({
+  [header]: atMillis === undefined ? `${series}:${sequence}` : `${series}:${sequence}:${atMillis}`
+})
+
+/** Returns the id of a call. `undefined` for clients that send none. Their calls may take effect twice. */
+export const fromHeaders = (headers: Headers): CallId | undefined | StoreError => {
+  const text = headers[header]
+  if (text === undefined) return undefined
+  const match = /^([\w-]{1,64}):(\d{1,15})(?::(-?\d{1,16}))?$/.exec(text)
+  if (match === null) {
+    const message = `The header ${header} must be series:number:time, not ${JSON.stringify(text.slice(0, 100))}. Nothing was done`
+    return invalidInput(message)
+  }
+  const [, series, sequence, atMillis] = match
+  return {
+    series: series!,
+    sequence: Number(sequence),
+    atMillis: atMillis === undefined ? undefined : Number(atMillis)
+  }
+}
+
+/** The fields of `CommitUnknown` for a call. Errors get into logs, so they have only the beginning of the series. */
+export const shownId = ({ sequence, series }: CallId) => ({ client: series.slice(0, 4), sequence })
+
+/** The error for a copy of a call that arrives when its caller has the result, or has given up. */
+export const late = (id: CallId): Effect.Effect<never, StoreError> =>
+  Effect.fail(
+    commitUnknown(
+      `Call ${id.sequence} came after its client had its response or had given it up. This copy did nothing`,
+      shownId(id)
+    )
+  )
+
+/** The refusal of a copy whose time is out of bounds. It tells the client the server's time. */
+export const clockSkew = (atMillis: number, nowMillis: number): ClockSkew => {
+  const minutes = Math.round(Math.abs(nowMillis - atMillis) / 60_000)
+  const ago = atMillis === longAgoMillis ? "too long ago" : `${minutes} minutes ago`
+  const when = atMillis < nowMillis ? ago : `${minutes} minutes in the future`
+  return new ClockSkew({
+    message: `By the server's clock the call began ${when}, so the server can't tell whether it has run before`,
+    serverMillis: Math.floor(nowMillis)
+  })
+}
+
+/**
+ * Whether a refusal says nothing of the other copies of a call, which may have run, or may still run. After a lost copy,
+ * the outcome is then unknown. A lost session or lock stops all copies, and the take of a call that `waits` is requeued.
+ */
+export const speaksOfOneCopy = (error: unknown, waits: boolean): boolean =>
+  !waits && isDenial(error) && !hasNoSession(error)

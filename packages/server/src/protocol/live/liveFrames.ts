@@ -1,0 +1,96 @@
+/**
+ * What a client and a server say about live queries. A client has one stream of frames for each store. After each frame,
+ * its results are those of one version of the store. docs/internals/LIVE.md explains the protocol.
+ */
+import * as Schema from "effect/Schema"
+import { Name } from "../calls/sessionHeaders.ts"
+
+/** The member whose calls carry the live queries of a store. No record has a member of this name. */
+export const liveTag = (store: string): string => `live queries of ${store}`
+
+/** Live queries that a client may have in one store. */
+export const maxLiveQueries = 10_000
+
+/** How long a query that runs may hold back the frames of a client, in milliseconds. */
+export const maxHoldMillis = 1000
+
+const listOf = <S extends Schema.Constraint>(item: S) => Schema.Array(item).check(Schema.isMaxLength(maxLiveQueries))
+
+/** The client numbers its queries, and its calls that write. */
+const Numbers = listOf(Schema.Int)
+
+/** `tag` is the name of the query in the record, and `payload` is JSON. */
+const Wanted = Schema.Struct({
+  id: Schema.Int,
+  tag: Schema.String,
+  payload: Schema.String,
+  /** As `signatureHeader`. It also applies to the later queries of its message that have this tag. */
+  signature: Schema.optionalKey(Schema.String),
+  /** The `textHash` of a result from an earlier stream, salted by the name of this one. The server does not send it again. */
+  has: Schema.optionalKey(Schema.String.check(Schema.isMaxLength(64)))
+})
+export type Wanted = typeof Wanted.Type
+
+const common = {
+  /** A secret. Each stream has a new one. */
+  name: Name,
+  added: listOf(Wanted),
+  /** Calls that have their response. The next frame must have their changes. */
+  answered: Numbers
+}
+
+export const Opening = Schema.Struct({
+  ...common,
+  /** The version of the client's last frame, or -1. */
+  minVersion: Schema.Int
+})
+export type Opening = typeof Opening.Type
+
+export const Change = Schema.Struct({ ...common, removed: Numbers })
+export type Change = typeof Change.Type
+
+/** Makes a text of an earlier one. A string is new. Two numbers are the start and the end of a part of the earlier text. */
+export type Patch = ReadonlyArray<number | string>
+
+/**
+ * The id of a query, then 1 if its result holds at the frame's version or else 0, then the patch of the result's text.
+ * Without a patch, the text stays. The text is `valueMark` or `errorMark`, and then JSON.
+ */
+export type Update = ReadonlyArray<number | string>
+
+export const valueMark = "v"
+export const errorMark = "e"
+
+/** A frame is short, because the frame of a small change is mostly overhead. */
+export const Frame = Schema.Tuple([
+  Schema.Int,
+  Schema.Array(Schema.Array(Schema.Union([Schema.Int, Schema.String]))),
+  Schema.Array(Schema.Int)
+])
+
+/** `calls`: those whose changes are in this frame at the latest. */
+export type Frame = readonly [version: number, updates: ReadonlyArray<Update>, calls: ReadonlyArray<number>]
+
+export const applyPatch = (earlier: string, patch: Patch): string => {
+  const parts: Array<string> = []
+  for (let i = 0; i < patch.length; i++) {
+    const part = patch[i]!
+    parts.push(typeof part === "string" ? part : earlier.slice(part, Number(patch[++i])))
+  }
+  return parts.join("")
+}
+
+/** A call that writes names the stream that is to report it, so that the client needs no second round trip. */
+export const liveHeader = "weft-live"
+
+export interface LiveCall {
+  readonly name: string
+  readonly call: number
+}
+
+export const headerOf = ({ call, name }: LiveCall): string => `${name} ${call}`
+
+export const liveCallOf = (header: string | undefined): LiveCall | undefined => {
+  const match = header === undefined ? null : /^([\w-]{1,64}) (\d{1,15})$/.exec(header)
+  return match === null ? undefined : { name: match[1]!, call: Number(match[2]) }
+}
