@@ -99,7 +99,8 @@ const layer = (name: string, files: ReadonlyArray<string>, ...bans: Array<Ban>):
     [...inSource(`packages/${name}`), ...bans]
   )
 
-const engine = ["backend", "interop", "transaction", "schema"]
+const transactions = ["backend", "interop", "transaction"]
+const engine = [...transactions, "store", "observe", "live", "sql", "schema"]
 const structures = [...engine, "sessions", "collections", "due"]
 
 /** The other folders of `domain/src` that each folder may import, besides `core`. */
@@ -107,7 +108,11 @@ const domainArrows: Readonly<Record<string, ReadonlyArray<string>>> = {
   backend: [],
   interop: ["backend"],
   transaction: ["backend", "interop"],
-  schema: engine,
+  sql: [...transactions, "store"],
+  observe: [...transactions, "sql"],
+  live: [...transactions, "store", "schema"],
+  store: [...transactions, "observe", "live", "sessions"],
+  schema: [...transactions, "store"],
   sessions: structures,
   due: [...structures, "jobs"],
   collections: structures,
@@ -131,8 +136,50 @@ const domainBan = (folder: string, more: ReadonlyArray<string> = []): Ban => {
 }
 
 const attempt: Ban = {
-  regex: "/transaction/run/Attempt\\.ts$",
-  message: "Only transaction/ knows Attempt. Use TxView, and give it the member that you need."
+  regex: "/transaction/kernel/Attempt\\.ts$",
+  message: "Operations use TxView. Only transaction/ and the `participants` in oxlint.config.ts know Attempt."
+}
+
+/** The files that take part in a transaction through its hooks, or run attempts. */
+const participants = [
+  "due/{FutureTimes,renewals,scheduleEviction}.ts",
+  "jobs/inbox/Looks.ts",
+  "live/{liveQuery,View}.ts",
+  "schema/writeFences.ts",
+  "sessions/LockCheck.ts",
+  "sql/{ExternalCommit,transactExternally}.ts"
+]
+
+/** The folders of `transaction/`, from the bottom. Each may import only those before it. */
+const transactionFolders = ["kernel", "client", "contention", "memory", "commits", "reads", "waiting", "engine", "run"]
+
+/** The files of features that the top of `transaction/` connects with the kernel. */
+const connected = [
+  "due/DueWork.ts",
+  "live/liveQuery.ts",
+  "live/StreamStarts.ts",
+  "observe/",
+  "sessions/eventually.ts",
+  "sessions/LockCheck.ts",
+  "sessions/LockFences.ts",
+  "store/Store.ts"
+]
+
+const outsideOf = (folder: string): ReadonlyArray<string> => {
+  if (folder === "kernel") return ["core/", "backend/"]
+  return ["core/", "backend/", "interop/", ...(["engine", "run", "."].includes(folder) ? connected : [])]
+}
+
+const onlyPaths = (prefixes: ReadonlyArray<string>): Ban => ({
+  regex: `^\\.\\./${noneOf(prefixes)}`,
+  message:
+    "This folder of transaction/ must not import it (`transactionFolders` in oxlint.config.ts). A feature takes part as a Participant."
+})
+
+const transactionLayer = (folder: string, height: number): OxlintOverride => {
+  const below = transactionFolders.slice(0, height).map((other) => `${other}/`)
+  const outside = outsideOf(folder).map((path) => `../${path}`)
+  return layer("domain", [`transaction/${folder}/*`], onlyPaths([...below, ...outside]))
 }
 
 const domainLayer = (folder: string): OxlintOverride => layer("domain", [`${folder}/**`], domainBan(folder), attempt)
@@ -182,6 +229,9 @@ const stores = ["file", "postgres", "redis", "ceph", "raft"]
 const layers = [
   layer("domain", ["index.ts", "extension.ts", "internalClient.ts"], attempt),
   ...Object.keys(domainArrows).map(domainLayer),
+  layer("domain", ["transaction/*.ts"], onlyPaths(outsideOf("."))),
+  ...transactionFolders.map(transactionLayer),
+  ...participants.map((files) => layer("domain", [files], domainBan(files.split("/")[0]!))),
   // Any process cleans up after any other, so the cleanup knows the cells of jobs.
   layer("domain", ["sessions/cleanup.ts"], domainBan("sessions", ["jobs"]), attempt),
   ...Object.keys(serverArrows).map((folder) => layer("server", [`${folder}/**`], serverBan(folder))),
@@ -262,6 +312,11 @@ export default defineConfig({
     // A new package may import only `effect` until it is listed in `dependencies`.
     ...["{packages,apps}/*", ...Object.keys(dependencies)].flatMap(packageRules),
     ...layers,
+    // An attempt, its transaction and the interfaces that they call name each other's types.
+    {
+      files: ["packages/domain/src/transaction/kernel/*"],
+      rules: { "import/no-cycle": ["error", { ignoreTypes: true }] }
+    },
     {
       files: ["packages/*/src/core/**"],
       rules: {

@@ -42,6 +42,8 @@ const rejected: Readonly<Record<string, ReadonlyArray<Example>>> = {
     ...imports("tuplespace/src/core/*.ts", "@weft/domain/Store"),
     ...texts(core, `import { Option, Ref } from "effect"`, `import * as E from "effect"`, `import("../../Store.ts")`),
     ...imports("domain/src/transaction/run/*.ts", "../../sessions/Sessions.ts", "../../collections/DMap.ts", "node:fs"),
+    ...imports("domain/src/transaction/kernel/*.ts", "../client/Policy.ts", "../Tx.ts", "../../interop/fibers.ts"),
+    ...imports("domain/src/transaction/commits/*.ts", "../reads/Fetcher.ts", "../../observe/Tally.ts"),
     ...imports("domain/src/interop/*.ts", "../transaction/kernel/Transaction.ts", "../workflows/stored/entries.ts"),
     ...imports("domain/src/collections/*.ts", "../transaction/kernel/Attempt.ts"),
     ...imports("domain/src/transaction/*.ts", "../schema/Codec.ts", "../admin/Catalog.ts"),
@@ -83,6 +85,13 @@ const accepted: ReadonlyArray<Example> = [
   ...imports(core, "./Key.ts", "../values/Value.ts", "effect/Option"),
   ...imports("tuplespace/src/core/*.ts", "@weft/domain/core/keys/Key"),
   ...imports("backends/src/*.ts", "@weft/domain/Backend", "node:fs/promises", "./internal/file/FileStore.ts"),
+  ...imports(
+    "domain/src/transaction/kernel/*.ts",
+    "./Ending.ts",
+    "../../backend/Backend.ts",
+    "../../core/invariant.ts"
+  ),
+  ...imports("domain/src/transaction/reads/*.ts", "../commits/GroupCommit.ts"),
   ...imports("domain/testing/*.ts", "@effect/vitest", "../src/Key.ts"),
   ...imports("server/src/client/*.ts", "./retry.ts", "../protocol/Wire.ts"),
   ...imports("server/src/client/calls/*.ts", "../Servers.ts", "../../protocol/Wire.ts"),

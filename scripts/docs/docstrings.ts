@@ -11,7 +11,7 @@ import { type Block, blocksOf } from "./blocks.ts"
 const publicFiles = [
   /domain\/src\/(collections|jobs)\/(\w+\/)?(D[A-Z]\w+|\w+Types)/,
   /domain\/src\/admin\/(Catalog|migrate\/Migrations|backup\/Backup)/,
-  /domain\/src\/(transaction\/(Tx|Store|Namespaces|View)|partitions\/Partitions)/,
+  /domain\/src\/(transaction\/Tx|store\/(Store|Namespaces)|live\/View|partitions\/Partitions)/,
   /domain\/src\/(locks\/(Lock|LockTree|StoreLock|FenceVerifier)|coordination\/Coordination(Types)?)/,
   /tuplespace\/src\/TupleSpace|raft\/src\/(Replicated|Locks)/,
   /backends\/src\/(\w+Backend|Backends|PostgresTx)|server\/src\/([A-Z]\w+|client\/RemoteBackend)/
