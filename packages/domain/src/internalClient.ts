@@ -2,14 +2,9 @@
 export { mapClaims } from "./locks/internal/claims.ts"
 export { Guard } from "./locks/internal/Guard.ts"
 export { heldLocksOf, holdInScope, type Restore } from "./locks/internal/heldLocks.ts"
+export { type RequestDeadline, withDeadline } from "./locks/internal/RequestDeadline.ts"
 // With a namespace, esbuild would keep the messages of all errors.
-export {
-  alwaysFailing,
-  countOption,
-  invalidModeRequest,
-  lost as lockLost,
-  timedOut as lockTimedOut
-} from "./locks/internal/lockErrors.ts"
+export { alwaysFailing, countOption, invalidModeRequest, lost as lockLost } from "./locks/internal/lockErrors.ts"
 export {
   type CoordinationDescription,
   lockDescriptionOf,
@@ -18,8 +13,9 @@ export {
 } from "./locks/internal/LockDescription.ts"
 export { Lease, Owner, ownerOf, SessionEnd, SessionLost } from "./sessions/SessionEnd.ts"
 export { Renewals } from "./sessions/Renewals.ts"
-export { HolderSessions, unlessCutOff, untilCutOff } from "./transaction/run/cutOff.ts"
-export { inMillis } from "./transaction/run/durations.ts"
+export { defaultGraceMillis, Grace } from "./transaction/client/Grace.ts"
+export { HolderSessions, untilCutOff } from "./transaction/client/cutOff.ts"
+export { inMillis } from "./backend/input/durations.ts"
 export * as JobSchemas from "./jobs/types/JobSchemas.ts"
 export { BulkAction, bulkActions, BulkStep, Criteria, type Search, searchOf } from "./jobs/operations/bulkSteps.ts"
 export { keepDeclared, Look, Standing } from "./jobs/operations/keepDeclared.ts"
@@ -29,7 +25,7 @@ export { Controls, type QueueControls } from "./jobs/types/ControlTypes.ts"
 export { withTimeLimit } from "./jobs/worker/timeLimit.ts"
 export { NoJobResult } from "./jobs/types/NoJobResult.ts"
 export { JobLost } from "./jobs/types/JobTypes.ts"
-export { type NoPromise, withoutPromise } from "./transaction/run/promises.ts"
+export { type NoPromise, withoutPromise } from "./backend/input/promises.ts"
 export { runWorker } from "./jobs/worker/runWorker.ts"
 export { RunObserver, tracedSpanOf } from "./jobs/worker/observeRun.ts"
 export { describeCause, messageOf, RemoteFailure, shorten } from "./collections/queue/leases/describeCause.ts"
@@ -40,8 +36,8 @@ export { OutageLog } from "./backend/OutageLog.ts"
 export { asPatient, IsPatient, Outages } from "./backend/Outages.ts"
 export { ReadCacheBytes } from "./backend/ReadCache.ts"
 export { failIfMissing } from "./collections/map/KeyNotFound.ts"
-export { reportListening } from "./transaction/listen.ts"
-export { RetriesExhausted, TransactionTimeout } from "./transaction/TxError.ts"
+export { reportListening } from "./live/listen.ts"
+export { RetriesExhausted, TransactionTimeout } from "./transaction/contention/TxError.ts"
 export { removeByKeys } from "./collections/base/removeByKeys.ts"
 export { boundFields, ifBounded, unlessUndefined, withOptionalSelection } from "./backend/selections.ts"
 export { lossInWords, lossWarning, otherStore } from "./backend/identityMessages.ts"

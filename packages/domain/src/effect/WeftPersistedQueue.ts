@@ -21,15 +21,15 @@ import * as PersistedQueue from "effect/persistence/PersistedQueue"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
-import { independently } from "../transaction/external/strayWrites.ts"
-import { Store } from "../transaction/Store.ts"
-import type * as DJobs from "../jobs/DJobs.ts"
-import * as DSet from "../collections/DSet.ts"
 import { StoreError } from "../backend/StoreError.ts"
+import * as DSet from "../collections/DSet.ts"
+import { independently } from "../interop/strayWrites.ts"
+import type * as DJobs from "../jobs/DJobs.ts"
+import { Store } from "../store/Store.ts"
 import * as Operation from "../transaction/run/Operation.ts"
 import * as Tx from "../transaction/Tx.ts"
-import { prefixes } from "../workflows/entries.ts"
-import { itemQueue, takenItems, TakeOverItem } from "../workflows/items.ts"
+import { prefixes } from "../workflows/stored/entries.ts"
+import { itemQueue, takenItems, TakeOverItem } from "../workflows/stored/items.ts"
 
 export interface Options {
   /** Prefix of the job queues. Default `effect/queue`. The queue `mails` is the `DJobs` called `effect/queue/mails`. */
@@ -181,7 +181,7 @@ const take = (
             const backoff = found.attempts < maxAttempts ? yield* retryDelay(found.attempts) : undefined
             yield* Deferred.fail(ended, new Failed(Cause.squash(exit.cause), backoff))
           }
-          yield* Fiber.await(running)
+          yield* store.engine.grace.wait(Fiber.await(running), Effect.void)
         })
       )
       return found

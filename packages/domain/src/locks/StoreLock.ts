@@ -13,37 +13,38 @@ import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import * as Semaphore from "effect/Semaphore"
-import type { Key, Part } from "../core/keys/Key.ts"
-import { assume, assumeEmpty } from "../transaction/reads/guesses.ts"
-import { despiteDeadHolders } from "./internal/despiteDeadHolders.ts"
+import { wholeOption } from "../backend/input/numbers.ts"
+import * as StoreError from "../backend/StoreError.ts"
 import type { Range } from "../core/commits/Commit.ts"
+import type { Key, Part } from "../core/keys/Key.ts"
+import { decode } from "../core/keys/KeyDecode.ts"
 import * as Cells from "../core/locks/LockCells.ts"
 import * as Rules from "../core/locks/LockRules.ts"
 import type { NodeMode } from "../core/locks/LockRules.ts"
+import { lockName } from "../core/reports/Stats.ts"
 import type { Unlock } from "../core/sessions/SessionCells.ts"
-import { treeLocksOf, HeldLock, type LockTarget, ownConflict } from "./internal/HeldLock.ts"
-import { mapClaims } from "./internal/claims.ts"
-import { heldIfGranted } from "./internal/HeldRecord.ts"
-import { withLockDescription } from "./internal/LockDescription.ts"
+import { outsideLocks } from "../sessions/eventually.ts"
 import { ownerOf } from "../sessions/SessionEnd.ts"
-import { enqueue, type Requester, requestUnderSession, waitingOf } from "./internal/requestUnderSession.ts"
-import { outsideLocks } from "../transaction/run/eventually.ts"
-import { wholeOption } from "../transaction/run/numbers.ts"
-import { type Caller, heldLocksOf, holdInScope, type Restore } from "./internal/heldLocks.ts"
-import * as lockErrors from "./internal/lockErrors.ts"
-import * as lockOps from "./internal/lockOps.ts"
-import * as Operation from "../transaction/run/Operation.ts"
+import { Store } from "../store/Store.ts"
 import type { Engine } from "../transaction/engine/Engine.ts"
 import type { StoreKey, StoreShape } from "../transaction/engine/StoreKey.ts"
-import type { TxView } from "../transaction/run/TxView.ts"
-import * as Lock from "./LockTree.ts"
-import { Store } from "../transaction/Store.ts"
-import * as StoreError from "../backend/StoreError.ts"
-import { patiently } from "../transaction/run/patiently.ts"
-import { decode } from "../core/keys/KeyDecode.ts"
-import { lockName } from "../core/reports/Stats.ts"
-import { countedLock } from "./internal/countedLock.ts"
+import type { TxView } from "../transaction/kernel/TxView.ts"
+import { assume, assumeEmpty } from "../transaction/reads/guesses.ts"
 import { onlyOutside } from "../transaction/run/onlyOutside.ts"
+import * as Operation from "../transaction/run/Operation.ts"
+import { patiently } from "../transaction/run/patiently.ts"
+import { mapClaims } from "./internal/claims.ts"
+import { countedLock } from "./internal/countedLock.ts"
+import { despiteDeadHolders } from "./internal/despiteDeadHolders.ts"
+import { treeLocksOf, HeldLock, type LockTarget, ownConflict } from "./internal/HeldLock.ts"
+import { type Caller, heldLocksOf, holdInScope, type Restore } from "./internal/heldLocks.ts"
+import { heldIfGranted } from "./internal/HeldRecord.ts"
+import { withLockDescription } from "./internal/LockDescription.ts"
+import * as lockErrors from "./internal/lockErrors.ts"
+import * as lockOps from "./internal/lockOps.ts"
+import { withDeadline } from "./internal/RequestDeadline.ts"
+import { type Asking, enqueue, type Requester, requestUnderSession, waitingOf } from "./internal/requestUnderSession.ts"
+import * as Lock from "./LockTree.ts"
 
 export interface Options<P, Id = Store> {
   /** Store of the tree. Use the store of the data that the locks protect. Default: `Store`. */
@@ -93,10 +94,7 @@ export const names = <Id = Store>(options: { readonly store?: StoreKey<Id> | und
     Operation.make(options.store ?? (Store as StoreKey<any>), "lock.names", (tx) => lockOps.names(tx))
   ) as Effect.Effect<ReadonlyArray<string>, StoreError.StoreError, Id>
 
-interface LockRequest extends Lock.RequestOptions {
-  readonly restore: Restore
-  readonly ifFree?: true
-}
+type LockRequest = Asking & Pick<Lock.RequestOptions, "owner">
 
 type Failure = Lock.LockError | StoreError.StoreError
 
@@ -141,9 +139,15 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
     const wanted = () => (known ??= this.nodesOf(claims))
     const { owner, timeout } = options
     const take = (restore: Restore) =>
-      withNodes(wanted, (nodes, fiber) => this.acquire(nodes, { owner, timeout, restore }, fiber))
+      withNodes(wanted, (nodes, fiber) =>
+        withDeadline(this.label, timeout, (deadline) => this.acquire(nodes, { owner, deadline, restore }, fiber))
+      )
     const takeIfFree = (restore: Restore) =>
-      withNodes(wanted, (nodes) => this.acquireIfFree(nodes, { owner, timeout, restore, ifFree: true }))
+      withNodes(wanted, (nodes) =>
+        withDeadline(this.label, timeout, (deadline) =>
+          this.acquireIfFree(nodes, { owner, deadline, restore, ifFree: true })
+        )
+      )
     let name: string | undefined
     const nameOf = () => (name ??= Array.isArray(known) ? lockName(this.name, decode(known.at(-1).node)) : undefined)
     const { withLock, withLockIfFree } = countedLock(this.store, nameOf, {
@@ -243,13 +247,8 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
             return Effect.succeed(held)
           }
           const deadlockCheck = waiting.holding.length === 0 ? Effect.void : held.failOnDeadlock()
-          return Effect.as(
-            Effect.andThen(
-              deadlockCheck,
-              lockErrors.withTimeout(patiently(store, held.awaitGrant(this.maxWaiters)), this.label, options.timeout)
-            ),
-            held
-          )
+          const granted = patiently(store, held.awaitGrant(this.maxWaiters))
+          return Effect.as(Effect.andThen(deadlockCheck, options.deadline?.limitWait(granted) ?? granted), held)
         }
       )
     })

@@ -11,8 +11,9 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import { sharedByCopies } from "../backend/copies.ts"
-import { isTestClock, monotonicMillis } from "../backend/StoreClock.ts"
 import type { StoreError } from "../backend/StoreError.ts"
+import { isTestClock, monotonicMillis } from "../backend/time/StoreClock.ts"
+import { inBackground } from "../backend/time/timers.ts"
 import type { Entry, Range } from "../core/commits/Commit.ts"
 import type { Version } from "../core/commits/Version.ts"
 import type { Key } from "../core/keys/Key.ts"
@@ -21,12 +22,11 @@ import { HeartbeatObserver } from "../core/sessions/HeartbeatObserver.ts"
 import * as Cells from "../core/sessions/SessionCells.ts"
 import { timeoutsOf } from "../core/sessions/Timeouts.ts"
 import { shared } from "../core/SystemKeys.ts"
+import { closeMillis } from "../due/DueWork.ts"
 import { handlingReminders } from "../due/reminders.ts"
-import { closeMillis } from "../transaction/engine/DueWork.ts"
 import { type Engine, engineIn } from "../transaction/engine/Engine.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
-import { inBackground } from "../transaction/engine/timers.ts"
-import type { TxView } from "../transaction/run/TxView.ts"
+import type { TxView } from "../transaction/kernel/TxView.ts"
 import { cleanUpOrphans, type ForUser, orphanRanges, remove, runCleanup } from "./afterSession.ts"
 import { leaseOf } from "./sessionContext.ts"
 import { Lease } from "./SessionEnd.ts"
@@ -239,8 +239,11 @@ class SessionWatch {
   /** Costs nothing if the rounds have run, and have seen no suspect. */
   #atClose(): Effect.Effect<void, unknown, any> {
     return Effect.gen({ self: this }, function* () {
-      const look = this.#last ?? (yield* Effect.timeout(this.#look(), closeMillis))
-      const search = this.#hasSearched ? Effect.void : Effect.timeout(this.#searchLeftovers(look), closeMillis)
+      const { grace } = this.#engine
+      const briefly = <A, E>(step: Effect.Effect<A, E, any>) => grace.waitUnlessDown(Effect.timeout(step, closeMillis))
+      const look = this.#last ?? (yield* briefly(this.#look()))
+      if (look === undefined || grace.isOver) return
+      const search = this.#hasSearched ? Effect.void : briefly(this.#searchLeftovers(look))
       const longestMillis = Math.max(0, ...look.suspects.slice(0, maxSuspects).map(watchMillisAtClose))
       const watch = Effect.timeout(this.#watchAll(look.suspects, watchMillisAtClose), longestMillis + closeMillis)
       yield* Effect.all([Effect.ignore(search), Effect.ignore(watch)], { concurrency: 2 })

@@ -20,7 +20,7 @@ import { StoreTupleSpace } from "@weft/tuplespace"
 import { any } from "@weft/tuplespace/TupleSpace"
 import { statusOf } from "../../src/admin/status.ts"
 import { administrator } from "../../src/admin/Viewer.ts"
-import { problemLine } from "../../src/protocol/problemLine.ts"
+import { problemLine } from "../../src/protocol/operators/problemLine.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
 import * as ServerQuery from "../../src/ServerQuery.ts"
 
@@ -87,7 +87,7 @@ const nightly = backups.repeat("nightly", "1 day", "all", { maxAttempts: 1 })
 /** One night's work of each kind, under the words by which a problem must name it. */
 const kinds: Record<string, (body: Body) => Any> = {
   'transaction "close"': (body) => Tx.transactWith(body, { label: "close" }),
-  'transaction "function"': (body) => ServerFunction.make("function", served(body))({}),
+  'transaction "function"': (body) => ServerFunction.make("function", { ...served(body), timeout: "1 week" })({}),
   'transaction "query"': (body) => ServerQuery.make("query", served(body))({}),
   'mails, jobs "Digest"': (body) =>
     Effect.andThen(

@@ -17,19 +17,19 @@ import * as FiberMap from "effect/FiberMap"
 import * as Latch from "effect/Latch"
 import * as Queue from "effect/Queue"
 import * as RcRef from "effect/RcRef"
-import type * as Scope from "effect/Scope"
+import * as Scope from "effect/Scope"
 import type { SqlError } from "effect/sql/SqlError"
 import type { Range } from "@weft/domain/core/commits/Commit"
 import type { Version } from "@weft/domain/core/commits/Version"
 import type { Channel } from "@weft/domain/core/keys/Channels"
 import { bytesOf } from "./columns.ts"
-import type { Connection, Endpoint } from "./Endpoint.ts"
-import { listenToInbox, type Relay } from "./inboxLocks.ts"
+import type { Connection, Endpoint } from "./connections/Endpoint.ts"
+import { type Server, withRealClock } from "./connections/Server.ts"
+import { listenToInbox, type Relay } from "./inbox/inboxLocks.ts"
 import { callFailed } from "./postgresError.ts"
-import { quoted } from "./schemaSql.ts"
-import { type Server, withRealClock } from "./Server.ts"
+import { registerListenerSql } from "./sql/listenersSql.ts"
+import { quoted } from "./sql/schemaSql.ts"
 import { inboxNameOf, listenNameOf, tagOf } from "./tags.ts"
-import { registerListenerSql } from "./listenersSql.ts"
 
 export interface Options {
   readonly server: Server
@@ -171,13 +171,16 @@ const listenToChannels = Effect.fnUntraced(function* (connection: Connection, wa
 const listen = ({ schema }: Options, endpoint: Endpoint, watchers: Watchers) => {
   let hasWarned = false
   const receive = Effect.gen(function* () {
-    const connection = yield* endpoint.connect({ listenerName })
+    const scope = yield* Scope.fork(yield* Effect.scope)
+    const connection = yield* Scope.provide(endpoint.connect({ listenerName }), scope)
     const notifications = yield* connection.driver.listen(schema)
     yield* connection.driver.query(connection.tag + registerListenerSql(quoted(schema)))
     watchers.setListening(true)
     hasWarned = false
     const receiveOne = Effect.map(Queue.take(notifications), ({ payload }) => watchers.notify(undefined, payload))
-    return yield* Effect.raceFirst(Effect.forever(receiveOne), listenToChannels(connection, watchers))
+    const receiveAll = Effect.raceFirst(Effect.forever(receiveOne), listenToChannels(connection, watchers))
+    // The driver would send `UNLISTEN`, and wait 5 seconds for a silent server. So the connection closes first.
+    return yield* Effect.onExit(receiveAll, (exit) => Scope.close(scope, exit))
   })
   const onFailure = Effect.fnUntraced(function* (error: SqlError) {
     const { message } = callFailed(error, false)

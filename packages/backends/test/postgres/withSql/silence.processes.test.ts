@@ -67,6 +67,25 @@ onPostgres("PostgresTx on a connection that falls silent", (on) => {
       })
     )
 
+  for (const [statement, error] of [
+    ["BEGIN", "TransactionTimeout"],
+    ["SAVEPOINT", "TransactionTimeout"],
+    ["commit_with_sql", "StoreError"]
+  ] as const)
+    it.live(`keeps its timeout at ${statement}, however patient the store is`, () =>
+      Effect.gen(function* () {
+        const place = placeAt(on.url())
+        const proxy = yield* startProxy(place.url)
+        const store = storeLayer({ ...place, patienceMillis: 3_600_000 }, { commitGraceMillis: 20 })
+        const context = yield* Layer.build(Layer.merge(store, clientLayer(proxy.url, { prepare: false })))
+        const { write } = yield* Effect.provide(makeTable(place), context)
+        proxy.silenceAt(statement)
+        const limited = PostgresTx.transact(Tx.transact(write("late")), { timeout: 500 })
+        // On a busy machine, the time may be over before the statement.
+        assert.oneOf((yield* Effect.flip(Effect.provide(limited, context)))._tag, [error, "TransactionTimeout"])
+      })
+    )
+
   it.live("a savepoint waits for a stream of the body, however long that takes", () =>
     Effect.gen(function* () {
       const { pastLimit, run, sql, write, written } = yield* setUpWithClock

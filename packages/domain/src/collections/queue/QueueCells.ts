@@ -11,20 +11,20 @@
  * In a priority queue, the key of an available item has the priority before the stamp, so that these items sort by
  * priority. The keys in all sections also end with the priority, so an item keeps it when it moves between sections.
  */
-import { scheduleEviction } from "../../due/scheduleEviction.ts"
-import { waitInQueue } from "../../transaction/run/waits.ts"
-import { type Collection, isExpiredNow } from "../base/Collection.ts"
 import type { Range } from "../../core/commits/Commit.ts"
-import * as ValueMetadata from "../../core/values/ValueMetadata.ts"
 import { type Key, prefixEnd, type Stamp, successor } from "../../core/keys/Key.ts"
 import { encodePart, stampLength } from "../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import type { MoveBack, RequeueItem } from "../../core/sessions/SessionCells.ts"
 import type { Value } from "../../core/values/Value.ts"
-import type { Chore } from "../../transaction/engine/DueWork.ts"
-import { type Item, retry, type TxView } from "../../transaction/run/TxView.ts"
-import { checkRoomToGrow, limitsOf } from "../../transaction/run/refusals.ts"
-import { nextPageLength } from "../../transaction/scan.ts"
+import * as ValueMetadata from "../../core/values/ValueMetadata.ts"
+import type { Chore } from "../../due/DueWork.ts"
+import { scheduleEviction } from "../../due/scheduleEviction.ts"
+import { nextPageLength } from "../../store/scan.ts"
+import { checkRoomToGrow, limitsOf } from "../../transaction/kernel/refusals.ts"
+import { type Item, retry, type TxView } from "../../transaction/kernel/TxView.ts"
+import { waitInQueue } from "../../transaction/run/waits.ts"
+import { type Collection, isExpiredNow } from "../base/Collection.ts"
 import { ShardedCapacity } from "../base/ShardedCapacity.ts"
 
 /** Bytes of a number in a key. */
@@ -35,6 +35,9 @@ const numberLength = 9
  * and sorts them. If more are due, it chooses among those that were due first.
  */
 const maxDueItems = 256
+
+/** A take reads the delayed items up to the next multiple of this time, in milliseconds. */
+const dueStepMillis = 50
 
 /** Most items at the front of each section that an eviction looks at. */
 export const maxEvictedItems = 256
@@ -268,7 +271,7 @@ export class QueueCells {
    */
   findAvailable(tx: TxView, max: number, read: (range: Range) => ReadonlyArray<Item>): ReadonlyArray<Item> {
     const isOrdered = this.#first !== undefined
-    const due = read({ start: this.delayed, end: this.dueEnd(tx), limit: isOrdered ? Math.max(max, maxDueItems) : max })
+    const due = this.#findDue(tx, isOrdered ? Math.max(max, maxDueItems) : max, read)
     const rest = isOrdered ? max : max - due.length
     const ready = rest > 0 ? read({ start: this.items, end: this.itemsEnd, limit: rest }) : []
     if (due.length === 0) return ready
@@ -277,6 +280,18 @@ export class QueueCells {
     const withKeys = all.map((item) => ({ item, sortKey: this.availableKey(this.keySuffix(item.key)) }))
     withKeys.sort((a, b) => (a.sortKey < b.sortKey ? -1 : 1))
     return withKeys.slice(0, max).map(({ item }) => item)
+  }
+
+  /**
+   * Returns the first delayed items that are due. A range that ends now is in no cache, so each take would need a round
+   * trip for it. So this reads a little further, to an end that stays the same for `dueStepMillis`.
+   */
+  #findDue(tx: TxView, limit: number, read: (range: Range) => ReadonlyArray<Item>): ReadonlyArray<Item> {
+    const endMillis = (Math.floor(tx.nowMillis() / dueStepMillis) + 1) * dueStepMillis
+    const found = read({ start: this.delayed, end: this.delayed + encodePart(endMillis), limit })
+    if (found.length === 0) return found
+    const end = this.dueEnd(tx)
+    return found.filter(({ key }) => key < end)
   }
 
   /** End of the range of delayed items that are due now. */

@@ -29,14 +29,14 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { prefixEnd } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import type { MoveBack } from "../../core/sessions/SessionCells.ts"
+import { eventually, releaseInBackground } from "../../sessions/eventually.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import { hasLostToOtherProcess } from "../../transaction/contention/Contender.ts"
 import type { Engine } from "../../transaction/engine/Engine.ts"
-import { eventually, releaseInBackground } from "../../transaction/run/eventually.ts"
-import { shapeOf } from "../../transaction/run/GroupTake.ts"
-import type { Item, TxView } from "../../transaction/run/TxView.ts"
+import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import { isAfterWait } from "../../transaction/run/waits.ts"
 import type { Collection } from "../base/Collection.ts"
+import { shapeOf } from "./GroupTake.ts"
 import { moveBack, type QueueCells } from "./QueueCells.ts"
 
 /**
@@ -54,7 +54,7 @@ type Taking<R> = Effect.Effect<ReadonlyArray<R>, StoreError, any>
 export interface TakeRequest<R> {
   readonly label: string
   /** Returns the most items to take. Each attempt calls it again, because more fibers may be waiting by then. */
-  readonly wanted: () => number
+  readonly wanted: (tx?: TxView) => number
   /** Is told how many items the commit in flight takes at most, and after a claim how many it really took. */
   readonly found?: (count: number) => void
   /** Takes without a claim: reads up to `max` items and removes them. It may wait for items. */
@@ -96,17 +96,19 @@ export class QueueClaims {
       // Claims pay only across a network. Processes that share a file take turns to write and rarely conflict, and the
       // second commit would cost a second sync.
       if (engine?.backend.capabilities.reach !== "network")
-        return this.#base.operation(request.label, (tx) => takeByRead(tx, request, request.wanted()))
-      return (this.#claimsLeft.get(engine) ?? 0) > 0
-        ? this.#byClaim(engine, request)
-        : this.#byRead(engine, request, true)
+        return this.#base.operation(request.label, (tx) => takeByRead(tx, request, request.wanted(tx)))
+      return this.#isClaiming(engine) ? this.#byClaim(engine, request) : this.#byRead(engine, request, true)
     })
+  }
+
+  #isClaiming(engine: Engine): boolean {
+    return (this.#claimsLeft.get(engine) ?? 0) > 0
   }
 
   #byRead<R>(engine: Engine, request: TakeRequest<R>, mayClaim: boolean): Taking<R> {
     let wokenMillis: number | undefined
     const read = this.#base.operation(request.label, (tx) => {
-      const max = request.wanted()
+      const max = request.wanted(tx)
       if (isAfterWait(tx)) {
         if (this.#standBackMillis.has(engine)) return "standBack"
         wokenMillis = tx.nowMillis()
@@ -116,6 +118,9 @@ export class QueueClaims {
         this.#standBackMillis.set(engine, Math.min(2 * (tx.nowMillis() - wokenMillis), maxStandBackMillis))
         wokenMillis = undefined
       }
+      // Other takes of this process may have begun to claim meanwhile, and a read would lose to each of these claims.
+      // Takes of several items go on reading, because many of their claims would find the queue empty.
+      if (mayClaim && max === 1 && this.#isClaiming(engine)) return "claim"
       // A claim is only for a queue that has all `max` items. A take that finds fewer has read to the end of the queue.
       // Its conflict may then have been with an offer, not with another consumer.
       const isContended =

@@ -3,51 +3,58 @@
  * compatible. A semaphore is such a lock with one mode.
  *
  * A request is one commit, which also grants it if the queue is empty. Otherwise a second commit grants it once all
- * earlier requests are granted and its compatibility function agrees. Each waiter watches the request before it. The
- * first waiter watches the holders. Nothing polls. A release is one commit and wakes at most two waiters.
+ * earlier requests are granted and its compatibility function agrees. That commit also grants the next requests that
+ * fit. Each waiter watches the request before it. The first waiter watches the holders. Nothing polls. A release is one
+ * commit and wakes at most two waiters.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import type * as Option from "effect/Option"
-import type { ModeLock, ModeOptions, ModeStatus, NamedStatus } from "../CoordinationTypes.ts"
-import { despiteDeadHolders } from "../../locks/internal/despiteDeadHolders.ts"
-import * as Cells from "../../core/locks/CoordinationCells.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import * as KeyDecode from "../../core/keys/KeyDecode.ts"
+import * as Cells from "../../core/locks/CoordinationCells.ts"
 import { definitionOf, type Modes } from "../../core/locks/ModeRules.ts"
-import type * as Lock from "../../locks/LockTree.ts"
-import type { StoreError } from "../../backend/StoreError.ts"
-import { withinQuota } from "../../locks/internal/WaiterQuota.ts"
-import { ownerOf } from "../../sessions/SessionEnd.ts"
-import { enqueue, type Requester, requestUnderSession, waitingOf } from "../../locks/internal/requestUnderSession.ts"
-import { type HeldRecordOptions, heldIfGranted, HeldRecord } from "../../locks/internal/HeldRecord.ts"
-import { outsideLocks } from "../../transaction/run/eventually.ts"
-import { heldLocksOf, holdInScope, type Restore } from "../../locks/internal/heldLocks.ts"
-import * as lockErrors from "../../locks/internal/lockErrors.ts"
-import * as modeOps from "./modeOps.ts"
-import * as Operation from "../../transaction/run/Operation.ts"
-import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
-import { retry, type TxView } from "../../transaction/run/TxView.ts"
-import { versioned } from "../../transaction/run/withVersion.ts"
-import { typeId } from "../../core/typeId.ts"
-import { patiently } from "../../transaction/run/patiently.ts"
 import { lockName } from "../../core/reports/Stats.ts"
+import { typeId } from "../../core/typeId.ts"
 import { countedLock } from "../../locks/internal/countedLock.ts"
+import { despiteDeadHolders } from "../../locks/internal/despiteDeadHolders.ts"
+import { heldLocksOf, holdInScope, type Restore } from "../../locks/internal/heldLocks.ts"
+import { type HeldRecordOptions, heldIfGranted, HeldRecord } from "../../locks/internal/HeldRecord.ts"
+import * as lockErrors from "../../locks/internal/lockErrors.ts"
+import { withDeadline } from "../../locks/internal/RequestDeadline.ts"
+import {
+  type Asking,
+  enqueue,
+  type Requester,
+  requestUnderSession,
+  waitingOf
+} from "../../locks/internal/requestUnderSession.ts"
+import { withinQuota } from "../../locks/internal/WaiterQuota.ts"
+import type * as Lock from "../../locks/LockTree.ts"
+import { outsideLocks } from "../../sessions/eventually.ts"
+import { ownerOf } from "../../sessions/SessionEnd.ts"
+import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
+import { retry, type TxView } from "../../transaction/kernel/TxView.ts"
+import * as Operation from "../../transaction/run/Operation.ts"
+import { patiently } from "../../transaction/run/patiently.ts"
+import { versioned } from "../../transaction/run/withVersion.ts"
+import type { ModeLock, ModeOptions, ModeStatus, NamedStatus } from "../CoordinationTypes.ts"
+import * as modeOps from "./modeOps.ts"
 
-interface LockRequest extends ModeOptions {
-  readonly restore: Restore
-  readonly ifFree?: true
-}
+type LockRequest = Asking & ModeOptions
 
 type Failure = Lock.LockError | StoreError
 
 class HeldModeRequest<Id> extends HeldRecord<Id> {
   static readonly is = typeId(this, "HeldModeRequest")
   readonly queue: modeOps.LockQueue
+  private readonly grantsFollowers: boolean
 
-  constructor(queue: modeOps.LockQueue, held: HeldRecordOptions<Id>) {
+  constructor(queue: modeOps.LockQueue, grantsFollowers: boolean, held: HeldRecordOptions<Id>) {
     super(held, Cells.modesRecordPrefix(held.session.id))
     this.queue = queue
+    this.grantsFollowers = grantsFollowers
   }
 
   protected deleteRecord(tx: TxView): void {
@@ -77,7 +84,7 @@ class HeldModeRequest<Id> extends HeldRecord<Id> {
   private tryGrant(waits: boolean): Effect.Effect<"granted" | "wait" | { readonly behind: Key }, Failure, Id> {
     const { queue, recordKey, store, label } = this
     const tryOnce = versioned(store, `${label}.grant`, (tx) => {
-      const found = modeOps.grant(tx, queue, recordKey)
+      const found = modeOps.grant(tx, queue, recordKey, this.grantsFollowers)
       if (found === "wait" && waits) throw retry
       return found
     })
@@ -168,8 +175,14 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
   }
 
   readonly lock = (mode: M, options: ModeOptions = {}): Lock.AnyLock<Id> => {
-    const take = (restore: Restore) => this.acquire(mode, { ...options, restore })
-    const ifFree = (restore: Restore) => this.acquireIfFree(mode, { ...options, restore, ifFree: true })
+    const take = (restore: Restore) =>
+      withDeadline(this.queue.label, options.timeout, (deadline) =>
+        this.acquire(mode, { ...options, deadline, restore })
+      )
+    const ifFree = (restore: Restore) =>
+      withDeadline(this.queue.label, options.timeout, (deadline) =>
+        this.acquireIfFree(mode, { ...options, deadline, restore, ifFree: true })
+      )
     return {
       ...countedLock(this.store, this.nameInReports, {
         withLock: (self) =>
@@ -201,13 +214,8 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
           held.recordGrant(queued.version)
           if (queued.isGranted) return Effect.succeed(held)
           const deadlockCheck = wanted.holding.length === 0 ? Effect.void : held.failIfNeverGranted()
-          return Effect.as(
-            Effect.andThen(
-              deadlockCheck,
-              lockErrors.withTimeout(patiently(store, held.awaitGrant(maxWaiters)), queue.label, options.timeout)
-            ),
-            held
-          )
+          const granted = patiently(store, held.awaitGrant(maxWaiters))
+          return Effect.as(Effect.andThen(deadlockCheck, options.deadline?.limitWait(granted) ?? granted), held)
         }
       )
     )
@@ -229,9 +237,11 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
     return despiteDeadHolders(store, options, requested, () => holders)
   }
 
-  private toHeld({ engine, session }: Requester, stamp: Key, owner: string): HeldModeRequest<Id> {
+  private toHeld({ client, engine, session }: Requester, stamp: Key, owner: string): HeldModeRequest<Id> {
     const { queue, store } = this
-    return new HeldModeRequest(queue, { label: queue.label, store, engine, session, stamp, owner })
+    // The functions of a client's modes may be answers of that client, which must not decide for others.
+    const grantsFollowers = client === undefined || queue.modesOf !== undefined
+    return new HeldModeRequest(queue, grantsFollowers, { label: queue.label, store, engine, session, stamp, owner })
   }
 
   /** Makes a request under this process's session. If it doesn't complete, it is removed. */

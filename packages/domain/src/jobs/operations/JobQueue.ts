@@ -4,13 +4,13 @@ import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import { undecodable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { encodePart } from "../../core/keys/KeyCodec.ts"
-import { newerReads } from "../../schema/newerValues.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../../collections/base/Collection.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
 import type { KeyOf } from "../../schema/Key.ts"
+import { newerReads } from "../../schema/newerValues.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 import type { StoredJob } from "../stored/JobKeys.ts"
-import type { JobStates } from "../stored/JobStates.ts"
+import type { JobStates } from "../stored/states/JobStates.ts"
 
 /** The parts that need no Schema. */
 export interface JobIds {

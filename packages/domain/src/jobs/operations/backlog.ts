@@ -2,10 +2,10 @@
 import type { Range } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 import type { JobCells } from "../stored/JobCells.ts"
-import { firstOf } from "../stored/groups.ts"
 import { keysAfter } from "../stored/JobKeys.ts"
+import { firstOf } from "../stored/limits/groups.ts"
 import { states } from "../types/JobSchemas.ts"
 import type { State } from "../types/JobTypes.ts"
 

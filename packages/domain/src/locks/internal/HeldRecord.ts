@@ -6,22 +6,22 @@
 import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
-import type { Key } from "../../core/keys/Key.ts"
-import type { Version } from "../../core/commits/Version.ts"
-import * as ClientRequests from "../../sessions/ClientRequests.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import type { LockError } from "../LockTree.ts"
-import type { Queued } from "./requestUnderSession.ts"
+import type { Version } from "../../core/commits/Version.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import * as ClientRequests from "../../sessions/ClientRequests.ts"
+import { beginEventually, releaseInBackground, withoutFences } from "../../sessions/eventually.ts"
+import { type Fence, Fences } from "../../sessions/LockFences.ts"
 import type * as Sessions from "../../sessions/Sessions.ts"
 import type { Engine } from "../../transaction/engine/Engine.ts"
-import { runAlone } from "../../transaction/run/runTransaction.ts"
-import { beginEventually, releaseInBackground, withoutFences } from "../../transaction/run/eventually.ts"
-import { type Fence, Fences } from "../../transaction/run/LockFences.ts"
-import * as Operation from "../../transaction/run/Operation.ts"
-import type { OperationEffect } from "../../transaction/run/OperationSpec.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
-import { Guard } from "./Guard.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
+import type { OperationEffect } from "../../transaction/kernel/OperationSpec.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
+import * as Operation from "../../transaction/run/Operation.ts"
+import { runAlone } from "../../transaction/run/runTransaction.ts"
+import type { LockError } from "../LockTree.ts"
+import { Guard } from "./Guard.ts"
+import type { Queued } from "./requestUnderSession.ts"
 
 export interface HeldRecordOptions<Id> {
   /** Name of the lock in messages, such as `lock tree "desk"`. */
@@ -107,7 +107,8 @@ export abstract class HeldRecord<Id> extends Guard<Id> implements Fence {
       const deletion = this.deletion as OperationEffect<void>
       const release = Effect.withFiber((fiber) => runAlone(deletion, engine, fiber, { onQueued }))
       const storeOnly = () => Context.make(store, Context.getUnsafe(context, store))
-      const wait = beginEventually(engine, withoutFences(release, context), storeOnly, context, queued)
+      const work = { transaction: withoutFences(release, context), ofRetries: storeOnly, duty: "release" } as const
+      const wait = beginEventually(engine, work, context, queued)
       return Effect.flatMapEager(wait, () => untilSent(engine))
     })
   }

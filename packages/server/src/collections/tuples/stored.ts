@@ -7,6 +7,7 @@
 import * as Array from "effect/Array"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
@@ -16,18 +17,18 @@ import { byLength } from "@weft/tuplespace/internal/client"
 import { forClients, type Removed, type SpaceForClients } from "@weft/tuplespace/internal"
 import type { TupleSpace } from "@weft/tuplespace/TupleSpace"
 import { UnderSession } from "../../client/ClientSession.ts"
+import { beginWait, patiently } from "../../client/patiently.ts"
 import type { Remote } from "../../client/Remote.ts"
-import { RequestId } from "../locks/fields.ts"
-import { upkeep } from "../locks/sessionTable.ts"
-import { type CallId, shownId } from "../../protocol/callId.ts"
-import { hasNoSession } from "../../protocol/sessionHeaders.ts"
+import { type CallId, shownId } from "../../protocol/calls/callId.ts"
+import { hasNoSession } from "../../protocol/calls/sessionHeaders.ts"
 import { timeToLive, wire, type Wire } from "../../protocol/Wire.ts"
 import { afterStart, Position, positionField } from "../changes.ts"
 import { optionsOf, requeueCall } from "../fields.ts"
 import { type Stub, feed, kind, type KindTypes, type Member, rpc, type ServerCall, type Types } from "../Kind.ts"
 import { acquire, type LeaseCalls, leasing } from "../leases.ts"
+import { RequestId } from "../locks/fields.ts"
+import { upkeep } from "../locks/sessionTable.ts"
 import { noticeOf, templateField, type Templates, templatesOf, type WithTemplate } from "./templates.ts"
-import { beginWait, patiently } from "../../client/patiently.ts"
 
 type Tuple = ReadonlyArray<unknown>
 
@@ -204,8 +205,13 @@ const waitingTakes = ({ name, send, store }: Stub<StoredTuplesTable<any>>) => {
           isDone ||= wasHeld
           return wasHeld ? Effect.void : Effect.fail(leaseLost(name))
         })
-        const done = Effect.suspend(() => (session.isLost() ? Effect.fail(leaseLost(name)) : remove))
-        return { ...item, done: Effect.uninterruptible(done) }
+        // If the caller is interrupted, the removal goes on.
+        const removed = Effect.acquireUseRelease(
+          Effect.forkDetach(remove, { startImmediately: true }),
+          Fiber.join,
+          (fiber) => session.withinGrace(fiber)
+        )
+        return { ...item, done: Effect.suspend(() => (session.isLost() ? Effect.fail(leaseLost(name)) : removed)) }
       })
     )
   return { waitAndTake, takeLeased }

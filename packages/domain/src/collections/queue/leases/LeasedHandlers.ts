@@ -10,19 +10,19 @@ import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type { StoreError } from "../../../backend/StoreError.ts"
-import { monotonicMillis } from "../../../backend/StoreClock.ts"
+import { monotonicMillis } from "../../../backend/time/StoreClock.ts"
 import type { Key } from "../../../core/keys/Key.ts"
-import { releaseInBackground } from "../../../transaction/run/eventually.ts"
+import { releaseInBackground } from "../../../sessions/eventually.ts"
 import * as Sessions from "../../../sessions/Sessions.ts"
 import type { StoreShape } from "../../../transaction/engine/StoreKey.ts"
-import { GroupTakes, type Source } from "../../../transaction/run/GroupTake.ts"
-import type { Item, TxView } from "../../../transaction/run/TxView.ts"
-import { withoutYield } from "../../../transaction/run/withoutYield.ts"
+import type { Item, TxView } from "../../../transaction/kernel/TxView.ts"
+import { withoutYield } from "../../../transaction/kernel/withoutYield.ts"
+import { refuseInTransaction, takeInstead } from "../../../transaction/run/onlyOutside.ts"
+import { despiteOutages, patiently } from "../../../transaction/run/patiently.ts"
 import type { Collection } from "../../base/Collection.ts"
+import { GroupTakes, type Source } from "../GroupTake.ts"
 import type { QueueClaims } from "../QueueClaims.ts"
 import { failIfInterruptedByItself, runWhileLeased } from "./leasedRuns.ts"
-import { despiteOutages, patiently } from "../../../transaction/run/patiently.ts"
-import { refuseInTransaction, takeInstead } from "../../../transaction/run/onlyOutside.ts"
 
 /** An item that was taken and must be acknowledged. */
 export interface LeasedItem {
@@ -120,7 +120,7 @@ const sourceOf = <H extends LeasedItem>({
         const byRead = (tx: TxView, count: number) => underSession(tx, () => take(tx, count, session))
         if (claiming === undefined) {
           const takeItems = base.operation(label, (tx) => {
-            const answers = byRead(tx, wanted())
+            const answers = byRead(tx, wanted(tx))
             reportCount(taken.length)
             return answers
           })
