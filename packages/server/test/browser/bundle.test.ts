@@ -8,7 +8,7 @@ import { bundlePage } from "./bundle.ts"
 /** The guide promises this with any bundler. */
 const maxGzippedBytes = 113_000
 
-it("a typical page has nothing of the engine or the server, and stays below 112 kB", async () => {
+it("a typical page has nothing of the engine or the server, and stays below 113 kB", async () => {
   const { code, modules } = await bundlePage()
   const heavy = /\/transaction\/engine\/|\/core\/machine\/|\/src\/(serve|auth)\/|\/SchemaBinary\./
   expect(modules.filter((id) => heavy.test(id))).toEqual([])
