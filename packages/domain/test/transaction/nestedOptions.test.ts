@@ -73,6 +73,16 @@ describe.each(places)("options %s", (place) => {
       expect(yield* Tx.transact(Effect.all([next, next]))).toEqual([Option.none(), Option.some("tea")])
     }))
 
+  it("a call that has ended does not time out while the rest of the transaction waits", () =>
+    runOn(place, function* (elsewhere) {
+      const next = Effect.option(Tx.transactWith(orders.take, { timeout: "10 seconds" }))
+      yield* orders.offer("tea")
+      expect(yield* Tx.transact(Effect.all([next, next]))).toEqual([Option.some("tea"), Option.none()])
+      yield* orders.offer("jam")
+      yield* Effect.forkChild(Effect.delay(elsewhere(orders.offer("bun")), "1 minute"))
+      expect(yield* Tx.transact(Effect.all([next, orders.take]))).toEqual([Option.some("jam"), "bun"])
+    }))
+
   it("`escalate: false` holds for the whole transaction", () =>
     runOn(place, function* (elsewhere) {
       const stopsOthers = Effect.withFiber((fiber) =>

@@ -16,8 +16,10 @@ import { inMillis } from "../../backend/input/durations.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import { typeId } from "../../core/typeId.ts"
 import { asOwnSide } from "../../interop/ownRaces.ts"
+import type { Ending } from "../kernel/Ending.ts"
 import type { Participant } from "../kernel/Participant.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
+import { isWithoutResult } from "../kernel/signals.ts"
 import type { Conflict, Policy } from "../kernel/TransactOptions.ts"
 import { type RetriesExhausted, TransactionTimeout } from "./TxError.ts"
 
@@ -39,6 +41,8 @@ export interface NestedCall extends PolicyState {
   readonly options: Options
   /** By the monotonic clock. Infinite without a `timeout`. */
   readonly deadlineMillis: number
+  /** Whether the call has given its caller a result or an error in the current attempt. */
+  hasReturned: boolean
   attempts: number
   /** Set when the call has reached a limit. */
   failure: RetriesExhausted | TransactionTimeout | undefined
@@ -71,21 +75,30 @@ export class NestedLimits implements Participant {
     for (const call of this.calls.values()) call.policyStep = undefined
   }
 
-  /** Begins a call, and returns its body under its time limit. Fails if the call has reached a limit. */
-  limit(body: AnyEffect, options: Options): Effect.Effect<AnyEffect, unknown> {
+  /** Runs the body of a call under its time limit. Fails if the call has reached a limit. */
+  run(body: AnyEffect, options: Options, asBranch: (body: AnyEffect) => AnyEffect): AnyEffect {
     return Effect.flatMap(inMillis("The timeout of a transaction", options.timeout ?? Infinity), (millis) => {
       const call = this.begin(options, millis)
       if (call.attempts > 0 && this.millisLeft(call) <= 0) timeOut(call)
+      call.hasReturned = false
       if (call.failure !== undefined) return Effect.fail(call.failure)
       call.attempts++
-      if (millis === Infinity) return Effect.succeed(body)
-      return Effect.succeed(Effect.raceFirst(asOwnSide(body), Effect.flip(this.expiryOf(call))))
+      if (millis === Infinity) return asBranch(body)
+      const limited = Effect.raceFirst(asOwnSide(body), Effect.flip(this.expiryOf(call)))
+      return Effect.onExitPrimitive(asBranch(limited), (exit): undefined => {
+        call.hasReturned = call.failure === undefined && !isWithoutResult(exit)
+      })
     })
   }
 
-  /** Ends a wait between two attempts when the first call of the last attempt has no time left. */
-  aroundWait<E>(wait: Effect.Effect<void, E>): Effect.Effect<void, E> {
-    const timed = this.open.filter(({ deadlineMillis }) => deadlineMillis < Infinity)
+  /**
+   * Ends a wait between two attempts when the first call of the last attempt has no time left. A call that has returned
+   * is not what the transaction waits for after `Tx.retry`. So its time begins anew in the next attempt.
+   */
+  aroundWait<E>(wait: Effect.Effect<void, E>, ending: Ending): Effect.Effect<void, E> {
+    const isOver = (call: NestedCall) => ending._tag === "Wait" && call.hasReturned
+    for (const [id, call] of this.calls) if (isOver(call)) this.calls.delete(id)
+    const timed = this.open.filter((call) => call.deadlineMillis < Infinity && !isOver(call))
     if (timed.length === 0) return wait
     const first = timed.reduce((a, b) => (b.deadlineMillis < a.deadlineMillis ? b : a))
     return Effect.map(Effect.raceFirst(Effect.as(wait, undefined), this.expiryOf(first)), (failure) => {
@@ -101,6 +114,7 @@ export class NestedLimits implements Participant {
     const call = this.calls.get(id) ?? {
       options,
       deadlineMillis,
+      hasReturned: false,
       attempts: 0,
       policyStep: undefined,
       failure: undefined

@@ -40,10 +40,14 @@ export const restartExit: Exit.Exit<never> = Exit.die(restart)
 export const hasSignal = (cause: Cause.Cause<unknown>, signal: TransactionSignal | undefined): boolean =>
   signal !== undefined && cause.reasons.some((reason) => Cause.isDieReason(reason) && reason.defect === signal)
 
-/** Whether a fiber has ended with a signal or by interruption, and so has no result. */
+/** Whether an effect has ended with a signal or by interruption. */
+export const isWithoutResult = (exit: Exit.Exit<unknown, unknown>): boolean =>
+  Exit.isFailure(exit) && (isSignal(exit.cause) || Cause.hasInterrupts(exit.cause))
+
+/** The same for a fiber, which may still run. */
 export const hasEndedBySignal = (fiber: Fiber.Fiber<unknown, unknown>): boolean => {
   const exit = fiber.pollUnsafe()
-  return exit !== undefined && Exit.isFailure(exit) && (isSignal(exit.cause) || Cause.hasInterrupts(exit.cause))
+  return exit !== undefined && isWithoutResult(exit)
 }
 
 /** Whether a cause contains the signal that the attempt was given up. */

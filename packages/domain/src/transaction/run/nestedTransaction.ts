@@ -22,5 +22,5 @@ export const nestedTransaction = (
   if (options.escalate !== undefined) engineIn(parent).contenderOf(transaction).noteEscalate(options.escalate)
   if (options.retry === undefined && options.timeout === undefined) return branch(self, parent, fiber)
   const limits = transaction.find(NestedLimits.is) ?? transaction.join(new NestedLimits(transaction))
-  return Effect.flatMap(limits.limit(self, options), (limited) => branch(limited, parent, fiber))
+  return limits.run(self, options, (limited) => branch(limited, parent, fiber))
 }
