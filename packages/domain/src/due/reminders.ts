@@ -59,8 +59,7 @@ export const remind = (tx: TxView, store: StoreKey<any>, subject: Key, expiryMil
   tx.set(key, presenceMarker)
   const { epoch } = tx
   const remember = Effect.clockWith((clock) => {
-    // If the operation has failed and its transaction has gone on, the write is undone, but this hook is not.
-    if (tx.hasWritten(key)) writtenBy(engine).set(subject, { millis, epoch })
+    writtenBy(engine).set(subject, { millis, epoch })
     engine.dueWork.schedule(handlingReminders(store), millis, clock, "ownWrite")
     return Effect.void
   })

@@ -127,3 +127,15 @@ it("a participant hears of each step of each attempt, and of none of a branch", 
     const endings = [["Wait"], ["beforeCommit true", "Restart"], ["beforeCommit true", "Success"]]
     expect(heard).toEqual(endings.flatMap((ending) => ["beforeBody", "afterBody", ...ending]))
   }))
+
+it("an operation that runs again after a fetch has its `onCommit` once", () =>
+  simulate(function* () {
+    const { other } = yield* twoProcesses
+    let calls = 0
+    const operation = Operation.make(Store, "read", (tx) => {
+      tx.onCommit({ effect: Effect.sync(() => calls++) })
+      tx.get("key")
+    })
+    yield* other.run(Tx.transact(operation))
+    expect(calls).toBe(1)
+  }))

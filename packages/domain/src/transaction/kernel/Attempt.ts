@@ -79,6 +79,8 @@ export class Attempt implements TxView, TransactionHandle {
   ending: Abort | undefined = undefined
   /** Effects to run after the commit. */
   hooks: Array<CommitHook> | undefined = undefined
+  /** How many of them the attempt had before the running operation. */
+  private earlierHooks = 0
   /** What to wait for before an operation that threw `suspend` runs again. */
   private suspension: Effect.Effect<void, StoreError> | undefined = undefined
   /** Only in a branch: `changeCount` of the parent's journal at the branch's last operation, or -1 before the first. */
@@ -134,7 +136,10 @@ export class Attempt implements TxView, TransactionHandle {
 
   // Endings ----------------------------------------------------------------------------------------------------------
 
-  /** Keeps the attempt from committing. The first ending holds, but a refusal replaces any other. */
+  /**
+   * Keeps the attempt from committing. The first ending holds, but a refusal replaces any other. An aborted branch only
+   * runs again, so features call this on the `root`.
+   */
   abort(ending: Abort): void {
     if (this.ending === undefined || (ending._tag === "Refused" && this.ending._tag !== "Refused")) this.ending = ending
   }
@@ -269,6 +274,7 @@ export class Attempt implements TxView, TransactionHandle {
   /** Begins an operation, which `rollback` can undo. */
   begin(): void {
     this.journal.beginOperation()
+    this.earlierHooks = this.hooks?.length ?? 0
     if (this.parent === undefined) {
       if (this.engine.isClosed) throw this.engine.closedError()
       return
@@ -304,9 +310,10 @@ export class Attempt implements TxView, TransactionHandle {
     return this.parent === undefined ? lastAppendIndex : Math.max(lastAppendIndex, this.parent.lastAppendIndex)
   }
 
-  /** Undoes the writes of the running operation. If `reads` is true, also removes its reads from the read set. */
+  /** Undoes the writes and `onCommit` of the running operation. If `reads` is true, also forgets its reads. */
   rollback(reads: boolean): void {
     this.journal.rollback(reads)
+    this.hooks?.splice(this.earlierHooks)
     if (this.parent !== undefined) this.parent.rollback(reads)
   }
 
@@ -403,7 +410,7 @@ export class Attempt implements TxView, TransactionHandle {
     let sum = (entry.base === undefined ? 0 : this.numberOf(entry.key, entry.base.value)) + entry.delta
     for (const each of uncounted) if (this.readCell(each.key, each).base === undefined) sum++
     if (Number.isSafeInteger(sum)) return sum
-    throw overflow(entry.key, sum)
+    throw overflow(entry.key, `hold ${sum}`)
   }
 
   range(range: Range): ReadonlyArray<Item> {

@@ -19,7 +19,7 @@ export interface Opening<Id> {
   readonly afterWrite: (tx: TxView) => void
   /**
    * `EngineParts.opened` of the engine in which the collection was opened last. Most programs have one store, and
-   * comparing this is faster than a lookup in that set.
+   * comparing this is faster than asking the engine.
    */
   openedIn: object | undefined
 }

@@ -5,7 +5,7 @@
  * - An operation lets it join at its first use: `transaction.find(Mine.is) ?? transaction.join(new Mine())`.
  * - Whoever starts a transaction lets it join before the first attempt, or passes the option `participant`.
  *
- * The hooks run in the order of joining, and only for whole attempts, not for their branches. The model is the set of
+ * The hooks are called in the order of joining, and only for whole attempts, not for their branches. The model is the set of
  * life-cycle handlers in ScalaSTM's `Txn`.
  */
 import * as Effect from "effect/Effect"
@@ -20,7 +20,10 @@ export type Work = Effect.Effect<void, StoreError> | undefined
 export interface Participant {
   /** An attempt begins. This is also the place to forget what belonged to the attempt before. */
   beforeBody?(attempt: Attempt): Work
-  /** The body has returned, failed or asked to wait. After any work, all participants are asked again. */
+  /**
+   * The body has returned, failed or asked to wait, and the attempt is not aborted. After any work, all participants are
+   * asked again. So return each piece of work only once, even if it fails.
+   */
   afterBody?(attempt: Attempt): Work
   /**
    * The attempt is about to commit. Unless it `isWriting`, it only returns its result or error. This hook may add to the

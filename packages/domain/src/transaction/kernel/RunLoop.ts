@@ -1,6 +1,9 @@
 /**
  * The life of a transaction. Begin here, and then read `Ending`, `Participant`, `EngineParts` and `Attempt`.
  *
+ * A store holds *cells*: keys with a value, and with the *version* of the commit that wrote it. A commit of this process
+ * is *pending* until the store has answered.
+ *
  * Transactions are optimistic. A transaction runs its *body* in an *attempt*. The attempt reads one *snapshot* of the
  * store, and notes all its reads and writes in a journal. At the commit, the store applies the writes if and only if all
  * reads are still valid. That check makes transactions serializable. An attempt that does not commit has changed nothing,
@@ -15,21 +18,22 @@
  * needs data that is not in memory, the reader fetches it, and only that operation runs again. A body that only reads, or
  * that fails, goes through `commit`, too: it writes nothing, but its outcome may rest on reads that need a check.
  *
- * An attempt that gives no result has one *ending*:
+ * Unless it is interrupted or its store fails, an attempt that gives no result has one *ending*:
  *
  *     ending      because                                  and then
  *     Conflict    another commit has changed a read        the caller's Schedule decides; repeated ones earn priority
- *     WrongGuess  a cached or assumed read was outdated    runs again, and asks the store first
- *     Restart     Weft's own setup has changed             runs again, after the ending's `first`
+ *     WrongGuess  a read from a cache was outdated         runs again, and asks the store first
+ *     Restart     what Weft has relied on no longer holds  runs again, after the ending's `first`
  *     Wait        the body has called `Tx.retry`           runs again when one of its reads changes
  *     Refused     the body has broken a rule               dies
  *
  * `WrongGuess` and `Restart` are *free*: they are not the caller's doing, so transactions that don't overlap never ask
- * their Schedule. A process can't tell when another one has changed a cached value. So between two waits only one loss
- * passes as a wrong guess, and all others are conflicts. Restarts end at `maxRestarts`.
+ * their Schedule. A process can't tell when another one has changed a cached value, so the first such loss passes as a
+ * wrong guess. The next attempt takes its snapshot from the store, so each later loss is a real conflict. Restarts end at
+ * `maxRestarts`, with an error that is not transient. A wait resets both counts.
  *
- * An error of the store ends the transaction, unless that is *patient*, as each is that has waited. A patient
- * transaction treats a transient error as one more reason to begin again, after a backoff (`outliveOutages`).
+ * An error of the store ends the transaction, unless that is *patient*, because it has waited or its caller says so.
+ * A patient transaction treats a transient error as one more reason to begin again, after a backoff (`outliveOutages`).
  *
  * The kernel knows no kind of store, and nothing that is built on transactions:
  * - The engine's parts read, commit, manage contention and wait (`EngineParts.ts`).

@@ -67,15 +67,15 @@ export interface TxView {
   /** Adds to a counter without reading it, so it doesn't conflict with other additions. */
   readonly add: (key: Key, delta: number) => void
   /**
-   * Appends at `prefix + stamp + suffix`. Returns a placeholder key, which sorts after all stored ones. It is valid
-   * only within this operation, because concurrent branches may change it later.
+   * Appends at `prefix + stamp + suffix`. The *stamp* is the commit's version and `index`. Returns a placeholder key,
+   * which sorts after all stored ones. It is valid only within this operation, because branches may change it later.
    */
   readonly append: (prefix: Key, index: number, suffix: Key, value: Value) => Key
   /**
    * Lets the store move the first `limit` cells whose keys begin with `from`, each to `to + rest + suffix`. Without
    * `to`, it deletes them. It reads nothing, so it doesn't conflict. The move happens at the commit, after all other
    * writes, and reads of this transaction don't see it. Calls that differ only in `limit` become one take.
-   * `versionedOf` returns what was moved.
+   * `RunningTransaction.reply` has what was moved.
    */
   readonly take: (from: Key, limit: number, to?: Key, suffix?: Key) => void
   /** Returns a number that no other append of this transaction has, for `index`. */

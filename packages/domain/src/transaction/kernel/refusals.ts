@@ -12,11 +12,11 @@ import type { TxView } from "./TxView.ts"
 export const notCounter = (key: Key): StoreError =>
   corrupt("The cell is used as a counter, but holds another kind of value. It was not changed.", { key })
 
-export const overflow = (key: Key, sum: number): StoreError =>
-  invalidInput(`A counter can't hold ${sum}, only whole numbers up to 2^53 - 1. It was not changed.`, { key })
+export const overflow = (key: Key, what: string): StoreError =>
+  invalidInput(`A counter can't ${what}. It holds only whole numbers up to 2^53 - 1. It was not changed.`, { key })
 
 export const failedAddition = ({ delta, key, reason }: FailedAddition): StoreError =>
-  reason === "overflow" ? overflow(key, delta) : notCounter(key)
+  reason === "overflow" ? overflow(key, `change by ${delta}`) : notCounter(key)
 
 export const keyTooLong = (key: Key, length: number, max: number): StoreError =>
   limitExceeded(
