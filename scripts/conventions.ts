@@ -15,7 +15,7 @@ const published = /^packages\/\w+\/src\//
 
 /** The code that stores times, or compares them with stored ones. */
 const usesStoredTimes =
-  /^packages\/(domain\/src\/(admin|collections|coordination|due|effect|jobs|locks|partitions|schema|sql|workflows|transaction(?!\/run))|server\/(page|src\/(admin|auth|collections|serve\/locks|cli\/jobs))|tuplespace\/src)\/(?!LocalTupleSpace)/
+  /^packages\/(domain\/src\/(admin|collections|coordination|due|effect|jobs|locks|partitions|schema|sql|workflows|transaction\/(client|commits|contention|engine|kernel|memory|reads|waiting))|server\/(page|src\/(admin|auth|collections|serve\/locks|cli\/jobs))|tuplespace\/src)\/(?!LocalTupleSpace)/
 
 /** Classes of the platform, and those of Effect that only the command line asks for. */
 const foreignClasses =

@@ -26,7 +26,7 @@ it("the page has nothing of the server, and stays below 113 kB without React", a
     write: false
   })
   const { inputs } = Object.values(metafile.outputs)[0]!
-  const heavy = /\/transaction\/engine\/|\/src\/(serve|auth)\/|\/jose\//
+  const heavy = /\/transaction\/(commits|engine|memory|reads)\/|\/src\/(serve|auth)\/|\/jose\//
   expect(Object.keys(inputs).filter((id) => inputs[id]!.bytesInOutput > 0 && heavy.test(id))).toEqual([])
   expect(gzipSync(outputFiles[0]!.contents).length).toBeLessThan(113_000)
 })

@@ -7,7 +7,7 @@
  * Some calls may fail for ever while the store answers others. The log goes on asking then, so that it sees the next outage.
  */
 import * as Effect from "effect/Effect"
-import { isOutage } from "./errors.ts"
+import { hasCode, isOutage } from "./errors.ts"
 
 /** Between two probes, in milliseconds. Each loop that still fails has retried in this time (`Outages.ts`). */
 const roundMillis = 1_500
@@ -94,6 +94,8 @@ export class OutageLog {
           this.#noteLateProbe()
         )
         this.isDown = false
+        // An answer from another store ends no outage.
+        if (hasCode(error, "OtherStore")) continue
         if (isOutage(error)) yield* this.#moveTo("down")
         else if (!this.#hasFailedInRound) return yield* this.#moveTo("calm")
         else if (++this.#answered === steadyRounds) yield* this.#moveTo("partial")

@@ -6,7 +6,7 @@ import type { StoreError } from "./StoreError.ts"
 /** `label` names the address, and `found` says what is there. */
 export const otherStore = (label: string, found = "is not the one that this process has opened"): StoreError =>
   denied(
-    `The store of ${label} ${found}. Nothing was read or written there. Check where the address leads. If that is right, open the store again`,
+    `The store of ${label} ${found}. Nothing was read or written there. Check where the address leads. If that is right, restart the process.`,
     { code: "OtherStore" }
   )
 

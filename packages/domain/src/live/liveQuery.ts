@@ -18,7 +18,7 @@ import type { Attempt } from "../transaction/kernel/Attempt.ts"
 import type { TransactOptions } from "../transaction/kernel/TransactOptions.ts"
 import { SyncReader } from "../transaction/memory/SyncReader.ts"
 import { AsyncReader } from "../transaction/reads/AsyncReader.ts"
-import { refuseInTransaction } from "../transaction/run/onlyOutside.ts"
+import { refuseInTransaction, waitInstead } from "../transaction/run/onlyOutside.ts"
 import { despiteOutages } from "../transaction/run/patiently.ts"
 import { attemptOf, transact } from "../transaction/run/runTransaction.ts"
 import { waitForChange } from "../transaction/waiting/waitForChange.ts"
@@ -69,7 +69,7 @@ export const runQuery = <A, E, R>(
     Effect.withFiber((fiber) => Effect.succeed({ value, attempt: attemptOf(fiber)! }))
   )
   return Effect.withFiber((fiber) => {
-    const refused = refuseInTransaction(fiber, nameOf(options.label))
+    const refused = refuseInTransaction(fiber, nameOf(options.label), waitInstead)
     if (refused !== undefined) return refused
     // `transact` has no types, because operations of all stores run through it.
     const ended = transact(body, store, options) as typeof body

@@ -27,7 +27,7 @@ const inTurns = Effect.fnUntraced(function* (processes: ReadonlyArray<Context.Co
       const step = subject.step(collection, model, prng, startMillis)
       const where = `${subject.name}: ${step.text}. Replay: WEFT_SEED=${seed}`
       const actual = yield* anywhere(prng.chance(0.5) ? step.effect : Tx.transact(step.effect)).pipe(
-        Effect.mapError((cause) => new Error(where, { cause }))
+        Effect.catch((cause) => Effect.die(new Error(where, { cause })))
       )
       assert.deepEqual(toComparable(actual), toComparable(step.model(model, startMillis)), where)
     }

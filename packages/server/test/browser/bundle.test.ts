@@ -10,7 +10,8 @@ const maxGzippedBytes = 113_000
 
 it("a typical page has nothing of the engine or the server, and stays below 113 kB", async () => {
   const { code, modules } = await bundlePage()
-  const heavy = /\/transaction\/engine\/|\/core\/machine\/|\/src\/(serve|auth)\/|\/SchemaBinary\./
+  const heavy =
+    /\/transaction\/(commits|engine|memory|reads)\/|\/core\/machine\/|\/src\/(serve|auth)\/|\/SchemaBinary\./
   expect(modules.filter((id) => heavy.test(id))).toEqual([])
   expect(gzipSync(code).length).toBeLessThan(maxGzippedBytes)
 })

@@ -61,7 +61,7 @@ export const nestedDeadlock = (what: string, owner: string): Lock.LockError => {
 
 export const timedOut = (what: string, timeoutMillis: number, heldUpBy?: string): Lock.LockError => {
   const who = heldUpBy === undefined ? "" : `, because of ${heldUpBy}`
-  const message = `The ${what} was not free within ${timeoutMillis} ms${who}. Nothing was taken`
+  const message = `The ${what} was not granted within ${timeoutMillis} ms${who}. Nothing was taken`
   return new Lock.LockError({ reason: new Lock.LockTimeout({ message, timeoutMillis }) })
 }
 

@@ -14,6 +14,7 @@ import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Random from "effect/Random"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { Range } from "../../core/commits/Commit.ts"
 import { Footprint } from "../../core/commits/Footprint.ts"
 import type { Key } from "../../core/keys/Key.ts"
@@ -138,7 +139,7 @@ export class Contender implements Kernel.Contender, PrioritizedTransaction, Poli
 
   /** Counts a conflict, and returns it as a policy sees it. */
   private count(loss: Loss): Conflict {
-    const now = this.transaction.clock().currentTimeMillisUnsafe()
+    const now = monotonicMillis(this.transaction.clock())
     this.startMillis ??= now
     if (loss.local) this.local++
     else if (this.foreign++ === 0) this.foreignSinceMillis = now
@@ -241,7 +242,7 @@ export class Contender implements Kernel.Contender, PrioritizedTransaction, Poli
   }
 
   private starves(read: Footprint): boolean {
-    const lostMillis = this.transaction.clock().currentTimeMillisUnsafe() - this.foreignSinceMillis
+    const lostMillis = monotonicMillis(this.transaction.clock()) - this.foreignSinceMillis
     const { backend, groupCommit, sync } = this.engine
     // If the processes of a store take turns to write, a short transaction will commit in its process's next turn. So
     // only the time counts there, not the number of conflicts.

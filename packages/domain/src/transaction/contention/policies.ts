@@ -24,6 +24,7 @@ const programPolicyOf = (engine: StoreClient, { context }: RunningTransaction): 
 /** Returns the delay that a policy gives after a conflict, or nothing if it gives up. */
 const nextDelay = Effect.fnUntraced(function* (state: PolicyState, policy: Policy, conflict: Conflict) {
   state.policyStep ??= yield* Schedule.toStep(scheduleOf(policy))
+  // As in `Effect.retry`, a Schedule runs by the process's own clock.
   const now = yield* Clock.currentTimeMillis
   return Option.map(yield* Effect.option(state.policyStep(now, conflict)), ([, delay]) => delay)
 })

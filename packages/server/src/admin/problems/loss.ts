@@ -3,7 +3,6 @@ import * as Effect from "effect/Effect"
 import { lastLoss } from "@weft/domain/internal"
 import { lossInWords } from "@weft/domain/internal/client"
 import { Store } from "@weft/domain/Store"
-import { minutes } from "../words.ts"
 import type { Look } from "./Look.ts"
 import { dayMillis } from "./Past.ts"
 import { about } from "./questions.ts"
@@ -13,6 +12,6 @@ export const lossProblems = Effect.fnUntraced(function* ({ nowMillis }: Look) {
   const loss = yield* lastLoss((yield* Store).engine.backend)
   if (loss === undefined || nowMillis - loss.atMillis > dayMillis) return []
   const { meaning, what } = lossInWords[loss.kind]
-  const detail = `A process noticed that ${minutes(Math.max(0, nowMillis - loss.atMillis))} ago. ${meaning}`
+  const detail = `A process noticed that at ${new Date(loss.atMillis).toISOString()}. ${meaning}`
   return about({ subject: "store" }, { kind: "failing", level: "warning", message: what, detail })
 })
