@@ -25,6 +25,7 @@ import type { Attempt } from "../transaction/kernel/Attempt.ts"
 import { type Abort, conflictOn, tooOld } from "../transaction/kernel/Ending.ts"
 import { mayCommit, workAfterBody } from "../transaction/kernel/Participant.ts"
 import { restartExit } from "../transaction/kernel/signals.ts"
+import { giveWay } from "./giveWay.ts"
 
 const outcomeBackoffs = Schedule.min([Schedule.exponential("2 millis"), Schedule.spaced("250 millis")])
 
@@ -118,18 +119,11 @@ export class ExternalCommit {
       const checks = checksOf(pending, [])
       if (!("reads" in checks)) return this.abort(checks)
       // The external transaction must not stay open while this one waits.
-      if (isHeldBack(engine, attempt))
-        return this.abort({ _tag: "Restart", reason: "another transaction had priority", first: this.untilNotHeldBack })
+      if (isHeldBack(engine, attempt)) return this.abort(giveWay(attempt))
       this.prepared = { ...checks, writes: pending.writes }
       return Effect.void
     })
   }
-
-  private readonly untilNotHeldBack: Effect.Effect<void> = Effect.suspend(() =>
-    isHeldBack(this.engine, this.attempt)
-      ? Effect.andThen(this.engine.localPriority.changed, this.untilNotHeldBack)
-      : Effect.void
-  )
 
   /** Whether the attempt has read or written the store. If not, the external transaction may use `commitAlone`. */
   get usesStore(): boolean {

@@ -199,6 +199,27 @@ onPostgres("PostgresTx", (on) => {
     { maxConnections: 2 }
   )
 
+  test(
+    "asks its Schedule if it is held back by one priority after the other",
+    function* (t) {
+      const fork = Effect.runForkWith(yield* Effect.context<Store>())
+      const run = Effect.runPromiseWith(yield* Effect.context<never>())
+      // This needs the only connection, so the priority lasts until the attempt has ended.
+      const untilRollback = Effect.promise(() => run(t.rows))
+      const body = Effect.gen(function* () {
+        yield* t.write("hot")
+        if ((yield* Tx.attempt).number > 3) return
+        const hasPriority = yield* Deferred.make<void>()
+        fork(Store.runLocked(Effect.andThen(Deferred.succeed(hasPriority, undefined), untilRollback)))
+        yield* Deferred.await(hasPriority)
+      })
+      const error = yield* Effect.flip(PostgresTx.transact(body, { retry: Schedule.recurs(0) }))
+      assert.strictEqual(error._tag, "RetriesExhausted")
+      assert.deepStrictEqual(yield* t.written, both())
+    },
+    { maxConnections: 1 }
+  )
+
   test("sees commits of its process that are still in flight, and they see it afterwards", function* (t) {
     const counter = DCounter.make("counter")
     const next = Effect.tap(counter.get, () => counter.add(1))

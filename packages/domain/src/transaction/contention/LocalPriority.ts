@@ -60,6 +60,11 @@ export class LocalPriority {
     return (this.holder !== undefined || this.foreignFootprints.length > 0) && !this.engine.isClosed
   }
 
+  /** Whether a transaction of another process has priority. */
+  get isInUseElsewhere(): boolean {
+    return this.foreignFootprints.length > 0
+  }
+
   /**
    * Whether the commit of `by` must wait, because a transaction with priority has read what `by` writes.
    *

@@ -1,0 +1,46 @@
+/**
+ * An ordinary commit waits while a transaction with priority has read what it writes. An external transaction ends its
+ * attempt instead, and waits before the next one. By the end of that one, yet another transaction may have priority.
+ */
+import * as Effect from "effect/Effect"
+import { typeId } from "../core/typeId.ts"
+import { isHeldBack } from "../transaction/contention/Contender.ts"
+import { engineIn } from "../transaction/engine/Engine.ts"
+import type { Attempt } from "../transaction/kernel/Attempt.ts"
+import { type Abort, conflictOn } from "../transaction/kernel/Ending.ts"
+import type { Participant } from "../transaction/kernel/Participant.ts"
+
+const untilNotHeldBack = (attempt: Attempt): Effect.Effect<void> => {
+  const engine = engineIn(attempt)
+  if (!isHeldBack(engine, attempt)) return Effect.void
+  attempt.transaction.contender?.releaseKeys()
+  return Effect.flatMap(engine.localPriority.changed, () => untilNotHeldBack(attempt))
+}
+
+class HeldBack implements Participant {
+  static readonly is = typeId(this, "HeldBack")
+  /** The current attempt, if it was held back. */
+  attempt: Attempt | undefined = undefined
+
+  beforeBody(): undefined {
+    this.attempt = undefined
+  }
+
+  aroundWait(wait: Effect.Effect<void, unknown>): Effect.Effect<void, unknown> {
+    const { attempt } = this
+    return attempt === undefined ? wait : Effect.flatMap(wait, () => untilNotHeldBack(attempt))
+  }
+}
+
+/**
+ * Returns the ending of an attempt that is held back. The first one is free, because the priority may have ended before
+ * this process has heard of that. The others are conflicts, so that the options `retry` and `escalate` hold.
+ */
+export const giveWay = (attempt: Attempt): Abort => {
+  const { transaction } = attempt
+  const joined = transaction.find(HeldBack.is)
+  const heldBack = joined ?? transaction.join(new HeldBack())
+  heldBack.attempt = attempt
+  if (joined === undefined) return { _tag: "Restart", reason: "another transaction had priority" }
+  return conflictOn({ keys: [], ranges: [] }, !engineIn(attempt).localPriority.isInUseElsewhere)
+}
