@@ -20,7 +20,7 @@ import { isOwnSide } from "./ownRaces.ts"
 /** A race is known by the frame that it has put on the stack of its caller. */
 type Race = object | undefined
 
-/** The races of one attempt. It is made at the first one, so other bodies pay nothing. */
+/** The races of one attempt. It is made at the first fork, so other bodies pay nothing. */
 class Races {
   refusalOfWait: Error | undefined = undefined
   private readonly attempt: GuardedAttempt
@@ -38,9 +38,9 @@ class Races {
 
   onStart(fiber: AnyFiber, starter: AnyFiber, isRoot: boolean): void {
     this.running.add(fiber)
-    if (!isRoot) return
-    this.running.add(starter)
-    this.sides.set(fiber, { race: (starter as FiberInternals)._stack?.at(-1), caller: starter })
+    // `Effect.forEach` starts further fibers for a parent that is blocked.
+    if (!this.blocked.has(starter)) this.running.add(starter)
+    if (isRoot) this.sides.set(fiber, { race: (starter as FiberInternals)._stack?.at(-1), caller: starter })
   }
 
   onBlock(fiber: AnyFiber): void {
@@ -110,9 +110,11 @@ const interruptAll = (fibers: ReadonlyArray<AnyFiber>): void => fibers.forEach((
 
 const byAttempt = sharedByCopies("races", () => new WeakMap<GuardedAttempt, Races>())
 
-/** Called when a body starts a root fiber, as each race does. */
-export const followRaces = ({ root }: GuardedAttempt): void => {
-  if (!byAttempt.has(root)) byAttempt.set(root, new Races(root))
+/** Called when a body starts any fiber, because a side of a later race may wait for that fiber. */
+export const followRaces = ({ root }: GuardedAttempt): Races => {
+  let races = byAttempt.get(root)
+  if (races === undefined) byAttempt.set(root, (races = new Races(root)))
+  return races
 }
 
 export const racesOf = ({ root }: GuardedAttempt): Races | undefined => byAttempt.get(root)

@@ -17,8 +17,7 @@ const supervisor = sharedByCopies("supervisor", (): Supervisor.Supervisor => ({
     const isRoot = parent === undefined
     if (isRoot && attemptAround(starter)?.transaction !== attempt.transaction) return
     inheritWork(fiber, starter, attempt, isRoot)
-    if (isRoot) followRaces(attempt)
-    racesOf(attempt)?.onStart(fiber, starter, isRoot)
+    followRaces(attempt).onStart(fiber, starter, isRoot)
   },
   onBlock(fiber) {
     const attempt = attemptAround(fiber)

@@ -28,6 +28,10 @@ const refused: Record<string, Body> = {
   "raceFirst of two takes": Effect.raceFirst(orders.take, returns.take),
   "a race with a timer": Effect.race(orders.take, Effect.sleep("1 minute")),
   "a race that begins with the timer": Effect.race(Effect.sleep("1 minute"), orders.take),
+  "a race with concurrent reads and a timer": Effect.race(
+    orders.take,
+    Effect.all([count.get, count.get, Effect.sleep("1 minute")], { concurrency: 2 })
+  ),
   "a race with a read and a Deferred": Effect.race(
     orders.take,
     Effect.andThen(count.get, Deferred.await(Deferred.makeUnsafe()))
@@ -37,6 +41,10 @@ const refused: Record<string, Body> = {
 /** Each ends with "tea", which `returns` gets after a second. */
 const accepted: Record<string, Body> = {
   "a race of takes": Effect.race(orders.take, returns.take),
+  "a race with a take that was forked before": Effect.flatMap(
+    Effect.forkChild(Effect.andThen(count.get, returns.take)),
+    (fiber) => Effect.race(orders.take, Fiber.join(fiber))
+  ),
   "a sleep after a race of takes": Effect.tap(
     Effect.race(orders.take, returns.take),
     Effect.timeout(Effect.sleep(5), 100)
