@@ -7,6 +7,7 @@ import type { Participant } from "../../src/transaction/kernel/Participant.ts"
 import { maxRestarts } from "../../src/transaction/kernel/RunLoop.ts"
 import * as Operation from "../../src/transaction/run/Operation.ts"
 import { transact } from "../../src/transaction/run/runTransaction.ts"
+import * as FarStore from "../../testing/FarStore.ts"
 import { Sim } from "../../testing/Sim.ts"
 import { farStore } from "./verify/support/farStore.ts"
 
@@ -103,6 +104,17 @@ it("restarts end at maxRestarts with a typed error, and earn no priority", () =>
     expect(error.message).toContain("256 times (maxRestarts), the last time because the test had asked for it")
     expect(reasons).toHaveLength(maxRestarts + 1)
     expect(yield* own.run(accounts.get("ada"))).toEqual(Option.some(0))
+  }))
+
+it("restarts between conflicts don't add up to maxRestarts", () =>
+  simulate(function* () {
+    const { run } = yield* FarStore.openProcess(MemoryBackend.make())
+    const restart = Operation.make(Store, "restart", (tx) => tx.restart("the test had asked for it"))
+    const lose = Effect.all([deposit, Tx.outside(deposit)], { discard: true })
+    const body = Effect.flatMap(Tx.attempt, ({ reason }) => (reason === "restart" ? lose : restart))
+    const retry = Schedule.max([Schedule.spaced(1), Schedule.recurs(maxRestarts)])
+    yield* run(accounts.set("ada", 0))
+    expect(yield* Effect.flip(run(Tx.transactWith(body, { retry })))).toMatchObject({ _tag: "RetriesExhausted" })
   }))
 
 it("a participant hears of each step of each attempt, and of none of a branch", () =>

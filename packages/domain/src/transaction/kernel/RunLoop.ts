@@ -52,7 +52,7 @@ import { tooManyRestarts } from "./refusals.ts"
 import type { RunningTransaction } from "./RunningTransaction.ts"
 import { isSignal } from "./signals.ts"
 
-/** The most restarts between two waits. A transaction may need one for each collection that it uses. */
+/** The most restarts in a row. A transaction may need one for each collection that it uses. */
 export const maxRestarts = 256
 
 type BodyExit<A, E> = Exit.Exit<A, E | StoreError>
@@ -63,8 +63,9 @@ type Rest<A, R> = Effect.Effect<A, unknown, R>
 export class RunLoop<A, E, R> {
   declare private readonly transaction: RunningTransaction
   declare private readonly body: Effect.Effect<A, E, R>
-  /** The free endings since the last wait. */
+  /** The restarts since the last ending of another kind. */
   private restarts = 0
+  /** Whether a loss has passed as a wrong guess since the last wait. */
   private hasGuessedWrong = false
 
   constructor(transaction: RunningTransaction, body: Effect.Effect<A, E, R>) {
@@ -143,6 +144,7 @@ export class RunLoop<A, E, R> {
     switch (ending._tag) {
       case "Conflict":
       case "WrongGuess":
+        this.restarts = 0
         return this.beginAfter(ending, transaction.engine.contenderOf(transaction).afterLoss(attempt, ending))
       case "Restart":
         if (++this.restarts > maxRestarts) return Exit.fail(tooManyRestarts(attempt.label, ending.reason, maxRestarts))
