@@ -75,6 +75,22 @@ it("a new epoch and a new index are no conflicts", () =>
     expect(yield* other.run(Tx.transactWith(indexed.by.sum.get(2), never))).toHaveLength(1)
   }))
 
+it("the build of an index is no conflict for the other fibers of the transaction that needs it", () =>
+  simulate(function* () {
+    const open = farStore()
+    const [own, other] = [yield* open({ hasCache: true }), yield* open()]
+    yield* other.run(accounts.setMany(Array.from({ length: 1200 }, (_, n) => [`${n}`, n] as const)))
+    const byValue = { key: Schema.Int, of: (n: number) => [n] }
+    const indexed = DMap.indexed("accounts", { ...types, indexes: { first: byValue, second: byValue } })
+    // These reads notice that the first index is complete while the second one is being built.
+    let read = 0
+    const reads = Effect.forever(Effect.suspend(() => Effect.delay(indexed.get(`absent ${read++}`), 1)))
+    // After a first read from the cache, the conflict would pass as a wrong guess.
+    const body = Effect.all([indexed.get("unknown"), Effect.raceFirst(indexed.by.first.get(2), reads)])
+    const [, found] = yield* own.run(Tx.transactWith(body, never))
+    expect(found).toHaveLength(1)
+  }))
+
 it("only one loss passes as a wrong guess, and the Schedule counts the others from 1", () =>
   simulate(function* () {
     const { note, other, own, reasons } = yield* twoProcesses

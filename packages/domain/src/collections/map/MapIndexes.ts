@@ -25,6 +25,7 @@ import * as Operation from "../../transaction/run/Operation.ts"
 import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
 import { attemptOf } from "../../transaction/run/runTransaction.ts"
 import { type ChangedBy, type Collection, isExpiredNow, presenceMarker, outdatedIndex } from "../base/Collection.ts"
+import { buildThenRestart } from "./buildThenRestart.ts"
 import { holdersOf, type IndexCells } from "./IndexCells.ts"
 import * as Entries from "./indexEntries.ts"
 import { type Declared, IndexRecords } from "./IndexRecords.ts"
@@ -112,8 +113,11 @@ export class MapIndexes<K, V> {
   catchUp(total?: string): Effect.Effect<void, StoreError, any> {
     const wanted = this.declared.filter(({ definition: { isTotal, name } }) => (isTotal ? name : undefined) === total)
     const complete = outsideTransactions(this.#complete(wanted, true))
-    const restart = this.operation((tx) => tx.restart(`an index of ${JSON.stringify(this.base.name)} was not complete`))
-    return Effect.withFiber((fiber) => (attemptOf(fiber) === undefined ? complete : Effect.andThen(complete, restart)))
+    const reason = `an index of ${JSON.stringify(this.base.name)} was not complete`
+    return Effect.withFiber((fiber) => {
+      const attempt = attemptOf(fiber)
+      return attempt === undefined ? complete : buildThenRestart(attempt, complete, reason)
+    })
   }
 
   /** Makes an operation that reads an index or a total. If it throws `outdatedIndex`, it runs again after a catch-up. */
