@@ -7,6 +7,7 @@ import type { Participant } from "../../src/transaction/kernel/Participant.ts"
 import { maxRestarts } from "../../src/transaction/kernel/RunLoop.ts"
 import * as Operation from "../../src/transaction/run/Operation.ts"
 import { transact } from "../../src/transaction/run/runTransaction.ts"
+import * as FarStore from "../../testing/FarStore.ts"
 import { Sim } from "../../testing/Sim.ts"
 import { farStore } from "./verify/support/farStore.ts"
 
@@ -74,6 +75,22 @@ it("a new epoch and a new index are no conflicts", () =>
     expect(yield* other.run(Tx.transactWith(indexed.by.sum.get(2), never))).toHaveLength(1)
   }))
 
+it("the build of an index is no conflict for the other fibers of the transaction that needs it", () =>
+  simulate(function* () {
+    const open = farStore()
+    const [own, other] = [yield* open({ hasCache: true }), yield* open()]
+    yield* other.run(accounts.setMany(Array.from({ length: 1200 }, (_, n) => [`${n}`, n] as const)))
+    const byValue = { key: Schema.Int, of: (n: number) => [n] }
+    const indexed = DMap.indexed("accounts", { ...types, indexes: { first: byValue, second: byValue } })
+    // These reads notice that the first index is complete while the second one is being built.
+    let read = 0
+    const reads = Effect.forever(Effect.suspend(() => Effect.delay(indexed.get(`absent ${read++}`), 1)))
+    // After a first read from the cache, the conflict would pass as a wrong guess.
+    const body = Effect.all([indexed.get("unknown"), Effect.raceFirst(indexed.by.first.get(2), reads)])
+    const [, found] = yield* own.run(Tx.transactWith(body, never))
+    expect(found).toHaveLength(1)
+  }))
+
 it("only one loss passes as a wrong guess, and the Schedule counts the others from 1", () =>
   simulate(function* () {
     const { note, other, own, reasons } = yield* twoProcesses
@@ -103,6 +120,17 @@ it("restarts end at maxRestarts with a typed error, and earn no priority", () =>
     expect(error.message).toContain("256 times (maxRestarts), the last time because the test had asked for it")
     expect(reasons).toHaveLength(maxRestarts + 1)
     expect(yield* own.run(accounts.get("ada"))).toEqual(Option.some(0))
+  }))
+
+it("restarts between conflicts don't add up to maxRestarts", () =>
+  simulate(function* () {
+    const { run } = yield* FarStore.openProcess(MemoryBackend.make())
+    const restart = Operation.make(Store, "restart", (tx) => tx.restart("the test had asked for it"))
+    const lose = Effect.all([deposit, Tx.outside(deposit)], { discard: true })
+    const body = Effect.flatMap(Tx.attempt, ({ reason }) => (reason === "restart" ? lose : restart))
+    const retry = Schedule.max([Schedule.spaced(1), Schedule.recurs(maxRestarts)])
+    yield* run(accounts.set("ada", 0))
+    expect(yield* Effect.flip(run(Tx.transactWith(body, { retry })))).toMatchObject({ _tag: "RetriesExhausted" })
   }))
 
 it("a participant hears of each step of each attempt, and of none of a branch", () =>
