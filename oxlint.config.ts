@@ -142,12 +142,13 @@ const attempt: Ban = {
 
 /** The files that take part in a transaction through its hooks, or run attempts. */
 const participants = [
+  "collections/map/buildThenRestart.ts",
   "due/{FutureTimes,renewals,scheduleEviction}.ts",
   "jobs/inbox/Looks.ts",
   "live/{liveQuery,View}.ts",
   "schema/writeFences.ts",
   "sessions/LockCheck.ts",
-  "sql/{ExternalCommit,transactExternally}.ts"
+  "sql/{ExternalCommit,giveWay,transactExternally}.ts"
 ]
 
 /** The folders of `transaction/`, from the bottom. Each may import only those before it. */

@@ -1,5 +1,5 @@
 /** Runs a transaction inside another one. Each of its options holds, or is refused. */
-import * as Effect from "effect/Effect"
+import type * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import { NestedLimits } from "../contention/NestedLimits.ts"
 import { engineIn } from "../engine/Engine.ts"
