@@ -37,6 +37,7 @@ export interface Opened extends StoreIdentity.Found {
 /**
  * If an address leads to two running servers in turn, each lacks the commits of the other, and each change would cost an
  * epoch. So a process leaves a server only so often, and then refuses it. That allows one switch to be taken back.
+ * A server that lacks no commit is never refused: a Redis Cluster may move a slot back and forth.
  */
 const maxDepartures = 2
 
@@ -84,8 +85,6 @@ export class KnownStore {
     const isSameHistory = found.server === this.server && epochBounds?.at(-1) === this.place.epochBounds?.at(-1)
     const seen = isSameHistory ? asked.seen : this.seen
     if (seen === undefined) return this.accept(found, undefined)
-    if (this.departures.get(found.server) === maxDepartures)
-      return this.refuse(found, "is on two running servers, and this process has already left this one for the other")
     const isAsked = name === asked.place
     const isSuccessor = isAsked || found.isNew || found.createdMillis >= seen.atMillis
     const verdict = StoreIdentity.compare(seen, found, isSuccessor)
@@ -93,14 +92,20 @@ export class KnownStore {
     const hasDiverged = found.hasMadeSeen === true && found.server !== this.server
     const kind = verdict === "same" && hasDiverged ? "wentBack" : verdict
     const loss = kind === "same" ? asked.loss : { kind }
+    if (loss !== undefined && found.server !== this.server && this.departuresFrom(found.server) >= maxDepartures)
+      return this.refuse(found, "is on two running servers, and this process has already left this one for the other")
     const needsEpoch = loss !== undefined && epochOf(found.version) <= epochOf(seen.version)
     if (needsEpoch && epochOf(seen.version) === maxEpoch) return epochsUsedUp(this.label)
     if (isAsked && !needsEpoch) return this.accept(found, loss)
     return { place: name, above: Math.max(asked.above, needsEpoch ? seen.version : -1), seen, loss }
   }
 
+  private departuresFrom(server: string): number {
+    return this.departures.get(server) ?? 0
+  }
+
   private accept(found: Opened, loss: StoreIdentity.Loss | undefined): undefined {
-    if (found.server !== this.server) this.departures.set(this.server, (this.departures.get(this.server) ?? 0) + 1)
+    if (found.server !== this.server) this.departures.set(this.server, this.departuresFrom(this.server) + 1)
     this.server = found.server
     this.identity = StoreIdentity.identityOf(found)
     this.place = { ...found.place, loss: loss ?? this.place.loss }
