@@ -62,6 +62,18 @@ const onServers = (kind: "postgres" | "redis") => {
     })
   )
 
+  it.live("a process that has gone on in an emptied store accepts its own store when that is back", () =>
+    Effect.gen(function* () {
+      const site = yield* Sites[kind]
+      const { run, warnings } = yield* processOn(site.open)
+      yield* run(invoices.add(1000))
+      yield* (yield* site.fresh).takeOver
+      expect(yield* run(Effect.andThen(invoices.get, invoices.addAndGet(1)))).toBe(1)
+      yield* site.original.takeOver
+      expect([yield* run(invoices.get), warnings]).toEqual([1000, ["emptied", "gone back"]])
+    })
+  )
+
   it.live("new epochs are no loss, however many, and a store that a newcomer has created counts as emptied", () =>
     Effect.gen(function* () {
       const site = yield* Sites[kind]

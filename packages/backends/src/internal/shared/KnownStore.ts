@@ -51,6 +51,8 @@ export class KnownStore {
   atMillis = 0
   server = ""
   private identity = ""
+  /** Each store that this process has used. Each further one costs an epoch, so there are at most as many as these. */
+  private readonly identities = new Set<string>()
   private readonly departures = new Map<string, number>()
   private reconnectedMillis = -Infinity
   private readonly label: string
@@ -87,7 +89,7 @@ export class KnownStore {
     if (seen === undefined) return this.accept(found, undefined)
     const isAsked = name === asked.place
     const isSuccessor = isAsked || found.isNew || found.createdMillis >= seen.atMillis
-    const verdict = StoreIdentity.compare(seen, found, isSuccessor)
+    const verdict = this.hasReturned(found) ? "wentBack" : StoreIdentity.compare(seen, found, isSuccessor)
     if (verdict === "other") return this.refuse(found)
     const hasDiverged = found.hasMadeSeen === true && found.server !== this.server
     const kind = verdict === "same" && hasDiverged ? "wentBack" : verdict
@@ -100,6 +102,12 @@ export class KnownStore {
     return { place: name, above: Math.max(asked.above, needsEpoch ? seen.version : -1), seen, loss }
   }
 
+  /** Whether the process has gone on in an emptied store, and an operator has since put the earlier one back. */
+  private hasReturned(found: Opened): boolean {
+    const identity = StoreIdentity.identityOf(found)
+    return found.place.name !== this.place.name && identity !== this.identity && this.identities.has(identity)
+  }
+
   private departuresFrom(server: string): number {
     return this.departures.get(server) ?? 0
   }
@@ -108,6 +116,7 @@ export class KnownStore {
     if (found.server !== this.server) this.departures.set(this.server, this.departuresFrom(this.server) + 1)
     this.server = found.server
     this.identity = StoreIdentity.identityOf(found)
+    this.identities.add(this.identity)
     this.place = { ...found.place, loss: loss ?? this.place.loss }
     this.note(found.version, found.nowMillis)
     return undefined
