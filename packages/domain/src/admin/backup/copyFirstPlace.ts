@@ -9,7 +9,7 @@ import type { Backend } from "../../backend/Backend.ts"
 import { invalidInput, unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { storeNow } from "../../backend/time/storeTime.ts"
-import { nextEpoch } from "../../core/commits/Version.ts"
+import { epochOf, maxEpoch, nextEpoch } from "../../core/commits/Version.ts"
 import * as Cells from "../../core/MoveCells.ts"
 import { identityOf } from "../../core/StoreIdentity.ts"
 import { restoreMarker } from "../../core/SystemKeys.ts"
@@ -47,7 +47,8 @@ export const copyFirstPlace = (backend: Backend["Service"]): Stream.Stream<Frame
       )
       const identity = identityOf(yield* findStore(place, keys))
       // The lost place has begun in the next epoch. A restore must go beyond that, or it would repeat its fencing tokens.
-      const last: Frame = { _tag: "End", identity, version: nextEpoch(version), takenMillis: yield* storeNow(place) }
+      const beyond = epochOf(version) < maxEpoch ? nextEpoch(version) : version
+      const last: Frame = { _tag: "End", identity, version: beyond, takenMillis: yield* storeNow(place) }
       return Stream.concat(pages, Stream.succeed(last))
     })
   )

@@ -3,6 +3,7 @@ import * as Effect from "effect/Effect"
 import type { Backend } from "../../backend/Backend.ts"
 import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { epochOf, maxEpoch } from "../../core/commits/Version.ts"
 import { format } from "../../core/keys/KeyDecode.ts"
 import * as Cells from "../../core/MoveCells.ts"
 import * as SessionCells from "../../core/sessions/SessionCells.ts"
@@ -24,6 +25,9 @@ const maxWaitMillis = 10_000
 
 /** A process without a session hears of a move at its next commit. It gets at least this time, in milliseconds. */
 const minRollCallMillis = 1_000
+
+/** A move begins one epoch for its copy, and one at the handover. By then it can't be cancelled. */
+const epochsPerMove = 2
 
 const refusal = (problem: string, advice: string): StoreError =>
   invalidInput(`${problem}. The store stays where it is. ${advice}`)
@@ -73,6 +77,12 @@ export const refuseUnfit = Effect.fnUntraced(function* (from: Service, to: Servi
     const store = `The store "${backend.capabilities.name}"`
     if (isInMemory(backend)) return yield* refusal(`${store} is in memory`, "Use a backup and a restore")
     if (backend.raiseEpoch === undefined) return yield* refusal(`${store} has no \`raiseEpoch\``, "Use an export")
+    const { version } = yield* backend.read({ keys: [Cells.fence], ranges: [] })
+    if (epochOf(version) + epochsPerMove > maxEpoch)
+      return yield* refusal(
+        `${store} has fewer than ${epochsPerMove} epochs left (maxEpoch is ${maxEpoch})`,
+        "Use an export"
+      )
   }
   if ((yield* from.read({ keys: [restoreMarker], ranges: [] })).cells[0] !== undefined)
     return yield* refusal("The source has only a part of a backup, or of another move", "Finish that first")

@@ -5,7 +5,7 @@ import { backendLogs, makeBackendLog } from "../../../src/backend/backendLogs.ts
 import { commitUnknown, unavailable } from "../../../src/backend/errors.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import type { Write } from "../../../src/core/commits/Commit.ts"
-import { epochOf } from "../../../src/core/commits/Version.ts"
+import { epochOf, make as makeVersion, maxEpoch } from "../../../src/core/commits/Version.ts"
 import { prefixEnd } from "../../../src/core/keys/Key.ts"
 import { encode } from "../../../src/core/keys/KeyCodec.ts"
 import { claimOf, fence, fenceOf } from "../../../src/core/MoveCells.ts"
@@ -450,6 +450,20 @@ test("a forced backup has the old place as it was, and its restore repeats no ep
   }
   expect(yield* epochAt("c")).toBeGreaterThan(lostEpoch)
   expect(yield* world.cellsOf("a")).toEqual(before)
+})
+
+for (const place of ["a", "b"])
+  test(`a move is refused if "${place}" has too few epochs left for the handover`, function* (world, run) {
+    yield* world.places[place]!.raiseEpoch!(makeVersion(maxEpoch - 2, 0))
+    expect(yield* refusalOf(world.move("a", "b"))).toContain("The store stays where it is")
+    expect(yield* run(visits.addAndGet(1))).toBe(2)
+  })
+
+test("a move may use the last epochs, and its old place can still be backed up", function* (world, run) {
+  yield* world.places["a"]!.raiseEpoch!(makeVersion(maxEpoch - 3, 0))
+  yield* world.move("a", "b")
+  yield* world.places["a"]!.raiseEpoch!(makeVersion(maxEpoch - 1, 0))
+  expect(yield* run(Backup.verify(Backup.stream({ force: true })))).toMatchObject({ records: expect.any(Number) })
 })
 
 test("a forced backup fails if a move back overwrites the old place", function* (world, run) {
