@@ -1,5 +1,6 @@
 /** A store that refuses writes is a problem, although it has no report of that. Reads go on. */
 import { spawnSync } from "node:child_process"
+import { mkdirSync } from "node:fs"
 import { fileURLToPath } from "node:url"
 import { it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Stream } from "effect"
@@ -49,13 +50,26 @@ const isAProblem = Effect.fnUntraced(function* (
   for (const store of [address, url]) expect(yield* problemsOf(store)).toMatchObject({ exitCode: 0 })
 })
 
-withRedis("a Redis that refuses writes", () =>
+withRedis("a Redis that refuses writes", () => {
   it.live("is full", () =>
     Effect.flatMap(Redis.serverOf(), (server) =>
       isAProblem(server.url, "out of memory", (isOn) => Redis.ask(server, "CONFIG", "SET", "maxmemory", Number(isOn)))
     )
   )
-)
+
+  it.live("can't write to its disk", () =>
+    Effect.gen(function* () {
+      const server = yield* Redis.serverOf()
+      // A folder is in the way of the snapshot. Redis minds that failure only while `save` is set.
+      mkdirSync(`${server.directory}/dump.rdb`)
+      yield* Redis.ask(server, "BGSAVE")
+      yield* until(Effect.map(Redis.ask(server, "INFO"), (info) => info.includes("rdb_last_bgsave_status:err")))
+      yield* isAProblem(server.url, "MISCONF", (isOn) =>
+        Redis.ask(server, "CONFIG", "SET", "save", isOn ? "3600 1" : "")
+      )
+    })
+  )
+})
 
 withPostgres("a PostgreSQL that refuses writes", () =>
   it.live("has turned read-only", () =>

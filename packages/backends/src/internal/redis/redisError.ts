@@ -25,6 +25,8 @@ export type Failure =
   | "unknown"
   /** The server has no memory left. Nothing was written. */
   | "full"
+  /** The server can't write to its disk. Nothing was written. Reads would wait behind a retry, so there is none. */
+  | "unwritable"
   /** The commit changes too much at once. Nothing was written. */
   | "large"
   /** The server rejects this user. */
@@ -70,9 +72,10 @@ const unsent = new Set(["TimeoutError", "CommandTimeoutDuringMaintenanceError", 
 const answered = new Set(["ErrorReply", "SimpleError", "BlobError"])
 
 const failuresByCode: ReadonlyArray<readonly [RegExp, Failure]> = [
-  [/^(TRYAGAIN|CLUSTERDOWN|LOADING|BUSY|READONLY|NOREPLICAS|MASTERDOWN|MOVED|ASK|MISCONF|UNBLOCKED)\b/, "refused"],
+  [/^(TRYAGAIN|CLUSTERDOWN|LOADING|BUSY|READONLY|NOREPLICAS|MASTERDOWN|MOVED|ASK|UNBLOCKED)\b/, "refused"],
   [/^NOSCRIPT\b/, "unloaded"],
   [/^OOM\b/, "full"],
+  [/^MISCONF\b/, "unwritable"],
   [/^WEFTFORMAT\b/, "misaddressed"],
   [/^WEFTLARGE\b/, "large"],
   [/^(NOAUTH|WRONGPASS|NOPERM|DENIED)\b/, "denied"],
@@ -124,6 +127,10 @@ export const toStoreError = (storeLabel: string, failure: Failure, error: unknow
     case "full":
       return unavailable(
         `The Redis server of ${storeLabel} is out of memory (${detail}). Nothing was written. Delete data, let workers drain their queues, or raise maxmemory.`
+      )
+    case "unwritable":
+      return unavailable(
+        `The Redis server of ${storeLabel} can't write to its disk (${detail}). Nothing was written. Free some space, or look for another cause in its log.`
       )
     case "large":
       return limitExceeded(
