@@ -8,9 +8,12 @@ import { epochOf, make as makeVersion, maxEpoch } from "@weft/domain/core/commit
 import { identityOf, maxPastEpochs } from "@weft/domain/core/StoreIdentity"
 import { findStore } from "@weft/domain/internal"
 import * as Move from "@weft/domain/Move"
+import { keysOf } from "../../packages/backends/src/internal/redis/keys.ts"
 import { ask, networkTo, scoped, serverOf, untilRow } from "../../packages/backends/test/postgres/operations/support.ts"
+import * as Redis from "../../packages/backends/test/redis/support.ts"
 import { withPostgres } from "../../packages/backends/test/services/onPostgres.ts"
 import { withRedis } from "../../packages/backends/test/services/onRedis.ts"
+import { proxy } from "../../packages/server/test/support/connection.ts"
 import { identityLaw, invoices, problems, processOn, start } from "./law.ts"
 import * as Sites from "./sites.ts"
 
@@ -67,9 +70,10 @@ const onServers = (kind: "postgres" | "redis") => {
       const site = yield* Sites[kind]
       const { run, warnings } = yield* processOn(site.open)
       yield* run(invoices.add(1000))
-      yield* (yield* site.fresh).takeOver
+      const snapshot = yield* site.copy
+      yield* site.empty
       expect(yield* run(Effect.andThen(invoices.get, invoices.addAndGet(1)))).toBe(1)
-      yield* site.original.takeOver
+      yield* snapshot.takeOver
       expect([yield* run(invoices.get), warnings]).toEqual([1000, ["emptied", "gone back"]])
     })
   )
@@ -123,6 +127,24 @@ const onServers = (kind: "postgres" | "redis") => {
 
 withRedis("Redis", () => {
   onServers("redis")
+
+  it.live("the keys may return to a server any number of times, as a slot of a cluster does", () =>
+    Effect.gen(function* () {
+      const servers = [yield* Redis.serverOf(), yield* Redis.serverOf()]
+      let { port } = servers[0]!
+      const address = yield* proxy(() => port)
+      const { run, warnings } = yield* processOn(Sites.redisAt(address.port))
+      for (let moves = 1; moves <= 6; moves++) {
+        const [to, from] = servers.reverse()
+        // Nothing listens there. So the process never finds a server without the keys.
+        port = 1
+        address.cut()
+        yield* Redis.ask(from!, "MIGRATE", "127.0.0.1", to!.port, "", 0, 60_000, "KEYS", ...keysOf("default"))
+        port = to!.port
+        expect([yield* run(Effect.andThen(invoices.get, invoices.addAndGet(1))), warnings]).toEqual([moves, []])
+      }
+    })
+  )
 
   it.live("a partition refuses another store and an emptied one, and goes on with an older copy", () =>
     Effect.gen(function* () {

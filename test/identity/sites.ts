@@ -106,7 +106,7 @@ export const postgres = Effect.gen(function* () {
 let processes = 0
 
 /** Stores with other settings share no connection. */
-const redisAt = (port: number) =>
+export const redisAt = (port: number) =>
   Layer.suspend(() => RedisBackend.layer({ url: `redis://127.0.0.1:${port}`, replyMillis: 60_000 + ++processes }))
 
 const cloneOfRedis = Effect.fnUntraced(function* (server: RedisServer) {

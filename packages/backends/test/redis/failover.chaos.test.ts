@@ -69,22 +69,6 @@ describeUnless(without, "a Redis Cluster", () => {
     })
   )
 
-  it.live("a slot may return to a node any number of times", () =>
-    Effect.gen(function* () {
-      const namespace = "returning"
-      const client = yield* open({ url: cluster.url, namespace })
-      for (let moves = 0; moves < 6; moves++) {
-        yield* Effect.promise(async () => {
-          const { begin, end, migrate } = await moveOf(namespace)
-          await begin()
-          await migrate(keysOf(namespace))
-          await end()
-        })
-        yield* client.version
-      }
-    }).pipe(Effect.scoped)
-  )
-
   it.live("a blocked reader does not hear that its stream moves to another node: a change reader asks again", () =>
     Effect.gen(function* () {
       const namespace = "reader"
