@@ -184,12 +184,15 @@ const openConnection = Effect.fnUntraced(function* (options: Options) {
     leaseMillis: yield* currentLeaseMillis
   }
   const warn = yield* makeWarn
-  const discovered = Effect.acquireRelease(
+  // `acquireRelease` would make an interrupted caller wait for a silent server. So an attempt may outlive its scope.
+  const discovered = Effect.flatMap(Effect.abortSignal, (scopeEnd) =>
     retryWhileUnreachable(async () => {
       const logs = new Set<OutageLog>()
-      return { logs, topology: await discover({ ...settings, warn, logs }) }
-    }),
-    ({ topology }) => Effect.sync(topology.close)
+      const topology = await discover({ ...settings, warn, logs })
+      if (scopeEnd.aborted) topology.close()
+      else scopeEnd.addEventListener("abort", () => topology.close())
+      return { logs, topology }
+    })
   )
   const { logs, topology } = yield* Effect.mapError(topologies.use([settings], discovered), openingError(storeLabel))
   const connected = retryWhileUnreachable(() => connect(topology, keys, database))
