@@ -37,6 +37,7 @@ export interface Opened extends StoreIdentity.Found {
 /**
  * If an address leads to two running servers in turn, each lacks the commits of the other, and each change would cost an
  * epoch. So a process leaves a server only so often, and then refuses it. That allows one switch to be taken back.
+ * A server that lacks no commit is never refused: a Redis Cluster may move a slot back and forth.
  */
 const maxDepartures = 2
 
@@ -50,6 +51,8 @@ export class KnownStore {
   atMillis = 0
   server = ""
   private identity = ""
+  /** Each store that this process has used. Each further one costs an epoch, so there are at most as many as these. */
+  private readonly identities = new Set<string>()
   private readonly departures = new Map<string, number>()
   private reconnectedMillis = -Infinity
   private readonly label: string
@@ -84,25 +87,36 @@ export class KnownStore {
     const isSameHistory = found.server === this.server && epochBounds?.at(-1) === this.place.epochBounds?.at(-1)
     const seen = isSameHistory ? asked.seen : this.seen
     if (seen === undefined) return this.accept(found, undefined)
-    if (this.departures.get(found.server) === maxDepartures)
-      return this.refuse(found, "is on two running servers, and this process has already left this one for the other")
     const isAsked = name === asked.place
     const isSuccessor = isAsked || found.isNew || found.createdMillis >= seen.atMillis
-    const verdict = StoreIdentity.compare(seen, found, isSuccessor)
+    const verdict = this.hasReturned(found) ? "wentBack" : StoreIdentity.compare(seen, found, isSuccessor)
     if (verdict === "other") return this.refuse(found)
     const hasDiverged = found.hasMadeSeen === true && found.server !== this.server
     const kind = verdict === "same" && hasDiverged ? "wentBack" : verdict
     const loss = kind === "same" ? asked.loss : { kind }
+    if (loss !== undefined && found.server !== this.server && this.departuresFrom(found.server) >= maxDepartures)
+      return this.refuse(found, "is on two running servers, and this process has already left this one for the other")
     const needsEpoch = loss !== undefined && epochOf(found.version) <= epochOf(seen.version)
     if (needsEpoch && epochOf(seen.version) === maxEpoch) return epochsUsedUp(this.label)
     if (isAsked && !needsEpoch) return this.accept(found, loss)
     return { place: name, above: Math.max(asked.above, needsEpoch ? seen.version : -1), seen, loss }
   }
 
+  /** Whether the process has gone on in an emptied store, and an operator has since put the earlier one back. */
+  private hasReturned(found: Opened): boolean {
+    const identity = StoreIdentity.identityOf(found)
+    return found.place.name !== this.place.name && identity !== this.identity && this.identities.has(identity)
+  }
+
+  private departuresFrom(server: string): number {
+    return this.departures.get(server) ?? 0
+  }
+
   private accept(found: Opened, loss: StoreIdentity.Loss | undefined): undefined {
-    if (found.server !== this.server) this.departures.set(this.server, (this.departures.get(this.server) ?? 0) + 1)
+    if (found.server !== this.server) this.departures.set(this.server, this.departuresFrom(this.server) + 1)
     this.server = found.server
     this.identity = StoreIdentity.identityOf(found)
+    this.identities.add(this.identity)
     this.place = { ...found.place, loss: loss ?? this.place.loss }
     this.note(found.version, found.nowMillis)
     return undefined
