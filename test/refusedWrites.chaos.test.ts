@@ -71,19 +71,38 @@ withRedis("a Redis that refuses writes", () => {
   )
 })
 
-withPostgres("a PostgreSQL that refuses writes", () =>
+withPostgres("a PostgreSQL that refuses writes", () => {
+  const setReadOnly = (server: Parameters<typeof Postgres.ask>[0], isOn: boolean) =>
+    Effect.all([
+      Postgres.ask(server, `alter system set default_transaction_read_only = ${isOn}`),
+      Postgres.ask(server, "select pg_reload_conf()"),
+      Postgres.untilRow(server, `select where current_setting('transaction_read_only')::boolean = ${isOn}`)
+    ])
+
   it.live("has turned read-only", () =>
     Effect.flatMap(Postgres.serverOf(), (server) =>
-      isAProblem(`${server.url}?patienceMillis=500`, "is read-only", (isOn) =>
-        Effect.all([
-          Postgres.ask(server, `alter system set default_transaction_read_only = ${isOn}`),
-          Postgres.ask(server, "select pg_reload_conf()"),
-          Postgres.untilRow(server, `select where current_setting('transaction_read_only')::boolean = ${isOn}`)
-        ])
-      )
+      isAProblem(`${server.url}?patienceMillis=500`, "is read-only", (isOn) => setReadOnly(server, isOn))
     )
   )
-)
+
+  it.live("gets each commit only once after the first has failed, so that no read waits behind retries", () =>
+    Effect.gen(function* () {
+      const server = yield* Postgres.serverOf()
+      const store = yield* Layer.build(Store.layer(Backends.layer(server.url), { reportMillis: 0 }))
+      const add = Effect.provide(visits.add(1), store)
+      yield* add
+      yield* setReadOnly(server, true)
+      yield* until(Effect.isFailure(add))
+      // Each refused attempt costs a connection. Retries for five seconds would open more than ten.
+      const opened = Effect.map(Postgres.ask(server, "select sum(sessions) as n from pg_stat_database"), ([row]) =>
+        Number(row!["n"])
+      )
+      const [before, commits] = [yield* opened, 5]
+      yield* Effect.replicateEffect(Effect.flip(add), commits)
+      expect((yield* opened) - before).toBeLessThan(5 * commits)
+    })
+  )
+})
 
 const onSmallDisk = (folder: string, script: string) =>
   spawnSync("unshare", [

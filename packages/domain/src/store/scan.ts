@@ -270,5 +270,5 @@ class PastContent {
 }
 
 const tooSlow = unavailable(
-  "The store has forgotten what this range contained when the scan began, because others wrote too much meanwhile. Nothing was changed. Try again, or read smaller ranges"
+  "The store has forgotten what this range contained when the scan began, because others wrote too much meanwhile, or it was restored or emptied. Nothing was changed. Try again, or read smaller ranges"
 )

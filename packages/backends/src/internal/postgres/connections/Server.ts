@@ -157,11 +157,32 @@ const makePool = Effect.fnUntraced(function* ({ endpoint, maxConnections }: Opti
   }
 })
 
+/** Refusals of a read-only server belong to one period if they are at most so far apart, in milliseconds. */
+const readOnlyGapMillis = 30_000
+
+/**
+ * A read waits for the pending commits that write its keys. If each commit were retried anew on a read-only server, one
+ * would always be pending. So they share their patience.
+ */
+class ReadOnlyPeriod {
+  private firstMillis = 0
+  private lastMillis = -Infinity
+
+  /** Notes a refusal, and returns how long the period has lasted, in milliseconds. */
+  extend(): number {
+    const nowMillis = performance.now()
+    if (nowMillis - this.lastMillis > readOnlyGapMillis) this.firstMillis = nowMillis
+    this.lastMillis = nowMillis
+    return nowMillis - this.firstMillis
+  }
+}
+
 /** Makes the pool. It connects at the first call. */
 export const make = Effect.fnUntraced(function* (options: Options) {
   const pool = yield* withRealClock(makePool(options))
   const sessions = new WeakMap<Connection, Session>()
   let newest: Session | undefined
+  const readOnly = new ReadOnlyPeriod()
   const sendOn = (connection: Connection, sql: string, params: ReadonlyArray<unknown>): Attempt => {
     const known = sessions.get(connection)
     if (known !== undefined)
@@ -195,7 +216,10 @@ export const make = Effect.fnUntraced(function* (options: Options) {
     query: <Row>(sql: string, params: ReadonlyArray<unknown> = [], isOpening = newest === undefined) =>
       Effect.suspend(() => {
         const maxMillis = Math.min(options.patienceMillis, newest === undefined ? maxOpenMillis : Infinity)
-        const patienceMillis = (failure: CallFailed) => Math.min(maxMillis, transientMillis(failure, isOpening))
+        const patienceMillis = (failure: CallFailed) => {
+          const millis = Math.min(maxMillis, transientMillis(failure, isOpening))
+          return failure.kind === "readOnly" && readOnly.extend() >= millis ? 0 : millis
+        }
         const attempt = () => pool.use((connection) => sendOn(connection, sql, params))
         return retried<Row>(attempt, patienceMillis, options.endpoint)
       }),
