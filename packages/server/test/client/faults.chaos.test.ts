@@ -564,10 +564,10 @@ describe.for(clients)("$name", ({ name, open }) => {
           yield* Effect.sleep(pause)
           link.target = yield* serveDesk(stores[kind]())
           link.cut()
-          for (const error of yield* errors) expect(error).toContain("Open the store again")
+          for (const error of yield* errors) expect(error).toContain("restart the process")
           expect((yield* Effect.flip(write(old))).reason).toMatchObject({
             _tag: "Denied",
-            message: expect.stringContaining("Open the store again")
+            message: expect.stringContaining("restart the process")
           })
           const { handles, use } = yield* open([link])
           expect(yield* use(handles.note.get)).toBe("")
