@@ -265,6 +265,7 @@ export const collectionRows: ReadonlyArray<Row> = [
       modifyAt: (h) => h.modifyAt(1, Option.map(next)),
       entries: (h) => h.entries(),
       results: (h) => h.results(),
+      stream: (h) => h.stream(),
       page: (h) => h.page({ limit: 9 }),
       keys: (h) => h.keys(),
       values: (h) => h.values(),
@@ -278,7 +279,6 @@ export const collectionRows: ReadonlyArray<Row> = [
     },
     isRefused: {
       changes: (h) => h.changes(),
-      stream: (h) => h.stream(),
       follow: (h) => h.follow(),
       dropUnusedIndexes: (h) => DMap.dropUnusedIndexes(h)
     }

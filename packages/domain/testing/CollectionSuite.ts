@@ -43,6 +43,7 @@ import { overlapLaw } from "./collections/overlapLaw.ts"
 import { docLaws } from "./collections/subjects/docSubject.ts"
 import { check, type Subject } from "./collections/subjects/Subject.ts"
 import { subjects } from "./collections/subjects/subjects.ts"
+import { streamLaws } from "./collections/streamLaws.ts"
 import { timeLaws } from "./collections/timeLaws.ts"
 import { topicLaws, topicTimeLaws } from "./collections/topicLaws.ts"
 import { unreadableLaws } from "./collections/unreadableLaws.ts"
@@ -99,6 +100,7 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...interruptionLaws,
       ...topicLaws,
       ...followLaws,
+      ...streamLaws,
       ...indexLaws,
       ...listenLaws,
       ...liveLaws,

@@ -24,7 +24,7 @@ import { restoreNotComplete } from "./restoreMarker.ts"
 import { StepLimit } from "./StepLimit.ts"
 
 /** Most entries of a page. */
-const pageItems = 1024
+export const pageItems = 1024
 
 /**
  * Returns how many items to read next, after a full page had too few items that are of use. There may be very many

@@ -95,6 +95,7 @@ it("a large collection is streamed, exported, imported and cleared from a store 
     const entries = Array.from({ length: 1_200 }, (_, i) => [i, i] as const)
     yield* map.setMany(entries)
     expect(yield* Stream.runCollect(map.stream())).toEqual(entries)
+    expect(yield* Tx.transact(Stream.runCollect(map.stream()))).toEqual(entries)
     const lines = yield* Stream.runCollect(Archive.export([map]))
     yield* Stream.runDrain(Archive.import([map], Stream.fromArray(lines), { replace: true }))
     expect(yield* map.size).toBe(entries.length)

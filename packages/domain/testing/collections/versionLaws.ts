@@ -111,6 +111,7 @@ export const versionLaws: ReadonlyArray<Law> = [
       const [unread] = snapshot.unreadable
       ensure(unread?.error.reason._tag === "Undecodable" && unread.key === undefined, "the snapshot hides an entry")
       yield* expectUndecodable(Stream.runDrain(older.stream()))
+      yield* expectUndecodable(Tx.transact(Stream.runDrain(older.stream())))
     })
   },
   {

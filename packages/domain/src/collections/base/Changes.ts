@@ -22,7 +22,6 @@ import { type Bounds, rangeOf } from "../../schema/KeyRange.ts"
 import { type Page, scan } from "../../store/scan.ts"
 import { storeIn } from "../../transaction/engine/StoreKey.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
-import { onlyOutside } from "../../transaction/run/onlyOutside.ts"
 import { despiteOutages } from "../../transaction/run/patiently.ts"
 import type { Collection } from "./Collection.ts"
 import { OnPosition } from "./OnPosition.ts"
@@ -301,7 +300,7 @@ export const entries = <K, V>(
 ): Stream.Stream<Change<K, V>, StoreError, any> => stream(base, entriesOf(base, key), options)
 
 /**
- * Streams the items of a map or set, in pages that are all of one version and one time. By a later time, an item that was
+ * Streams the items of a map outside a transaction, in pages of one version and one time. By a later time, an item that was
  * renewed since would seem to have expired. So the time is taken before the first page.
  */
 export const pages = <K, V>(
@@ -337,7 +336,6 @@ export const pages = <K, V>(
   )
   return Stream.unwrap(
     Effect.gen(function* () {
-      yield* onlyOutside(`${base.name}.stream`, "Use `entries` or `page` there, or run the stream outside.")
       const { engine } = yield* storeIn(base.store)
       const { end, start } = yield* within
       const startMillis = yield* storeNow(engine.backend)

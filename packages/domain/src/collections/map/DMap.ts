@@ -19,7 +19,6 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import type * as Schema from "effect/Schema"
-import * as Stream from "effect/Stream"
 import { invalidInput } from "../../backend/errors.ts"
 import { wholeNumber } from "../../backend/input/numbers.ts"
 import { boundFields, unlessUndefined } from "../../backend/selections.ts"
@@ -35,7 +34,6 @@ import type { Migration } from "../../schema/SchemaRegistry.ts"
 import type { Store } from "../../store/Store.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
-import * as Changes from "../base/Changes.ts"
 import {
   type Collection as CollectionOf,
   codecOf,
@@ -63,6 +61,7 @@ import type {
   Versioned
 } from "./MapTypes.ts"
 import { planPage } from "./pages.ts"
+import { streamEntries } from "./streamEntries.ts"
 import { totalHandle } from "./totalReads.ts"
 
 export type {
@@ -508,11 +507,5 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
     return Items.clear(this.base, (tx) => this.#indexes.clear(tx))
   }
 
-  readonly stream = (range?: Bounds<K>) =>
-    Changes.pages(this.base, this.key, range).pipe(
-      Stream.mapEffect(({ entries, unreadable: [first] }) =>
-        first === undefined ? Effect.succeed(entries) : Effect.fail(first.error)
-      ),
-      Stream.flattenIterable
-    )
+  readonly stream = (range?: Bounds<K>) => streamEntries(this.base, this.key, range)
 }

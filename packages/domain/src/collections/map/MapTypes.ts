@@ -476,12 +476,13 @@ export interface DMap<in out K, in out V, out R = Store> {
   readonly evictExpired: (limit?: number) => Effect.Effect<number, StoreError, R>
   /**
    * Streams the entries in key order, all of one version, whatever others write meanwhile. For maps that are too large
-   * for `entries`. It can't run inside a transaction. Needs memory for about 1,000 entries.
+   * for `entries`. Needs memory for about 1,000 entries. An entry that expires after the stream has begun is still in it.
    *
-   * An entry that expires after the stream has begun is still in it.
+   * Inside a transaction, it returns what `entries` would return when the stream starts. So it has the transaction's
+   * earlier writes, and none of those made while it runs. The transaction keeps the entries in its read set.
    *
-   * - Conflicts: none.
-   * - Cost: 1 range per page. It also reads the changes that commit meanwhile.
+   * - Conflicts: none outside a transaction. Inside, writers in the pages that it has read.
+   * - Cost: 1 range per page. Outside a transaction, it also reads the changes that commit meanwhile.
    */
   readonly stream: (range?: Bounds<K>) => Stream.Stream<readonly [K, V], StoreError, R>
   /**

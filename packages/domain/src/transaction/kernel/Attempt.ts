@@ -451,6 +451,14 @@ export class Attempt implements TxView, TransactionHandle {
     return this.parent === undefined ? itemsOf(this.source.range(this, range)) : this.parent.peek(range)
   }
 
+  /** Returns stored entries without own writes, and adds them to the read set. Only for the root. */
+  storedRange(range: Range): ReadonlyArray<Entry> {
+    this.transaction.contender?.willRead(range)
+    const entries = this.source.range(this, range)
+    this.addRangeToReadSet(range, entries, entries.length === range.limit ? entries.at(-1)!.key : undefined)
+    return entries
+  }
+
   private ownValue(entry: JournalEntry): Value {
     return entry.kind === WriteKind.add ? fromCounter(this.sum(entry)) : entry.value!
   }
