@@ -20,6 +20,7 @@ import type * as Stream from "effect/Stream"
 import { invalidInput } from "../backend/errors.ts"
 import { wholeNumber } from "../backend/input/numbers.ts"
 import type { StoreError } from "../backend/StoreError.ts"
+import type { Range } from "../core/commits/Commit.ts"
 import { type Key, prefixEnd, successor } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
 import { decodePart } from "../core/keys/KeyDecode.ts"
@@ -34,6 +35,7 @@ import * as Changes from "./base/Changes.ts"
 import { codecOf, Collection, type Hooks, type Removal } from "./base/Collection.ts"
 import { withDescription } from "./base/Description.ts"
 import { checkFeatures } from "./base/features.ts"
+import { forPages, rangeOperation } from "./base/inPages.ts"
 import { clearItems, listEndKey } from "./base/Items.ts"
 
 export { migration, type Migration } from "../schema/SchemaRegistry.ts"
@@ -219,6 +221,11 @@ const maxMovedItems = 10_000
 /** How many items a search by value reads in its first page. */
 const firstPageItems = 16
 
+interface Compared {
+  readonly key: Key
+  readonly isEqual: boolean
+}
+
 /**
  * Each item is stored under its *position*, a whole number. The positions are consecutive, and become negative if items
  * are prepended. One counter has the position of the first item, and another the position after the last item. So the
@@ -229,6 +236,7 @@ class Impl<A> implements DList<A, any> {
   readonly #base: Collection<A>
   readonly #startKey: Key
   readonly #endKey: Key
+  readonly #all: Range
   readonly #schema: Schema.Schema<A>
 
   constructor(base: Collection<A>, schema: Schema.Schema<A>) {
@@ -237,6 +245,7 @@ class Impl<A> implements DList<A, any> {
     this.#base = base
     this.#startKey = base.meta + encodePart("start")
     this.#endKey = listEndKey(base)
+    this.#all = { start: base.items, end: prefixEnd(base.items) }
   }
 
   #itemKey(position: number): Key {
@@ -301,21 +310,22 @@ class Impl<A> implements DList<A, any> {
   readonly append = (value: A) => this.appendAll([value])
 
   readonly appendAll = (values: Iterable<A>) => {
-    const given = Array.from(values)
-    return this.#base.operation("append", (tx) => {
+    const appended = forPages(this.#base, "append", Array.from(values), (tx, given) => {
       this.#write(tx, given, tx.counter(this.#endKey))
       tx.add(this.#endKey, given.length)
     })
+    return Effect.asVoid(appended)
   }
 
   readonly prepend = (value: A) => this.prependAll([value])
 
   readonly prependAll = (values: Iterable<A>) => {
-    const given = Array.from(values)
-    return this.#base.operation("prepend", (tx) => {
-      this.#write(tx, given, tx.counter(this.#startKey) - given.length)
+    // Each page goes in front of the one before, so the last items come first.
+    const prepended = forPages(this.#base, "prepend", Array.from(values).reverse(), (tx, given) => {
+      this.#write(tx, given.toReversed(), tx.counter(this.#startKey) - given.length)
       tx.add(this.#startKey, -given.length)
     })
+    return Effect.asVoid(prepended)
   }
 
   /**
@@ -386,43 +396,63 @@ class Impl<A> implements DList<A, any> {
   }
 
   /**
-   * Yields the positions of the items that equal a value. Reads the list in growing pages, so finding an item near the
-   * start costs little.
+   * Yields the items of a range, and whether each equals a value. Reads the start of the list in growing parts, so finding
+   * an item there costs little.
    */
-  *#positionsOf(tx: TxView, value: A): Generator<number, undefined> {
+  *#compare(tx: TxView, value: A, { end, limit, start }: Range): Generator<Compared, undefined> {
     const base = this.#base
     if (!Schema.is(this.#schema)(value)) {
       const message = `The value does not fit the Schema of list ${JSON.stringify(this.name)}, so no item can equal it. Nothing was written. Correct the value`
       throw invalidInput(message)
     }
     const isEqual = Schema.toEquivalence(this.#schema)
-    for (let start = base.items, limit = firstPageItems; ;) {
-      const page = tx.range({ start, end: prefixEnd(base.items), limit })
-      const read = base.values.convertAll(page, (item) => base.values.decodeOrError(tx, item.value, item.key))
-      for (const [i, item] of read.entries()) {
-        if (isEqual(Result.getOrThrow(item), value)) yield this.#positionOfKey(page[i]!.key)
-      }
-      if (page.length < limit) return
-      start = successor(page.at(-1)!.key)
-      limit = nextPageLength(tx, page)
+    for (let left = limit!, count = start === base.items ? firstPageItems : left; left > 0;) {
+      const part = tx.range({ start, end, limit: count })
+      const read = base.values.convertAll(part, (item) => base.values.decodeOrError(tx, item.value, item.key))
+      for (const [i, item] of read.entries())
+        yield { key: part[i]!.key, isEqual: isEqual(Result.getOrThrow(item), value) }
+      if (part.length < count) return
+      start = successor(part.at(-1)!.key)
+      left -= count
+      count = Math.min(left, nextPageLength(tx, part))
     }
   }
 
-  #indexOf(tx: TxView, value: A): number | undefined {
-    const [position] = this.#positionsOf(tx, value)
-    return position === undefined ? undefined : position - tx.counter(this.#startKey)
+  /** Calls `use` with the index of the first item that equals a value, if there is one. */
+  #withFirst<B>(label: string, value: A, use: (tx: TxView, index: number) => B) {
+    const results = rangeOperation(this.#base, label, (tx, page) => {
+      let found: Key | undefined
+      page.read(this.#all, (range) => {
+        const passed: Array<Compared> = []
+        for (const item of this.#compare(tx, value, range)) {
+          if (item.isEqual) {
+            found = item.key
+            // An empty page is the last one.
+            return []
+          }
+          passed.push(item)
+        }
+        return passed
+      })
+      return found === undefined ? [] : [use(tx, this.#positionOfKey(found) - tx.counter(this.#startKey))]
+    })
+    return Effect.map(results, ([result]) => Option.fromUndefinedOr(result))
   }
 
-  readonly indexOf = (value: A) =>
-    this.#base.operation("indexOf", (tx) => Option.fromUndefinedOr(this.#indexOf(tx, value)))
+  readonly indexOf = (value: A) => this.#withFirst("indexOf", value, (_, index) => index)
 
-  readonly count = (value: A) => this.#base.operation("count", (tx) => Array.from(this.#positionsOf(tx, value)).length)
+  readonly count = (value: A) => {
+    const equal = rangeOperation(this.#base, "count", (tx, page) =>
+      page.read(this.#all, (range) => Array.from(this.#compare(tx, value, range))).filter(({ isEqual }) => isEqual)
+    )
+    return Effect.map(equal, ({ length }) => length)
+  }
 
   readonly removeValue = (value: A) =>
-    this.#base.operation("removeValue", (tx) => {
-      const index = this.#indexOf(tx, value)
-      return index !== undefined && Option.isSome(this.#remove(tx, index))
-    })
+    Effect.map(
+      this.#withFirst("removeValue", value, (tx, index) => this.#remove(tx, index)),
+      Option.isSome
+    )
 
   #removeAt(label: string, index: 0 | -1) {
     return this.#base.operation(label, (tx) => {
@@ -446,15 +476,12 @@ class Impl<A> implements DList<A, any> {
   }
 
   readonly values = ({ from = 0, until }: Slice = {}) =>
-    this.#base.operation("values", (tx) => {
+    rangeOperation(this.#base, "values", (tx, page) => {
       const { items } = this.#base
       const start = this.#positionOf(tx, from)
       const end = until === undefined ? undefined : this.#positionOf(tx, until)
-      if (end !== undefined && end <= start) return []
-      const found = tx.range({
-        start: this.#itemKey(start),
-        end: end === undefined ? prefixEnd(items) : this.#itemKey(end)
-      })
+      const range = { start: this.#itemKey(start), end: end === undefined ? prefixEnd(items) : this.#itemKey(end) }
+      const found = page.read(range, (cells) => tx.range(cells))
       return this.#base.values.convertAll(found, (item) => this.#base.values.decode(tx, item.value, item.key))
     })
 

@@ -7,7 +7,7 @@
  * because of the size. Cost: one cell of the store per element, and another one if it has a time to live.
  */
 import type * as Duration from "effect/Duration"
-import type * as Effect from "effect/Effect"
+import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import type * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
@@ -25,6 +25,7 @@ import type * as Changes from "./base/Changes.ts"
 import { Collection, type Hooks, isExpiredNow, presenceMarker, type SetOptions } from "./base/Collection.ts"
 import { withDescription } from "./base/Description.ts"
 import { checkFeatures } from "./base/features.ts"
+import { forPages } from "./base/inPages.ts"
 import * as Items from "./base/Items.ts"
 import { KeyedCollection } from "./base/KeyedCollection.ts"
 
@@ -213,21 +214,21 @@ class Impl<A> extends KeyedCollection<A, void> implements DSet<A, any> {
     this.base.checkedOperation("add", (tx) => this.#add(tx, this.cellKey(value), options?.timeToLive))
 
   readonly addMany = (values: Iterable<A>, options?: SetOptions) => {
-    const given = Array.from(values)
-    return this.base.checkedOperation("addMany", (tx) => {
+    const add = (tx: TxView, given: ReadonlyArray<A>) => {
       const list = given.map((value) => this.cellKey(value))
       tx.prefetch(list, [])
-      let count = 0
-      for (const cellKey of list) if (this.#add(tx, cellKey, options?.timeToLive)) count++
-      return count
-    })
+      return list.filter((cellKey) => this.#add(tx, cellKey, options?.timeToLive))
+    }
+    return Effect.map(
+      forPages(this.base, "addMany", Array.from(values), add, "checkedOperation"),
+      ({ length }) => length
+    )
   }
 
   readonly remove = (value: A) =>
     this.base.operation("remove", (tx) => Items.removeAt(this.base, tx, this.cellKey(value)))
 
-  readonly values = (range?: Range<A>) =>
-    this.base.checkedOperation("values", (tx) => this.range(tx, range).map((item) => this.keyOf(item)))
+  readonly values = (range?: Range<A>) => this.keysWithin("values", range)
 
   #first(tx: TxView, range: Range<A> | undefined, take: boolean): Option.Option<A> {
     const item = this.firstItem(tx, range)

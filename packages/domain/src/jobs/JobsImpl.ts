@@ -11,6 +11,7 @@ import { unlessUndefined } from "../backend/selections.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import type * as Changes from "../collections/base/Changes.ts"
 import type { Collection } from "../collections/base/Collection.ts"
+import { forPages } from "../collections/base/inPages.ts"
 import { ClientLeases } from "../collections/queue/leases/ClientLeases.ts"
 import { type ItemProvider, LeasedHandlers } from "../collections/queue/leases/LeasedHandlers.ts"
 import { interruptedByItself } from "../collections/queue/leases/leasedRuns.ts"
@@ -235,10 +236,8 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
   readonly submit = (value: A, options?: AddOptions) =>
     this.#base.operation("add", (tx) => addJob(this.#queue, tx, value, options))
 
-  readonly addMany = (given: Iterable<NewJob<A>>) => {
-    const jobs = Array.from(given)
-    return this.#base.operation("addMany", (tx) => addJobs(this.#queue, tx, jobs))
-  }
+  readonly addMany = (given: Iterable<NewJob<A>>) =>
+    forPages(this.#base, "addMany", Array.from(given), (tx, jobs) => addJobs(this.#queue, tx, jobs))
 
   readonly toSql = (value: A, options?: AddOptions) => toSql(this.#queue, this.#settings.rows, value, options)
 

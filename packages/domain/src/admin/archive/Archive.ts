@@ -68,7 +68,7 @@ const contentOf = (prepared: ReadonlyArray<PreparedCollection>): Stream.Stream<s
       Effect.catchDefect(
         Effect.sync(() => exporter.linesOf(page, startMillis)),
         (thrown) => (StoreError.is(thrown) ? Effect.fail(thrown) : Effect.die(thrown))
-      )
+      ).pipe(Effect.tap(Effect.yieldNow))
     )
   })
   return Stream.flattenIterable(Stream.unwrap(pages))

@@ -1,4 +1,5 @@
 /** The base class of `DMap` and `DSet`, with the methods that both have. Their items are ordered by key. */
+import * as Effect from "effect/Effect"
 import { ifBounded } from "../../backend/selections.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { KeyOf } from "../../schema/Key.ts"
@@ -7,6 +8,7 @@ import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import * as Changes from "./Changes.ts"
 import type { Collection } from "./Collection.ts"
 import { follow } from "./follow.ts"
+import { forPages, type RangePage, rangeOperation } from "./inPages.ts"
 import * as Items from "./Items.ts"
 
 export class KeyedCollection<K, V> {
@@ -30,8 +32,14 @@ export class KeyedCollection<K, V> {
     return this.key.decode(item.key, this.base.items.length)
   }
 
-  protected range(tx: TxView, range: Range<K> | undefined): ReadonlyArray<Item> {
-    return Items.liveItems(this.base, tx, rangeOf(this.base.items, this.key, range))
+  /** Returns one page of the items of a range. */
+  protected range(tx: TxView, range: Range<K> | undefined, page: RangePage): ReadonlyArray<Item> {
+    return page.read(rangeOf(this.base.items, this.key, range), (cells) => Items.liveItems(this.base, tx, cells))
+  }
+
+  protected keysWithin(label: string, range: Range<K> | undefined) {
+    const run = (tx: TxView, page: RangePage) => this.range(tx, range, page).map((item) => this.keyOf(item))
+    return rangeOperation(this.base, label, run, "checkedOperation")
   }
 
   /** A range with the limit 0 has no first item. */
@@ -44,15 +52,13 @@ export class KeyedCollection<K, V> {
     this.base.checkedOperation("has", (tx) => this.base.getLive(tx, this.cellKey(key)) !== undefined)
 
   readonly removeMany = (keys: Iterable<K>) => {
-    const given = Array.from(keys)
-    return this.base.operation("removeMany", (tx) => {
+    const removed = forPages(this.base, "removeMany", Array.from(keys), (tx, given) => {
       const list = given.map((key) => this.cellKey(key))
       tx.prefetch(list, [])
       if (list.some((itemKey) => tx.get(itemKey) !== undefined)) this.base.beforeRemovals?.(tx, list)
-      let count = 0
-      for (const itemKey of list) if (Items.removeAt(this.base, tx, itemKey)) count++
-      return count
+      return list.filter((itemKey) => Items.removeAt(this.base, tx, itemKey))
     })
+    return Effect.map(removed, ({ length }) => length)
   }
 
   readonly removeRange = (bounds: Bounds<K>) =>
@@ -66,7 +72,7 @@ export class KeyedCollection<K, V> {
   }
 
   get isEmpty() {
-    return this.base.checkedOperation("isEmpty", (tx) => this.range(tx, { limit: 1 }).length === 0)
+    return this.base.checkedOperation("isEmpty", (tx) => this.firstItem(tx, undefined) === undefined)
   }
 
   readonly evictExpired = (limit?: number) =>

@@ -17,6 +17,7 @@ import { assume } from "../../transaction/reads/guesses.ts"
 import { attemptOf } from "../../transaction/run/runTransaction.ts"
 import { versioned } from "../../transaction/run/withVersion.ts"
 import type { Collection, SetOptions } from "../base/Collection.ts"
+import { type RangePage, rangeOperation } from "../base/inPages.ts"
 import * as Items from "../base/Items.ts"
 import { type Counter, type CounterCells, maxKnownCounters } from "./CounterCells.ts"
 import type { ByKey } from "./CounterTypes.ts"
@@ -137,19 +138,21 @@ export class CountersImpl<K> implements ByKey<K, any> {
 
   readonly reset = (key: K) => this.#base.operation("reset", (tx) => this.#cells.remove(tx, this.#counterOf(tx, key)))
 
-  readonly entries = (range?: Range<K>) =>
-    this.#base.checkedOperation("entries", (tx) => {
+  readonly entries = (range?: Range<K>) => {
+    const run = (tx: TxView, page: RangePage) => {
       const { items } = this.#base
-      const live = (page: ReadonlyArray<Item>) => {
+      const live = (counts: ReadonlyArray<Item>) => {
         this.#cells.prefetchPeriods(
           tx,
-          page.map(({ key }) => key)
+          counts.map(({ key }) => key)
         )
-        return page.filter(({ key }) => this.#isLive(tx, this.#cells.counterAt(key)))
+        return counts.filter(({ key }) => this.#isLive(tx, this.#cells.counterAt(key)))
       }
-      const found = Items.filteredItems(tx, rangeOf(items, this.#key, range), live)
+      const found = page.read(rangeOf(items, this.#key, range), (cells) => Items.filteredItems(tx, cells, live))
       return found.map(({ key, value }) => [this.#key.decode(key, items.length), toCounter(value)!] as const)
-    })
+    }
+    return rangeOperation(this.#base, "entries", run, "checkedOperation")
+  }
 
   get clear() {
     const { index, items } = this.#base

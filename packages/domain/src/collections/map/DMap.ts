@@ -43,6 +43,7 @@ import {
 } from "../base/Collection.ts"
 import * as Description from "../base/Description.ts"
 import { checkFeatures } from "../base/features.ts"
+import { forPages, rangeOperation } from "../base/inPages.ts"
 import * as Items from "../base/Items.ts"
 import { KeyedCollection } from "../base/KeyedCollection.ts"
 import { formatEntry } from "./IndexCells.ts"
@@ -314,14 +315,12 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
       () => ({ keys: [this.cellKey(key)], ranges: [] })
     )
 
-  readonly getMany = (keys: Iterable<K>) => {
-    const given = Array.from(keys)
-    return this.base.operation("getMany", (tx) => {
+  readonly getMany = (keys: Iterable<K>) =>
+    forPages(this.base, "getMany", Array.from(keys), (tx, given) => {
       const cellKeys = given.map((key) => this.cellKey(key))
       tx.prefetch(cellKeys, [])
       return this.base.values.convertAll(cellKeys, (cellKey) => this.base.read(tx, cellKey))
     })
-  }
 
   readonly getVersioned = (key: K) =>
     this.base.operation("getVersioned", (tx): Option.Option<Versioned<V>> => {
@@ -337,14 +336,14 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
     })
 
   readonly setMany = (entries: Iterable<readonly [K, V]>, options?: SetOptions) => {
-    const given = Array.from(entries)
-    return this.base.operation("setMany", (tx) => {
+    const written = forPages(this.base, "setMany", Array.from(entries), (tx, given) => {
       const writes = this.base.values.convertAll(given, ([key, value]) => {
         const cellKey = this.cellKey(key)
         return makePair(cellKey, this.base.values.encode(tx, value, cellKey))
       })
       this.#setAll(tx, writes, options)
     })
+    return Effect.asVoid(written)
   }
 
   /**
@@ -458,7 +457,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
   }
 
   readonly entries = (range?: Range<K>) =>
-    this.base.operation("entries", (tx) => this.#entriesOf(tx, this.range(tx, range)))
+    rangeOperation(this.base, "entries", (tx, page) => this.#entriesOf(tx, this.range(tx, range, page)))
 
   readonly page = (options: PageOptions<K>) => {
     const { base } = this
@@ -471,19 +470,18 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
   }
 
   readonly results = (range?: Range<K>) =>
-    this.base.operation("results", (tx) => {
-      const items = this.range(tx, range)
+    rangeOperation(this.base, "results", (tx, page) => {
+      const items = this.range(tx, range, page)
       const read = this.base.values.convertAll(items, ({ key, value }) =>
         tryRead(() => this.base.values.decode(tx, value, key))
       )
       return items.map((item, i) => [this.keyOf(item), read[i]!] as const)
     })
 
-  readonly keys = (range?: Range<K>) =>
-    this.base.checkedOperation("keys", (tx) => this.range(tx, range).map((item) => this.keyOf(item)))
+  readonly keys = (range?: Range<K>) => this.keysWithin("keys", range)
 
   readonly values = (range?: Range<K>) =>
-    this.base.operation("values", (tx) => this.#valuesOf(tx, this.range(tx, range)))
+    rangeOperation(this.base, "values", (tx, page) => this.#valuesOf(tx, this.range(tx, range, page)))
 
   #first(tx: TxView, range: Range<K> | undefined, take: boolean): Option.Option<readonly [K, V]> {
     const item = this.firstItem(tx, range)

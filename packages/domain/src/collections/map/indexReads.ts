@@ -12,6 +12,7 @@ import { type Range, rangeOf } from "../../schema/KeyRange.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { attemptOf } from "../../transaction/run/runTransaction.ts"
 import { outdatedIndex } from "../base/Collection.ts"
+import { inPages, type RangePage } from "../base/inPages.ts"
 import { followIndex, type Row } from "./followIndex.ts"
 import type { IndexCells, Match } from "./IndexCells.ts"
 import { catchUp, firstNotes, maxIndexWrites, mayBelongTo, type UnreadableEntry } from "./indexEntries.ts"
@@ -29,8 +30,15 @@ const maxUndoneWrites = 500
 /** What a read wants: a range of cells, or single counters of a total. */
 type Plan = { readonly cells: CellRange } | { readonly keys: ReadonlyArray<Key> }
 
+/** The plan for one page of a range. */
+interface PagePlan {
+  readonly range: CellRange
+  readonly page: RangePage
+  readonly cells: CellRange
+}
+
 /** What a read works with. */
-interface Reading<K, V, P extends Plan = { readonly cells: CellRange }> {
+interface Reading<K, V, P extends Plan = PagePlan> {
   readonly tx: TxView
   readonly index: IndexCells<K, V>
   readonly plan: P
@@ -100,13 +108,33 @@ export const read = <K, V, P extends Plan, A>(
   )
 }
 
+/** Makes a `read` for each page of a range. */
+export const readRange = <K, V, A>(
+  indexes: MapIndexes<K, V>,
+  name: string,
+  label: string,
+  cellsOf: (index: IndexCells<K, V>) => CellRange,
+  run: (reading: Reading<K, V>) => ReadonlyArray<A>
+): Effect.Effect<ReadonlyArray<A>, StoreError, any> =>
+  inPages(indexes.base, `${name}.${label}`, (page) => {
+    const planOf = (index: IndexCells<K, V>): PagePlan => {
+      const range = cellsOf(index)
+      return { range, page, cells: page.within(range) }
+    }
+    return read(indexes, name, label, planOf, run)
+  })
+
 /** Makes the handle of an index. */
 export const indexHandle = <K, V>(indexes: MapIndexes<K, V>, name: string): MapIndex<any, K, V, any> => {
   const { base, key } = indexes
   const keyOf = (cellKey: string) => key.decode(cellKey, base.items.length)
   const entriesOf = (tx: TxView, matches: ReadonlyArray<Match>) =>
     matches.map(({ item }) => [keyOf(item.key), base.values.decode(tx, item.value, item.key)] as const)
-  const entries = ({ index, plan, tx }: Reading<K, V>) => entriesOf(tx, index.matches(tx, plan.cells))
+  const entries = ({ index, plan: { page, range }, tx }: Reading<K, V>) =>
+    entriesOf(
+      tx,
+      page.read(range, (cells) => index.matches(tx, cells))
+    )
   /**
    * Returns the entries as rows, each with the key of its cell in the map. An entry with several index keys in the
    * range occurs several times.
@@ -117,31 +145,30 @@ export const indexHandle = <K, V>(indexes: MapIndexes<K, V>, name: string): MapI
       [cellKey, { stored, key: keyOf(cellKey), value }] as const
     // An entry that could not be indexed may still have index cells, but these belong to an earlier value. So `matches`
     // skips such entries, and they are added at the end.
-    const placed = index.matches(tx, plan.cells, unplaced).map(({ item }) =>
+    const matches = plan.page.read(plan.range, (cells) => index.matches(tx, cells, unplaced))
+    const placed = matches.map(({ item }) =>
       row(
         item.key,
         item.value,
         tryRead(() => base.values.decode(tx, item.value, item.key))
       )
     )
+    if (plan.page.lastKey !== undefined) return placed
     return [...placed, ...[...unplaced].map(([cellKey, error]) => row(cellKey, undefined, Result.fail(error)))]
   }
   const results = (reading: Reading<K, V>) => rows(reading).map(([, { key, value }]) => [key, value] as const)
-  const within = (range: Range<any> | undefined) => (index: IndexCells<K, V>) => ({
-    cells: rangeOf(index.cells, index.key, range)
-  })
+  const within = (range: Range<any> | undefined) => (index: IndexCells<K, V>) => rangeOf(index.cells, index.key, range)
   return {
-    get: (at) =>
-      read(indexes, name, "get", (index) => ({ cells: rangeWithin(index.key.encode(index.cells, at)) }), entries),
-    entries: (range) => read(indexes, name, "entries", within(range), entries),
-    results: (range) => read(indexes, name, "results", within(range), results),
+    get: (at) => readRange(indexes, name, "get", (index) => rangeWithin(index.key.encode(index.cells, at)), entries),
+    entries: (range) => readRange(indexes, name, "entries", within(range), entries),
+    results: (range) => readRange(indexes, name, "results", within(range), results),
     follow: (range) => {
-      const readRows = read(indexes, name, "follow", within(range), (reading) => new Map(rows(reading)))
+      const readRows = Effect.map(readRange(indexes, name, "follow", within(range), rows), (all) => new Map(all))
       return followIndex(readRows, base.store, `${base.name}.${name}.follow`)
     },
     page: (options) => {
       const planOf = (index: IndexCells<K, V>) =>
-        planPage({ label: index.label, prefix: index.cells }, within(options)(index).cells, options)
+        planPage({ label: index.label, prefix: index.cells }, within(options)(index), options)
       return read(indexes, name, "page", planOf, ({ index, plan, tx }) => {
         const page = plan.pageOf(index.matches(tx, plan.cells))
         return { ...page, entries: entriesOf(tx, page.entries) }

@@ -8,7 +8,7 @@ import { rangeOf } from "../../schema/KeyRange.ts"
 import { inSmallSteps } from "../../store/StepLimit.ts"
 import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import type { IndexCells } from "./IndexCells.ts"
-import { read } from "./indexReads.ts"
+import { read, readRange } from "./indexReads.ts"
 import { rangeWithin } from "./IndexRecords.ts"
 import type { MapIndexes } from "./MapIndexes.ts"
 import type { MapTotal } from "./MapTypes.ts"
@@ -58,13 +58,15 @@ export const totalHandle = <K, V>(indexes: MapIndexes<K, V>, name: string): MapT
     get: (key) => Effect.map(getMany("get", [key]), ([total]) => total!),
     getMany: (keys) => getMany("getMany", Array.from(keys)),
     entries: (range) => {
-      const planOf = (total: IndexCells<K, V>) => ({ cells: rangeOf(total.cells, total.key, range) })
-      return read(indexes, name, "entries", planOf, ({ index, plan, tx }) => {
+      const cellsOf = (total: IndexCells<K, V>) => rangeOf(total.cells, total.key, range)
+      return readRange(indexes, name, "entries", cellsOf, ({ index, plan, tx }) => {
         const counters = countersOf(index)
-        return countsIn(tx, counters, plan.cells).map(({ key, value }) => {
-          const total = { count: toCounter(value)!, sum: tx.counter(counters.sumKeyOf(key)) }
-          return [index.key.decode(key, index.cells.length), total] as const
-        })
+        return plan.page
+          .read(plan.range, (cells) => countsIn(tx, counters, cells))
+          .map(({ key, value }) => {
+            const total = { count: toCounter(value)!, sum: tx.counter(counters.sumKeyOf(key)) }
+            return [index.key.decode(key, index.cells.length), total] as const
+          })
       })
     }
   }

@@ -29,6 +29,7 @@ import { patiently } from "../../transaction/run/patiently.ts"
 import { mayWait, waitInQueue } from "../../transaction/run/waits.ts"
 import * as Changes from "../base/Changes.ts"
 import type { Collection } from "../base/Collection.ts"
+import { forPages } from "../base/inPages.ts"
 import * as Items from "../base/Items.ts"
 import { GroupTakes } from "./GroupTake.ts"
 import { ClientLeases } from "./leases/ClientLeases.ts"
@@ -144,9 +145,11 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
 
   readonly offerAll = (values: Iterable<A>, options?: PriorityOptions) => {
     const given = Array.from(values)
-    return this.base.operation("offerAll", (tx): ReadonlyArray<A> =>
-      given.slice(this.#offer(tx, given, options, this.#strategy))
-    )
+    const offer = (tx: TxView, items: ReadonlyArray<A>) => items.slice(this.#offer(tx, items, options, this.#strategy))
+    // The strategy of a bounded queue decides on all items together.
+    return this.cells.capacity.isBounded
+      ? this.base.operation("offerAll", (tx) => offer(tx, given))
+      : forPages(this.base, "offerAll", given, offer)
   }
 
   // Takes ------------------------------------------------------------------------------------------------------------

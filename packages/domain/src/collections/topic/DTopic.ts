@@ -39,6 +39,7 @@ import { patiently } from "../../transaction/run/patiently.ts"
 import { codecOf, Collection, type Hooks } from "../base/Collection.ts"
 import { withDescription } from "../base/Description.ts"
 import { checkFeatures } from "../base/features.ts"
+import { forPages, rangeOperation } from "../base/inPages.ts"
 import { liveItems } from "../base/Items.ts"
 import { type Cursor, cursorOf, cursorValue, millisOfTag, positionOf, subscriptionPrefixOf, tagOf } from "./Cursor.ts"
 import { maxPageMessages, Retention } from "./Retention.ts"
@@ -297,8 +298,8 @@ class Impl<A> implements DTopic<A, any> {
     return Effect.flatMap(Random.next, (random) => this.#publish(given, random))
   }
 
-  #publish(given: ReadonlyArray<A>, random: number) {
-    return this.#base.operation("publish", (tx) => {
+  #publish(all: ReadonlyArray<A>, random: number) {
+    const published = forPages(this.#base, "publish", all, (tx, given) => {
       const { expiring, items } = this.#base
       const encoded = this.#base.values.convertAll(given, (value) => this.#base.values.encode(tx, value, items))
       const expiry = this.#base.expiry(tx, undefined)
@@ -308,6 +309,7 @@ class Impl<A> implements DTopic<A, any> {
       }
       if (expiry !== undefined && given.length > 0) scheduleEviction(tx, expiring!, expiry, "ownWrite")
     })
+    return Effect.asVoid(published)
   }
 
   /**
@@ -629,13 +631,13 @@ class Impl<A> implements DTopic<A, any> {
   }
 
   readonly values = (page?: { readonly limit: number }) =>
-    this.#base.operation("values", (tx) => {
+    rangeOperation(this.#base, "values", (tx, rangePage) => {
       // A caller without types may leave out the limit, or pass the topic to `Store.snapshot`.
       if (page === undefined)
         throw invalidInput(`A topic can't be read as a whole. Use values({ limit }) of ${JSON.stringify(this.name)}`)
       const { items } = this.#base
       const range = { start: items, end: prefixEnd(items), limit: wholeNumber("The limit", page.limit) }
-      const live = liveItems(this.#base, tx, range)
+      const live = rangePage.read(range, (cells) => liveItems(this.#base, tx, cells))
       return this.#base.values.convertAll(live, ({ key, value }) => this.#base.values.decode(tx, value, key))
     })
 

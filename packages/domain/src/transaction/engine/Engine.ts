@@ -34,6 +34,7 @@ import type { Loss } from "../kernel/Ending.ts"
 import type { Committer, EngineParts } from "../kernel/EngineParts.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import type { TxView } from "../kernel/TxView.ts"
+import { WorkBudget } from "../kernel/WorkBudget.ts"
 import { commitJournalSync, SyncCommitter } from "../memory/commitSync.ts"
 import { SyncReader } from "../memory/SyncReader.ts"
 import { AsyncReader } from "../reads/AsyncReader.ts"
@@ -53,6 +54,7 @@ export class Engine extends StoreClient implements EngineParts {
   readonly waitQueues: WaitQueues = new WaitQueues()
   readonly streamStarts: StreamStarts = new StreamStarts()
   readonly dueWork: DueWork = new DueWork(this)
+  readonly workBudget: WorkBudget = new WorkBudget()
   readonly reader: SyncReader | AsyncReader
   readonly committer: Committer
   /** When such a transaction ends, the items that its commit took are requeued. */

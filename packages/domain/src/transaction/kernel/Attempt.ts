@@ -432,6 +432,7 @@ export class Attempt implements TxView, TransactionHandle {
       this.addRangeToReadSet(rest, merged.entries, this.mayBeOvertaken(merged.last, rest) ? undefined : merged.last)
       items = merged.items
     }
+    this.engine.workBudget.spend(items.length)
     journal.addEmptyRange(rest, items[0]?.key)
     return items
   }

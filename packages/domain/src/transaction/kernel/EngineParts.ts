@@ -15,6 +15,7 @@ import type { Attempt } from "./Attempt.ts"
 import type { Loss } from "./Ending.ts"
 import type { RunningTransaction } from "./RunningTransaction.ts"
 import type { Snapshot } from "./Snapshot.ts"
+import type { WorkBudget } from "./WorkBudget.ts"
 
 /** What all transactions of a process on one store share (`engine/`). */
 export interface EngineParts {
@@ -29,6 +30,7 @@ export interface EngineParts {
   readonly backend: Backend["Service"]
   readonly limits: Limits
   readonly outages: Outages
+  readonly workBudget: WorkBudget
   readonly stats: { attempts: number; waits: number }
   /** The highest epoch that this process has seen, or -1. A store begins a new epoch if it may have lost commits. */
   readonly epoch: number

@@ -50,6 +50,8 @@ export class FrozenRange {
     asAttempt(tx).check()
     if (start >= this.#end) return noItems
     const read = (chunk: Range) => root.storedRange(chunk)
-    return readMerged(this.#writes, { start, end: this.#end }, limit, read, ({ value }) => value!).items
+    const { items } = readMerged(this.#writes, { start, end: this.#end }, limit, read, ({ value }) => value!)
+    root.engine.workBudget.spend(items.length)
+    return items
   }
 }

@@ -33,7 +33,8 @@ export const readMerged = (
   // Each chunk is larger than the last one, so a long run of deleted entries needs few chunks.
   for (let chunkLimit = limit, more = true; more && items.length < limit; chunkLimit *= 2) {
     const own = journal.writesWithin({ start, end, reverse }, chunkLimit)
-    const wanted = chunkLimit + own.length
+    // Only own deletions hide entries. Without any, the chunk is the range that the attempt may have fetched already.
+    const wanted = own.reduce((sum, { kind }) => (kind === WriteKind.delete ? sum + 1 : sum), chunkLimit)
     const chunk = read({ start, end, reverse, limit: Number.isFinite(wanted) ? wanted : undefined })
     const bound = nearerKey(
       reverse,

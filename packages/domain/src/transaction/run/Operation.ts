@@ -33,6 +33,7 @@ const operationPrototype = Effectable.Prototype<OperationEffect<unknown> & InSto
     const engine = engineOf(fiber, this.store)
     const refused = refuseOtherVersion(engine)
     if (refused !== undefined) return refused
+    if (engine.workBudget.mustYield(fiber)) return Effect.andThen(Effect.yieldNow, this)
     const { opening } = this
     if (opening !== undefined && opening.openedIn !== engine.opened && !engine.opened.has(opening))
       return openThenRun(this, opening, engine)

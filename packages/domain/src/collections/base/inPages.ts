@@ -1,0 +1,107 @@
+/**
+ * Splits a call on many entries into an operation for each page, so that the process can do other work in between
+ * (`WorkBudget.ts`). These operations are one transaction, or one branch of the caller's. So the call stays atomic, also
+ * towards other fibers of the same body. A call on less than a page stays a single operation.
+ */
+import * as Effect from "effect/Effect"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Range } from "../../core/commits/Commit.ts"
+import { type Key, successor } from "../../core/keys/Key.ts"
+import { pageItems } from "../../store/scan.ts"
+import { asAttempt } from "../../transaction/kernel/Attempt.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
+import { transact } from "../../transaction/run/runTransaction.ts"
+import type { Collection } from "./Collection.ts"
+
+type Results<A> = Effect.Effect<ReadonlyArray<A>, StoreError, any>
+
+/** Runs the steps in one transaction, and joins their results. */
+const atomically = <A>(base: Collection<any>, label: string, steps: () => Iterable<Results<A>>): Results<A> => {
+  const body = Effect.gen(function* () {
+    const all: Array<A> = []
+    for (const step of steps()) for (const each of yield* step) all.push(each)
+    return all
+  })
+  return transact(body, base.store, { label: `${base.name}.${label}` })
+}
+
+/** Makes a call on a list of arguments, such as `setMany`. `run` gets each page of them, and returns its results, if any. */
+export const forPages = <A, B>(
+  base: Collection<any>,
+  label: string,
+  given: ReadonlyArray<A>,
+  run: (tx: TxView, page: ReadonlyArray<A>) => ReadonlyArray<B> | void,
+  kind: "operation" | "checkedOperation" = "operation"
+): Results<B> => {
+  const step = (page: ReadonlyArray<A>) =>
+    base[kind](label, (tx) => {
+      const results = run(tx, page) ?? []
+      asAttempt(tx).engine.workBudget.spend(page.length)
+      return results
+    })
+  if (given.length <= pageItems) return step(given)
+  return atomically(base, label, function* () {
+    for (let from = 0; from < given.length; from += pageItems) yield step(given.slice(from, from + pageItems))
+  })
+}
+
+/** One page of a range. The operation that reads it may run several times. */
+export class RangePage {
+  /** The key of the last row, if more rows may follow. */
+  lastKey: Key | undefined = undefined
+  readonly #after: Key | undefined
+  /** The number of rows in earlier pages. `undefined` in the first try, whose rows are of use only if they are all. */
+  readonly #earlierRows: number | undefined
+
+  constructor(after?: Key, earlierRows?: number) {
+    this.#after = after
+    this.#earlierRows = earlierRows
+  }
+
+  /** Returns the part of `range` that is this page. */
+  within({ end, limit = Infinity, reverse, start }: Range): Range {
+    const after = this.#after
+    return {
+      start: after === undefined || reverse === true ? start : successor(after),
+      end: after === undefined || reverse !== true ? end : after,
+      limit: Math.min(pageItems, limit - (this.#earlierRows ?? 0)),
+      reverse
+    }
+  }
+
+  /** Returns the rows of this page. `find` must fill the limit of its range, unless that has no more rows. */
+  read<R extends { readonly key: Key }>(range: Range, find: (page: Range) => ReadonlyArray<R>): ReadonlyArray<R> {
+    const rows = find(this.within(range))
+    const isLast = rows.length < pageItems || range.limit === (this.#earlierRows ?? 0) + pageItems
+    this.lastKey = isLast ? undefined : rows.at(-1)!.key
+    return isLast || this.#earlierRows !== undefined ? rows : []
+  }
+}
+
+/**
+ * Makes a call that reads a range, such as `entries`. `step` must call `read` of its page. Most ranges are short, so the
+ * first try is a plain operation. If that finds a full page, the call starts over in a transaction.
+ */
+export const inPages = <A>(base: Collection<any>, label: string, step: (page: RangePage) => Results<A>): Results<A> =>
+  Effect.suspend(() => {
+    const firstTry = new RangePage()
+    return Effect.flatMap(step(firstTry), (results) =>
+      firstTry.lastKey === undefined ? Effect.succeed(results) : atomically(base, label, () => pageByPage(step))
+    )
+  })
+
+function* pageByPage<A>(step: (page: RangePage) => Results<A>): Generator<Results<A>> {
+  for (let rows = 0, after: Key | undefined; rows === 0 || after !== undefined; rows += pageItems) {
+    const page = new RangePage(after, rows)
+    yield step(page)
+    after = page.lastKey
+  }
+}
+
+/** `inPages` for the usual case, in which each page is one operation of the collection. */
+export const rangeOperation = <A>(
+  base: Collection<any>,
+  label: string,
+  run: (tx: TxView, page: RangePage) => ReadonlyArray<A>,
+  kind: "operation" | "checkedOperation" = "operation"
+): Results<A> => inPages(base, label, (page) => base[kind](label, (tx) => run(tx, page)))
