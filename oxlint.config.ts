@@ -152,7 +152,18 @@ const participants = [
 ]
 
 /** The folders of `transaction/`, from the bottom. Each may import only those before it. */
-const transactionFolders = ["kernel", "client", "contention", "memory", "commits", "reads", "waiting", "engine", "run"]
+const transactionFolders = [
+  "kernel",
+  "client",
+  "contention",
+  "past",
+  "memory",
+  "commits",
+  "reads",
+  "waiting",
+  "engine",
+  "run"
+]
 
 /** The files of features that the top of `transaction/` connects with the kernel. */
 const connected = [

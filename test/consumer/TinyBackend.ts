@@ -84,7 +84,6 @@ export const layer = (): Layer.Layer<Backend> =>
         name: "tiny",
         durability: "memory",
         reach: "process",
-        history: false,
         rules: Apply.rules,
         limits
       },

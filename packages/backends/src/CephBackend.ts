@@ -81,7 +81,6 @@ export const make = Effect.fnUntraced(function* (options: Options) {
       name: "ceph",
       durability: store.durability,
       reach: "network",
-      history: false,
       rules,
       limits: store.localState.limits
     },

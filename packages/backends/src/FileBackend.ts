@@ -283,7 +283,6 @@ const capabilities = (limits: Limits): Capabilities => ({
   name: "file",
   durability: "disk",
   reach: "host",
-  history: false,
   rules,
   limits
 })

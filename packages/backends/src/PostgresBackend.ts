@@ -216,7 +216,6 @@ export const make = Effect.fnUntraced(function* (given: Options) {
       name: "postgres",
       durability: server.session()?.isDurable === true ? "disk" : "memory",
       reach: "network",
-      history: false,
       hasInbox: true,
       warning: server.session()?.isDurable === false ? `The server ${withoutFsync}` : undefined,
       rules,

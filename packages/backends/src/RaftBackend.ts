@@ -344,7 +344,6 @@ const backendOf = (
         return path === undefined ? "memory" : "disk"
       },
       reach,
-      history: true,
       rules,
       limits: machine.machine.limits,
       reads: isLocal ? "local" : "latest",

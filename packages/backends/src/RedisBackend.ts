@@ -150,7 +150,6 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
         return connection.health.isDurable ? ("disk" as const) : ("memory" as const)
       },
       reach: "network",
-      history: false,
       rules,
       limits,
       clock

@@ -36,7 +36,7 @@ export const delayed = (server: Service, route?: Route): Service => ({
 /** The same, but like most stores on a network it keeps no history, and has no optional member. */
 export const remote = (server: Service, route?: Route): Service => {
   const { capabilities, changes, commit, outcome, read } = delayed(server, route)
-  return { capabilities: { ...capabilities, reach: "network", history: false }, read, commit, outcome, changes }
+  return { capabilities: { ...capabilities, reach: "network" }, read, commit, outcome, changes }
 }
 
 /**

@@ -120,6 +120,9 @@ describe("replicas of a Raft store", () => {
       .range({ start: "", end: "\xff" })
       .map(({ cell, key }) => [key, cell.version, ...cell.value.bytes.subarray(0, 4)])
 
+  /** Only its watch of the machine keeps the old values of a snapshot in memory. */
+  const watchersOf = ({ machine }: StoreMachine) => machine["listeners"].length
+
   it("a snapshot has the state of its beginning, whatever is written meanwhile", () => {
     const replica = new StoreMachine()
     replica.apply(encodeCreate({ limits: {}, recentBytes: 1000 }))
@@ -134,7 +137,7 @@ describe("replicas of a Raft store", () => {
     }
     assert.ok(steps > 3, `${steps} steps`)
     assert.deepEqual(cellsOf(restored), before)
-    assert.equal(replica.machine.cells.history.stateCount, 0, "old values stay in memory")
+    assert.equal(watchersOf(replica), 0, "old values stay in memory")
   })
 
   it("an abandoned snapshot keeps old values only until the next one", () => {
@@ -143,10 +146,11 @@ describe("replicas of a Raft store", () => {
     fill(replica, 1, "a")
     new Saving(replica).step()
     fill(replica, 2, "b")
-    assert.ok(replica.machine.cells.history.stateCount > 0)
+    assert.equal(watchersOf(replica), 1)
     const next = new Saving(replica)
-    assert.equal(replica.machine.cells.history.stateCount, 0)
+    assert.equal(watchersOf(replica), 1)
     while (next.step() === undefined);
+    assert.equal(watchersOf(replica), 0)
   })
 
   it("refuse a late copy from a forgotten client, but no new client", () => {

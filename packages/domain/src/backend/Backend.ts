@@ -43,8 +43,6 @@ export interface Capabilities {
   readonly durability: "memory" | "disk" | "quorum"
   /** Which processes can share the store: one, those of one machine, or those on a network. */
   readonly reach: "process" | "host" | "network"
-  /** Whether `read` can answer at older versions. */
-  readonly history: boolean
   /**
    * The version of the rules in docs/internals/CONTRACT.md that the store implements. It refuses kinds of writes that
    * only later versions have.
@@ -101,17 +99,10 @@ export interface SyncLane {
   /** Returns the current cell of a key. */
   readonly cell: (key: Key) => Cell | undefined
   readonly range: (range: Range) => ReadonlyArray<Entry>
-  /** Returns the cell of a key at version `at`. Throws `RangeError` if no open snapshot holds that version any more. */
-  readonly cellAt: (key: Key, at: Version) => Cell | undefined
-  readonly rangeAt: (range: Range, at: Version) => ReadonlyArray<Entry>
-  /**
-   * Keeps the current version readable by `cellAt` and `rangeAt`, until the snapshot is closed or exceeds the store's
-   * limit.
-   */
-  readonly openSnapshot: () => Version
-  readonly closeSnapshot: (at: Version) => void
-  /** Whether version `at` can still be read. */
-  readonly holds: (at: Version) => boolean
+  /** Whether `record` has each commit after a version. Each watcher can still get the commit of which it is told. */
+  readonly remembers: (since: Version) => boolean
+  /** Returns the commit that has made a version. */
+  readonly record: (version: Version) => CommitRecord
   readonly commit: (requests: ReadonlyArray<CommitRequest>) => ReadonlyArray<Reply>
   /** Commits one request. Same as `commit([request])[0]`, without the arrays. */
   readonly commitOne: (request: CommitRequest) => Reply

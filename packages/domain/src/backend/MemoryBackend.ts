@@ -61,7 +61,6 @@ const capabilities = (machine: Machine): Capabilities => ({
   name: "inproc",
   durability: "memory",
   reach: "process",
-  history: true,
   rules,
   limits: machine.limits,
   isEphemeral: true

@@ -18,6 +18,7 @@ export class Unavailable extends Schema.TaggedError<Unavailable>()("Unavailable"
    * - `Moved`: the store has moved to a place that this process can't open.
    * - `Resetting`: `Migrations.reset` has removed only a part of the collection so far.
    * - `Contended`: the store answers, but other writers have used up the tries of this call.
+   * - `SnapshotLost`: the version that a long read has begun with can't be read any more. A new read gets a new one.
    * - `StoreMissing`: the tables of the store are gone from its database.
    * - `StoreLost`: a server answers, but its store does not.
    * - `ServerFault`: a server has a defect, which its log shows.
@@ -30,6 +31,7 @@ export class Unavailable extends Schema.TaggedError<Unavailable>()("Unavailable"
       "Moved",
       "Resetting",
       "Contended",
+      "SnapshotLost",
       "StoreMissing",
       "StoreLost",
       "ServerFault",

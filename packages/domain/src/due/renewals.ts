@@ -4,6 +4,7 @@
  */
 import { monotonicMillis } from "../backend/time/StoreClock.ts"
 import { typeId } from "../core/typeId.ts"
+import { holdsFromStart } from "../transaction/contention/readers.ts"
 import { engineIn } from "../transaction/engine/Engine.ts"
 import { asAttempt, type Attempt } from "../transaction/kernel/Attempt.ts"
 import type { Participant } from "../transaction/kernel/Participant.ts"
@@ -14,25 +15,16 @@ import { isAsync } from "../transaction/reads/AsyncSnapshot.ts"
 /** Joins a transaction that has found something expired which may have been renewed since its snapshot. */
 class Renewals implements Participant {
   static readonly is = typeId(this, "Renewals")
-  /** The current attempt, if it may have missed a renewal. */
-  doubted: Attempt | undefined = undefined
-  /** Whether the attempt has fixed its time before its first read, so that nothing can expire after the snapshot. */
-  hasReadTimeFirst = false
+  /** Whether the current attempt may have missed a renewal. */
+  isInDoubt = false
 
-  beforeBody(attempt: Attempt): undefined {
-    const last = this.doubted
-    this.doubted = undefined
-    // Where entries expire all the time, each attempt of a reader would need a check, and would fail it.
-    this.hasReadTimeFirst = last?.ending !== undefined && !last.journal.hasWrites && !attempt.mustAskTime
-    if (this.hasReadTimeFirst) attempt.nowMillis()
+  beforeBody(): undefined {
+    this.isInDoubt = false
   }
 
   /** Has the reads checked even if the attempt writes nothing. A store in memory checks them at once. */
-  beforeCommit(attempt: Attempt, isWriting: boolean): void {
-    // A time to live would count from the start of the body, and could be over before the commit.
-    if (this.hasReadTimeFirst && isWriting)
-      attempt.abort({ _tag: "Restart", reason: "its time was too old for a write" })
-    if (this.doubted === undefined) return
+  beforeCommit(attempt: Attempt): void {
+    if (!this.isInDoubt) return
     const { reader } = attempt.engine
     if (!SyncReader.is(reader)) return attempt.snapshot.doubt()
     const conflict = reader.conflictOf(attempt)
@@ -50,9 +42,10 @@ export const hasExpired = (tx: TxView, expiryMillis: number): boolean => {
     return false
   }
   const { root, transaction } = asAttempt(tx)
-  if (mayMissCommitsBefore(root, expiryMillis)) {
+  // A reader that holds its version from the start has the time of that version, so it needs no check.
+  if (!holdsFromStart(transaction) && root.hasOldTime !== true && mayMissCommitsBefore(root, expiryMillis)) {
     const renewals = transaction.find(Renewals.is) ?? transaction.join(new Renewals())
-    if (!renewals.hasReadTimeFirst) renewals.doubted = root
+    renewals.isInDoubt = true
   }
   return true
 }

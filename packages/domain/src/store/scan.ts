@@ -1,9 +1,9 @@
 /**
  * Reads whole collections that are too large for one read, as they were at one version.
  *
- * Stores keep few old versions or none, so a later page may be read at a newer version than the first page. A scan
- * therefore follows the store's stream of changes. `scan` undoes in each page what has changed since the first, and can
- * pass on each page at once. `scanToEnd` returns what has changed up to the last page.
+ * Stores keep few old versions or none, so a later page may be read at a newer version than the first page. `scan` holds
+ * the version of the first one, and can pass on each page at once. `scanToEnd` follows the store's stream of changes, and
+ * returns what has changed up to the last page.
  */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
@@ -20,6 +20,8 @@ import { type Key, successor } from "../core/keys/Key.ts"
 import { restoreMarker } from "../core/SystemKeys.ts"
 import { limitsOf } from "../transaction/kernel/refusals.ts"
 import type { Item, TxView } from "../transaction/kernel/TxView.ts"
+import type { HeldVersion, Source } from "../transaction/past/HeldVersion.ts"
+import type { Past } from "../transaction/past/Past.ts"
 import { restoreNotComplete } from "./restoreMarker.ts"
 import { StepLimit } from "./StepLimit.ts"
 
@@ -65,17 +67,19 @@ interface PageReply extends ReadReply {
   readonly next: ScanPosition | undefined
 }
 
-/** Reads ranges page by page. A read that is not `at` a version fails while the store is being restored. */
-const pagesOf = (backend: Reads, ranges: ReadonlyArray<KeySpan>) => {
+/** Reads ranges page by page. A read of the present fails while the store is being restored. */
+const pagesOf = (backend: Source, ranges: ReadonlyArray<KeySpan>) => {
   const steps = new StepLimit(pageItems)
-  return ({ from, range }: ScanPosition, at?: Version): Effect.Effect<PageReply, StoreError> =>
+  return ({ from, range }: ScanPosition, held?: HeldVersion): Effect.Effect<PageReply, StoreError> =>
     steps.run((limit) => {
-      const keys = at === undefined ? [restoreMarker] : []
+      const page = [{ start: from, end: ranges[range]!.end, limit }]
       const after = (entries: ReadonlyArray<Entry>): ScanPosition | undefined => {
         if (entries.length >= limit) return { range, from: successor(entries.at(-1)!.key) }
         return range + 1 < ranges.length ? { range: range + 1, from: ranges[range + 1]!.start } : undefined
       }
-      return backend.read({ keys, ranges: [{ start: from, end: ranges[range]!.end, limit }], at }).pipe(
+      const read =
+        held?.read(backend, { keys: [], ranges: page }) ?? backend.read({ keys: [restoreMarker], ranges: page })
+      return read.pipe(
         Effect.filterOrFail(({ cells }) => cells[0] === undefined, restoreNotComplete),
         Effect.map((reply) => ({ ...reply, next: after(reply.ranges[0]!) }))
       )
@@ -136,11 +140,12 @@ export const scanToEnd = <A, R>(
 
 /**
  * Streams the entries of one or more ranges, which must not overlap, in their order. Each range has at least one page.
- * Fails with `Unavailable` if others write so much meanwhile that the store forgets what the ranges contained. Needs
- * memory for a page, and for what others change ahead of it. Its version is at least `least`, even on a server that lags.
+ * Fails if its snapshot is lost (`past/snapshotErrors.ts`). Needs memory for a page, and for what others change ahead of
+ * it. Its version is at least `least`, even on a server that lags.
  */
 export const scan = (
-  backend: Reads,
+  past: Past,
+  backend: Source,
   ranges: readonly [KeySpan, ...ReadonlyArray<KeySpan>],
   least: Version = -1
 ): Stream.Stream<Page, StoreError> => {
@@ -149,22 +154,19 @@ export const scan = (
     const start: ScanPosition = { range: 0, from: ranges[0].start }
     const first = yield* Effect.repeat(read(start), { while: ({ version }) => version < least })
     const { version } = first
-    const pastContent = new PastContent(version, ranges)
-    const changes = new KnownChanges(version, (change) => pastContent.addChange(change))
-    if (first.next !== undefined) yield* changes.follow(backend, ranges)
+    let ahead = first.next
+    const mayRead = (key: Key): boolean => {
+      const range = ranges.findIndex(({ end, start }) => start <= key && key < end)
+      return ahead !== undefined && (range > ahead.range || (range === ahead.range && key >= ahead.from))
+    }
+    const open = Effect.sync(() => past.open(version, { ranges, mayRead }))
+    const held = ahead && (yield* Effect.acquireRelease(open, (own) => Effect.sync(() => own.close())))
     return Stream.paginate<ScanPosition, Page, StoreError>(start, (position) =>
-      Effect.gen(function* () {
-        const reply = position === start ? first : yield* read(position, version)
-        yield* changes.waitUntilKnown(reply.version)
-        const { next } = reply
+      Effect.map(position === start ? Effect.succeed(first) : read(position, held), ({ next, ranges: [entries] }) => {
         const { from, range } = position
-        const page: Page = {
-          version,
-          range,
-          isFirst: from === ranges[range]!.start,
-          isLast: next?.range !== range,
-          entries: pastContent.entries(reply, position, next)
-        }
+        const isFirst = from === ranges[range]!.start
+        ahead = next
+        const page: Page = { version, range, isFirst, isLast: next?.range !== range, entries: entries! }
         return [[page], Option.fromUndefinedOr(next)] as const
       })
     )
@@ -220,55 +222,5 @@ class KnownChanges {
   }
 }
 
-/** Remembers what cells contained at the version of the first page, if they were changed afterwards. */
-class PastContent {
-  readonly #version: Version
-  readonly #ranges: ReadonlyArray<KeySpan>
-  readonly #before = new Map<Key, Cell | undefined>()
-  /** The scan has read everything before this position. `undefined` when it has read all ranges. */
-  #nextPosition: ScanPosition | undefined
-
-  constructor(version: Version, ranges: ReadonlyArray<KeySpan>) {
-    this.#version = version
-    this.#ranges = ranges
-    this.#nextPosition = { range: 0, from: "" }
-  }
-
-  /** Whether a key is still to be read. */
-  #isAhead(key: Key): boolean {
-    if (this.#nextPosition === undefined) return false
-    const { from, range } = this.#nextPosition
-    const rangeIndex = this.#ranges.findIndex(({ end, start }) => key >= start && key < end)
-    return rangeIndex > range || (rangeIndex === range && key >= from)
-  }
-
-  addChange({ before, key }: KeyChange): void {
-    if (!this.#before.has(key) && this.#isAhead(key)) this.#before.set(key, before)
-  }
-
-  /**
-   * Returns the entries of a page as they were at the scan's version. The page covers the keys from the given position
-   * up to `next`. Forgets the old contents of these keys, which are no longer needed.
-   */
-  entries(
-    { ranges, version }: ReadReply,
-    { from, range }: ScanPosition,
-    next: ScanPosition | undefined
-  ): ReadonlyArray<Entry> {
-    this.#nextPosition = next
-    const end = next?.range === range ? next.from : this.#ranges[range]!.end
-    const changed = [...this.#before].filter(([key]) => key >= from && key < end)
-    for (const [key] of changed) this.#before.delete(key)
-    if (version === this.#version || changed.length === 0) return ranges[0]!
-    const cells = new Map(ranges[0]!.map(({ cell, key }) => [key, cell]))
-    for (const [key, cell] of changed) {
-      if (cell === undefined) cells.delete(key)
-      else cells.set(key, cell)
-    }
-    return [...cells].map(([key, cell]) => ({ key, cell })).sort((a, b) => (a.key < b.key ? -1 : 1))
-  }
-}
-
-const tooSlow = unavailable(
-  "The store has forgotten what this range contained when the scan began, because others wrote too much meanwhile, or it was restored or emptied. Nothing was changed. Try again, or read smaller ranges"
-)
+/** Never leaves `scanToEnd`. */
+const tooSlow = unavailable("The stream of changes has had a gap")

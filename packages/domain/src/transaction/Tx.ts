@@ -64,6 +64,12 @@ export interface Options {
   readonly label?: string
   /** `false`: after repeated conflicts, don't make other processes wait for this transaction. Default: `true`. */
   readonly escalate?: boolean
+  /**
+   * `true`: reads one version from the first read on, and remembers no reads, so a report over millions of entries needs
+   * little memory. A write fails with `InvalidInput`, and `Tx.retry` can't wait. Nested, it only refuses writes. It costs a
+   * round trip where the cache would answer, so leave it out for short reads.
+   */
+  readonly readOnly?: boolean
   /** The store to run on. Default: `Store`. */
   readonly store?: StoreKey<any>
 }
@@ -88,7 +94,8 @@ export type StoreOf<O> = O extends { readonly store: StoreKey<infer Id> } ? Id :
  *
  * - Errors: those of the effect, and `StoreError`. After `CommitUnknown`, ask `Store.outcome`. After every other error,
  *   nothing was written.
- * - Conflicts: commits that change what the effect has read. Then it runs again, until it commits.
+ * - Conflicts: commits that change what the effect has read. Then it runs again, until it commits. An effect that only
+ *   reads keeps its snapshot instead, at the latest in its third attempt, and delays no writer.
  * - Cost: the reads of the effect, and 1 commit if it writes. Transactions of a process share their round trips to
  *   commit.
  *

@@ -64,7 +64,7 @@ const late = (options?: MemoryBackend.Options) =>
     Backend,
     Effect.map(Backend, ({ capabilities, changes, commit, outcome, read }) =>
       Backend.of({
-        capabilities: { ...capabilities, history: false },
+        capabilities,
         changes: (request) =>
           Stream.unwrap(Effect.as(Effect.repeat(Effect.yieldNow, { times: 300 }), changes(request))),
         commit: (requests) => Effect.andThen(Effect.yieldNow, commit(requests)),

@@ -5,10 +5,11 @@
 import { strict as assert } from "node:assert"
 import { describe, it } from "vitest"
 import * as Apply from "../../src/core/commits/Apply.ts"
-import type { Cell, CommitRecord, CommitRequest, Reply } from "../../src/core/commits/Commit.ts"
+import type { Cell, CommitRecord, Range, CommitRequest, Reply } from "../../src/core/commits/Commit.ts"
 import type { Key } from "../../src/core/keys/Key.ts"
 import { Machine } from "../../src/core/machine/Machine.ts"
 import { Value } from "../../src/core/values/Value.ts"
+import { MachineSnapshot } from "../../src/core/machine/MachineSnapshot.ts"
 import * as Reads from "../../src/core/machine/MachineReads.ts"
 import * as Version from "../../src/core/commits/Version.ts"
 import { BatchMaker } from "../../testing/backend/Histories.ts"
@@ -63,9 +64,13 @@ const run = (seed: number): void => {
   const maker = new BatchMaker(model, draw, `m${seed}`)
   const heard: Array<CommitRecord> = []
   machine.watch((record) => heard.push(record))
-  const open: Array<{ readonly version: Version.Version; readonly cells: Kept }> = []
+  const open: Array<{ readonly snapshot: MachineSnapshot; readonly cells: Kept }> = []
   for (let i = 0; i < 40; i++) {
-    if (draw.chance(0.3)) open.push({ version: machine.openSnapshot(), cells: new Map(model.cells) })
+    if (draw.chance(0.3)) {
+      const snapshot = new MachineSnapshot(machine)
+      snapshot.follow()
+      open.push({ snapshot, cells: new Map(model.cells) })
+    }
     const batch = maker.nextBatch()
     const { delta, replies } = Apply.apply(partial(model, batch), batch)
     const expected = model.commit(batch)
@@ -75,13 +80,10 @@ const run = (seed: number): void => {
     assert.deepEqual(actual, expected)
     count(batch, expected)
     compare(machine, model, draw)
-    for (const snapshot of open) compareAt(machine, snapshot, draw)
-    if (draw.chance(0.3) && open.length > 0) machine.closeSnapshot(open.splice(draw.below(open.length), 1)[0]!.version)
+    for (const { cells, snapshot } of open) compareAt(snapshot, cells, draw)
+    if (draw.chance(0.3) && open.length > 0) open.splice(draw.below(open.length), 1)
   }
   assert.deepEqual(heard, model.commits)
-  while (open.length > 0) machine.closeSnapshot(open.pop()!.version)
-  assert.equal(machine.cells.history.stateCount, 0, "states are kept though no snapshot is open")
-  assert.equal(machine.cells.history.snapshotCount, 0)
 }
 
 const compare = (machine: Machine, model: Model, draw: Prng.Prng): void => {
@@ -124,22 +126,20 @@ const compare = (machine: Machine, model: Model, draw: Prng.Prng): void => {
   )
 }
 
-const compareAt = (
-  machine: Machine,
-  { cells, version }: { readonly version: Version.Version; readonly cells: Kept },
-  draw: Prng.Prng
-): void => {
-  for (const key of new Set([...cells.keys(), "a", "n"])) assert.deepEqual(machine.cellAt(key, version), cells.get(key))
+const compareAt = (snapshot: MachineSnapshot, cells: Kept, draw: Prng.Prng): void => {
+  const rangeAt = (range: Range) => snapshot.read({ keys: [], ranges: [range] }).ranges[0]!
+  for (const key of new Set([...cells.keys(), "a", "n"]))
+    assert.deepEqual(snapshot.read({ keys: [key], ranges: [] }).cells, [cells.get(key)])
   const keys = [...cells.keys()].sort()
   const [start, end] = [draw.pick(["", "a", "b", "n"]), draw.pick(["b\0", "c", "q", "\xff\xff"])]
   const limit = draw.pick([1, 2, 100])
   const within = keys.filter((key) => start <= key && key < end)
   assert.deepEqual(
-    machine.rangeAt({ start, end, limit }, version).map(({ key }) => key),
+    rangeAt({ start, end, limit }).map(({ key }) => key),
     within.slice(0, limit)
   )
   assert.deepEqual(
-    machine.rangeAt({ start, end, limit, reverse: true }, version).map(({ key }) => key),
+    rangeAt({ start, end, limit, reverse: true }).map(({ key }) => key),
     within.toReversed().slice(0, limit)
   )
 }

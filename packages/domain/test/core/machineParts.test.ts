@@ -219,53 +219,15 @@ describe("Outcomes", () => {
 })
 
 describe("Machine", () => {
-  it("keeps older states for open snapshots only, and cuts the oldest snapshot beyond historyStates", () => {
-    const machine = new Machine({ historyStates: 10 })
-    const write = writer(machine)
-    write(set("a"))
-    for (let i = 0; i < 50; i++) write(set("a"))
-    assert.equal(machine.cells.history.stateCount, 0, "without a snapshot nothing is kept")
-    const first = machine.openSnapshot()
-    for (let i = 0; i < 50; i++) write(set("a"))
-    assert.equal(
-      machine.cells.history.stateCount,
-      1,
-      "one snapshot needs one older state of a key, however often it is written"
-    )
-    write(set("b"))
-    const second = machine.openSnapshot()
-    for (let i = 0; i < 9; i++) write(set(`k${i}`))
-    assert.equal(machine.holds(first), true)
-    for (let i = 0; i < 12; i++) write(set(`k${i}`, "2"))
-    assert.equal(machine.cells.history.stateCount <= 11, true, `${machine.cells.history.stateCount} states are kept`)
-    const third = machine.openSnapshot()
-    for (let i = 0; i < 12; i++) write(set(`k${i}`, "3"))
-    assert.equal(machine.holds(first), false, "the oldest snapshot was cut")
-    assert.throws(() => machine.cellAt("a", first), RangeError)
-    machine.closeSnapshot(first)
-    machine.closeSnapshot(second)
-    machine.closeSnapshot(third)
-    assert.equal(machine.cells.history.stateCount, 0)
-    assert.equal(machine.cells.history.snapshotCount, 0)
-  })
-
   it("does not grow with keys that come and go", () => {
     const machine = new Machine({ limits: { recentCommits: 10 } })
     const write = writer(machine)
-    write(set("kept"))
-    const at = machine.openSnapshot()
-    write(del("kept"))
     for (let i = 0; i < 20_000; i++) {
-      if (i === 5000) {
-        assert.equal(machine.cellAt("kept", at)?.version, at)
-        machine.closeSnapshot(at)
-      }
       write(set(`k${i}`))
       write(del(`k${i}`))
     }
     assert.equal(machine.size, 0)
     assert.ok(machine.cells.slotCount < 5000, `${machine.cells.slotCount} slots are held for no key`)
-    machine.openSnapshot()
     for (let i = 0; i < 5000; i++) {
       write(set("hot"))
       write(del("hot"))
@@ -274,12 +236,11 @@ describe("Machine", () => {
   })
 
   it("also limits the bytes of remembered commits, and streams a commit before it forgets it", () => {
-    const machine = new Machine({ recentBytes: 10_000, historyBytes: 10_000 })
+    const machine = new Machine({ recentBytes: 10_000 })
     const write = writer(machine)
     const heard: Array<number> = []
     machine.watch(({ changes, version }) => heard.push(changes.length === 1 ? version : -1))
     const versions: Array<number> = []
-    const at = machine.openSnapshot()
     for (let i = 0; i < 100; i++) {
       versions.push(write(set(`k${i % 3}`, "x".repeat(i % 10 === 9 ? 20_000 : 400))))
       assert.ok(machine.recent.bytes <= 10_000, `${machine.recent.bytes} bytes are kept`)
@@ -287,16 +248,6 @@ describe("Machine", () => {
       if (i % 10 === 9) assert.ok(!machine.remembers(machine.version - 1), "one beyond the bound is not")
     }
     assert.deepEqual(heard, versions)
-    machine.closeSnapshot(at)
-    write(set("k0"))
-    for (let i = 0; i < 50; i++) {
-      const held = machine.openSnapshot()
-      write(set("k0", "x".repeat(3000)))
-      assert.ok(machine.holds(held))
-    }
-    const oldest = machine.version - 50
-    assert.equal(machine.holds(oldest), false, "the oldest snapshot was cut")
-    assert.ok(machine.cells.history.stateCount <= 4, `${machine.cells.history.stateCount} states are kept`)
   })
 
   it("keeps what a listener commits until all have heard of it", () => {
@@ -353,10 +304,8 @@ describe("Machine", () => {
     const heard: Array<number> = []
     machine.watch(({ version }) => heard.push(version))
     const old = write(set("a"))
-    const at = machine.openSnapshot()
     machine.raiseEpoch()
     assert.equal(machine.version, Version.make(1, 0))
-    assert.equal(machine.holds(at), false)
     assert.equal(machine.remembers(old), false)
     assert.deepEqual(Reads.feed(machine, { from: old, values: true }, old, true).elements, [
       { _tag: "Gap", from: old, to: Version.make(1, 0), reason: "epoch" }

@@ -110,11 +110,8 @@ const lane = (sync: SyncLane): SyncLane => ({
   },
   cell: (key) => sync.cell(key),
   range: (range) => sync.range(range),
-  cellAt: (key, at) => sync.cellAt(key, at),
-  rangeAt: (range, at) => sync.rangeAt(range, at),
-  openSnapshot: () => sync.openSnapshot(),
-  closeSnapshot: (at) => sync.closeSnapshot(at),
-  holds: (at) => sync.holds(at),
+  remembers: (since) => sync.remembers(since),
+  record: (version) => sync.record(version),
   commit: (requests) => sync.commit(requests),
   commitOne: (request) => sync.commitOne(request),
   watch: (listener) => sync.watch(listener)

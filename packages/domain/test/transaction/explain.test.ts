@@ -115,7 +115,7 @@ it.effect("a conflict during the run hides no round trip", () =>
     // This store forgets old versions, so a reader can't stay at its snapshot.
     const { capabilities, changes, commit, outcome, read } = yield* Backend
     const forgetful = Backend.of({
-      capabilities: { ...capabilities, history: false },
+      capabilities,
       changes,
       commit,
       outcome,

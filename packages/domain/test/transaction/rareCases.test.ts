@@ -3,7 +3,6 @@ import { assert, it } from "@effect/vitest"
 import { Array, Clock, Duration, Effect, Fiber, Latch, Logger, Schedule, Schema, type Scope, Stream } from "effect"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import * as StoreError from "../../src/backend/StoreError.ts"
-import { Machine } from "../../src/core/machine/Machine.ts"
 import { DMap, DQueue, RetryPolicy, Store, Tx, View } from "../../src/index.ts"
 import { openProcess, remote } from "../../testing/FarStore.ts"
 import * as Cells from "../../testing/internal/Cells.ts"
@@ -97,8 +96,8 @@ test("a transaction in memory never sees a range of one version and a cell of th
   assert.deepStrictEqual(seen, [0])
 })
 
-test("a long transaction sees one state, although the store in memory drops its snapshot", function* () {
-  const { run } = yield* openProcess(MemoryBackend.of(new Machine({ historyStates: 4 })))
+test("a long transaction sees one state, although it loses the version that it has held in memory", function* () {
+  const { run } = yield* openProcess(MemoryBackend.make(), { maxSnapshotBytes: 2_000 })
   const names = Array.makeBy(40, String)
   const setAll = (n: number) => run(Tx.transact(Effect.forEach(names, (name) => Cells.set(name, n))))
   yield* setAll(1)

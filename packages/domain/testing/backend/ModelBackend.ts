@@ -32,7 +32,6 @@ export const layer = (limits: Partial<Limits> = {}, version: Version.Version = V
         name: "model",
         durability: "memory",
         reach: "process",
-        history: false,
         rules: Apply.rules,
         limits: model.limits
       },

@@ -5,7 +5,6 @@
 import * as Effect from "effect/Effect"
 import type { SyncLane } from "../../src/backend/Backend.ts"
 import type { CommitRecord, CommitRequest, Write } from "../../src/core/commits/Commit.ts"
-import { Prng } from "../Prng.ts"
 import { contentOf } from "./values.ts"
 import { assert, expectCommitted, deleteKey, deleteRange, everything, type Law, set, type Store } from "./Law.ts"
 
@@ -45,81 +44,15 @@ export const syncLaws: ReadonlyArray<Law> = [
       )
     }
   }),
-  syncLaw("an open snapshot keeps its version, whatever is written or deleted later", (sync, _, seed) => {
+  syncLaw("each remembered commit has a record with the cells that it has replaced", (sync) => {
     const write = makeWriter(sync)
-    const prng = new Prng(seed)
-    const state = new Map<string, string>()
-    const openSnapshots: Array<{ readonly at: number; readonly cells: ReadonlyMap<string, string> }> = []
-    const keys = ["a", "b", "c", "d", "e"]
-    for (let i = 0; i < 300; i++) {
-      const key = prng.pick(keys)
-      if (prng.chance(0.1)) {
-        write(deleteRange("b", "d"))
-        for (const k of ["b", "c"]) state.delete(k)
-      } else if (prng.chance(0.4)) {
-        write(deleteKey(key))
-        state.delete(key)
-      } else {
-        write(set(key, `${i}`))
-        state.set(key, `${i}`)
-      }
-      if (prng.chance(0.3)) openSnapshots.push({ at: sync.openSnapshot(), cells: new Map(state) })
-      for (const { at, cells } of openSnapshots) {
-        assert.ok(sync.holds(at))
-        const sorted = [...cells.keys()].sort()
-        for (const k of keys) {
-          const cell = sync.cellAt(k, at)
-          assert.equal(cell && contentOf(cell.value), cells.get(k))
-        }
-        assert.deepEqual(
-          sync.rangeAt(everything, at).map((entry) => [entry.key, contentOf(entry.cell.value)]),
-          sorted.map((k) => [k, cells.get(k)])
-        )
-        assert.deepEqual(
-          sync.rangeAt({ start: "b", end: "e", reverse: true, limit: 2 }, at).map((entry) => entry.key),
-          sorted
-            .filter((k) => k >= "b" && k < "e")
-            .toReversed()
-            .slice(0, 2)
-        )
-      }
-      while (openSnapshots.length > 4)
-        sync.closeSnapshot(openSnapshots.splice(prng.below(openSnapshots.length), 1)[0]!.at)
-    }
-    for (const { at } of openSnapshots) sync.closeSnapshot(at)
-  }),
-  syncLaw("a snapshot that is opened twice is kept until it is closed twice", (sync) => {
-    const write = makeWriter(sync)
-    write(set("a", "1"))
-    const at = sync.openSnapshot()
-    assert.equal(sync.openSnapshot(), at)
-    write(set("a", "2"))
-    sync.closeSnapshot(at)
-    assert.equal(contentOf(sync.cellAt("a", at)!.value), "1")
-    sync.closeSnapshot(at)
-    write(set("a", "3"))
-    assert.equal(sync.holds(at), false)
-    assert.throws(() => sync.cellAt("a", at), RangeError)
-    assert.throws(() => sync.rangeAt(everything, at), RangeError)
-    sync.closeSnapshot(at)
-  }),
-  syncLaw("the current version can be read without a snapshot", (sync) => {
-    const version = makeWriter(sync)(set("a", "1"))
-    assert.ok(sync.holds(version))
-    assert.equal(sync.cellAt("a", version)?.version, version)
+    const first = write(set("a", "1"), set("b", "1"))
+    const second = write(set("a", "2"), deleteRange("b", "c"))
+    assert.deepEqual([sync.remembers(first), sync.remembers(second + 1)], [true, false])
     assert.deepEqual(
-      sync.rangeAt(everything, version).map(({ key }) => key),
-      ["a"]
+      sync.record(second).changes.map(({ before, key }) => [key, before?.version, contentOf(before!.value)]),
+      ["a", "b"].map((key) => [key, first, "1"])
     )
-  }),
-  syncLaw("a version without a snapshot is refused", (sync) => {
-    const write = makeWriter(sync)
-    const version = write(set("a", "1"))
-    write(set("a", "2"))
-    for (const at of [version, version + 10]) {
-      assert.equal(sync.holds(at), false)
-      assert.throws(() => sync.cellAt("a", at), RangeError)
-    }
   }),
   syncLaw("a watcher gets each commit once, in order, with its cells, until it is removed", (sync) => {
     const write = makeWriter(sync)

@@ -62,14 +62,6 @@ class WatchBuffer {
 
 const read = (sync: SyncLane, { at, keys, ranges }: ReadRequest): ReadReply => {
   const version = sync.version
-  const isHeld = at !== undefined && sync.holds(at)
-  if (isHeld) {
-    return {
-      version: at,
-      cells: keys.map((key) => sync.cellAt(key, at)),
-      ranges: ranges.map((range) => sync.rangeAt(range, at))
-    }
-  }
   const reply = { version, cells: keys.map((key) => sync.cell(key)), ranges: ranges.map((range) => sync.range(range)) }
-  return at === undefined ? reply : { ...reply, changed: "unknown" }
+  return at === undefined || at === version ? reply : { ...reply, changed: "unknown" }
 }

@@ -174,9 +174,11 @@ const readableChanges = (
   rightsKey: Key,
   latest: Effect.Effect<KnownRights, StoreError.StoreError>
 ): Backend["Service"]["changes"] => {
-  const changes = (request: ChangesRequest): Stream.Stream<Change, StoreError.StoreError> =>
+  /** `changedAt`: the version of a commit of the rights that this stream has met. Removed rights have no version. */
+  const changes = (request: ChangesRequest, changedAt: Version = 0): Stream.Stream<Change, StoreError.StoreError> =>
     Stream.unwrap(
-      Effect.map(latest, ({ access, version }) => {
+      Effect.map(latest, ({ access, version: stored }) => {
+        const version = Math.max(stored, changedAt)
         const asked = request.ranges ?? []
         const key = request.onlyReadable === true ? undefined : access.unreadableKey({ keys: [], ranges: asked })
         if (key !== undefined) return Stream.fail(StoreError.make(denied(user, key)))
@@ -185,20 +187,28 @@ const readableChanges = (
           ...(asked.length > 0 ? asked.flatMap((range) => partsWithin(access.readable, range)) : access.readable),
           { start: rightsKey, end: prefixEnd(rightsKey) }
         ]
-        const isUpToDate = (change: Change): boolean =>
-          change._tag !== "Commit" || change.version <= version || change.changes.every(({ key }) => key !== rightsKey)
+        let met = changedAt
+        const isUpToDate = (change: Change): boolean => {
+          const isOfRights = change._tag === "Commit" && change.changes.some(({ key }) => key === rightsKey)
+          if (isOfRights) met = change.version
+          return !isOfRights || change.version <= version
+        }
+        // A snapshot undoes reads by this stream, and would take the changes that the rights have hidden for none.
+        const isIncomplete = request.onlyReadable === true && request.values && (stored === 0 || version > from)
+        const gaps: ReadonlyArray<Change> = isIncomplete ? [{ _tag: "Gap", from, to: from, reason: "epoch" }] : []
         return backend.changes({ ...request, ranges }).pipe(
           Stream.takeWhile(isUpToDate),
           // The rights may have changed in a gap.
           Stream.takeUntil((change) => change._tag === "Gap"),
           Stream.tap((change) => Effect.sync(() => void (from = change._tag === "Gap" ? change.to : change.version))),
           Stream.map((change) => withoutKey(change, rightsKey)),
-          Stream.concat(Stream.suspend(() => changes({ ...request, from })))
+          Stream.prepend(gaps),
+          Stream.concat(Stream.suspend(() => changes({ ...request, from }, met)))
         )
       })
     )
 
-  return changes
+  return (request) => changes(request)
 }
 
 /**

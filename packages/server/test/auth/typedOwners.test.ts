@@ -102,7 +102,7 @@ describe("a user of typed RPCs", () => {
         const store = MemoryBackend.make()
         let marks = 0
         const { direct, typed } = yield* served({
-          capabilities: { ...store.capabilities, history: false },
+          capabilities: { ...store.capabilities },
           read: (request) =>
             Effect.map(store.read({ ...request, at: undefined }), (reply) => ({
               ...reply,

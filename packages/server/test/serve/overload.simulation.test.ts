@@ -240,7 +240,7 @@ describe("the raw store", () => {
     const memory = MemoryBackend.make()
     const workload = new Workload({})
     const slowed: Backend["Service"] = {
-      capabilities: { ...memory.capabilities, reach: "network", history: false },
+      capabilities: { ...memory.capabilities, reach: "network" },
       changes: memory.changes,
       outcome: memory.outcome,
       read: (request) => {

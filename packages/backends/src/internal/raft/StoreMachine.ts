@@ -6,14 +6,15 @@
  */
 import { randomBytes } from "node:crypto"
 import type { CommitRecord, CommitRequest, Reply } from "@weft/domain/core/commits/Commit"
-import type { Machine } from "@weft/domain/core/machine/Machine"
+import { Machine } from "@weft/domain/core/machine/Machine"
+import { MachineSnapshot } from "@weft/domain/core/machine/MachineSnapshot"
 import type { RecentCommits } from "@weft/domain/core/machine/RecentCommits"
 import type { Recent } from "@weft/domain/internal/MemoryBackend"
 import * as Version from "@weft/domain/core/commits/Version"
 import type { ChunkRestore, StateMachine } from "@weft/raft"
 import { Reader, Writer } from "../shared/msgpack.ts"
 import { readRequests, writeRequests } from "./requestCodec.ts"
-import { encode, makeMachine, SnapshotRestore, type Settings } from "./snapshotCodec.ts"
+import { encode, SnapshotRestore, type Settings } from "./snapshotCodec.ts"
 import { withEpoch } from "@weft/domain/core/StoreIdentity"
 
 /**
@@ -57,11 +58,8 @@ export interface PendingBatch {
 export class StoreMachine implements StateMachine, Recent {
   /** As in `Place`, for the epochs whose beginning this replica has applied. */
   epochBounds: ReadonlyArray<Version.Version> = [Version.none]
-  /**
-   * Empty until this replica has applied the creation of the store. Do not use its `watch`: a machine with listeners
-   * forgets commits later, so its replies could differ.
-   */
-  machine: Machine = makeMachine({})
+  /** Empty until this replica has applied the creation of the store. A restored snapshot replaces it. */
+  machine: Machine = new Machine()
   private settings: Settings | undefined
   private closeSnapshot = (): void => {}
   /** Identifies this run of this node in the log. */
@@ -140,7 +138,7 @@ export class StoreMachine implements StateMachine, Recent {
   private create(settings: Settings): void {
     if (this.isCreated) return
     this.settings = settings
-    this.machine = makeMachine(settings)
+    this.machine = new Machine(settings)
   }
 
   private raiseEpoch(first: Version.Version): void {
@@ -157,14 +155,9 @@ export class StoreMachine implements StateMachine, Recent {
     this.closeSnapshot()
     const { machine, settings } = this
     if (settings === undefined) return []
-    const at = machine.openSnapshot()
-    let isOpen = true
-    const close = (): void => {
-      if (isOpen) machine.closeSnapshot(at)
-      isOpen = false
-    }
-    this.closeSnapshot = close
-    return closeAtEnd(encode(settings, machine.memory, machine, at), close)
+    const cells = new MachineSnapshot(machine)
+    const close = (this.closeSnapshot = cells.follow())
+    return closeAtEnd(encode(settings, machine.memory, cells), close)
   }
 
   restoreChunks(): ChunkRestore {

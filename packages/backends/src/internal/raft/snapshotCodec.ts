@@ -8,6 +8,7 @@
  */
 import type { CommitRecord } from "@weft/domain/core/commits/Commit"
 import { Machine, type Memory, type Options } from "@weft/domain/core/machine/Machine"
+import type { MachineSnapshot } from "@weft/domain/core/machine/MachineSnapshot"
 import type { ClientState } from "@weft/domain/core/machine/Outcomes"
 import { Value } from "@weft/domain/core/values/Value"
 import type { Version } from "@weft/domain/core/commits/Version"
@@ -20,10 +21,6 @@ export interface Settings extends Pick<Options, "limits" | "recentBytes"> {
   /** Random, to recognise this store. The machine of a store that is not created yet has none. */
   readonly identity?: string
 }
-
-/** Snapshots must not end because many cells have changed meanwhile. */
-export const makeMachine = (settings: Settings): Machine =>
-  new Machine({ ...settings, historyStates: Infinity, historyBytes: Infinity })
 
 const RecordKind = { head: 0, client: 1, commit: 2, cell: 3 } as const
 
@@ -38,10 +35,10 @@ const cellsPerStep = 64
 /** Above every key. */
 const endOfKeys = "\uffff"
 
-/** Encodes the cells of version `at`, which an open snapshot must hold. */
-export function* encode(settings: Settings, memory: Memory, machine: Machine, at: Version): Generator<Uint8Array> {
+/** `memory` must be of the version of `cells`. */
+export function* encode(settings: Settings, memory: Memory, cells: MachineSnapshot): Generator<Uint8Array> {
   let to = new Writer()
-  for (const write of parts(settings, memory, machine, at)) {
+  for (const write of parts(settings, memory, cells)) {
     write(to)
     if (to.length < minChunkBytes) continue
     yield to.finish()
@@ -52,7 +49,7 @@ export function* encode(settings: Settings, memory: Memory, machine: Machine, at
 
 type Write = (to: Writer) => void
 
-function* parts(settings: Settings, memory: Memory, machine: Machine, at: Version): Generator<Write> {
+function* parts(settings: Settings, memory: Memory, cells: MachineSnapshot): Generator<Write> {
   const { commits, versionWatermark, clients, version } = memory
   yield (to) =>
     to
@@ -67,7 +64,7 @@ function* parts(settings: Settings, memory: Memory, machine: Machine, at: Versio
     yield (to) => to.number(RecordKind.commit).bytes(log.encode([{ commits: [commit], outcomes: [outcomeOf(commit)] }]))
   }
   for (let start = ""; ;) {
-    const entries = machine.rangeAt({ start, end: endOfKeys, limit: cellsPerStep }, at)
+    const entries = cells.read({ keys: [], ranges: [{ start, end: endOfKeys, limit: cellsPerStep }] }).ranges[0]!
     for (const { cell, key } of entries) {
       yield (to) => to.number(RecordKind.cell).text(key).number(cell.version).value(cell.value)
     }
@@ -140,7 +137,7 @@ export class SnapshotRestore implements ChunkRestore {
     const format = from.number()
     if (format !== formatNumber) throw new ProgramTooOld(`the snapshot has format ${format}. Start a newer Weft`)
     const settings: Settings = JSON.parse(from.text())
-    this.restored = { settings, machine: makeMachine(settings) }
+    this.restored = { settings, machine: new Machine(settings) }
     this.version = from.number()
     this.versionWatermark = from.number()
   }

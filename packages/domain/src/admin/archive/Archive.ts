@@ -61,10 +61,10 @@ const contentOf = (prepared: ReadonlyArray<PreparedCollection>): Stream.Stream<s
   if (first === undefined) return Stream.succeed(firstLine([]))
   const { store } = prepared[0]!.base
   const pages = Effect.gen(function* () {
-    const { backend } = (yield* storeIn(store)).engine
+    const { backend, past } = (yield* storeIn(store)).engine
     // By a later time, an entry that was renewed since the first page would seem to have expired.
     const startMillis = yield* storeNow(backend)
-    return Stream.mapEffect(scan(backend, [first, ...others]), (page) =>
+    return Stream.mapEffect(scan(past, backend, [first, ...others]), (page) =>
       Effect.catchDefect(
         Effect.sync(() => exporter.linesOf(page, startMillis)),
         (thrown) => (StoreError.is(thrown) ? Effect.fail(thrown) : Effect.die(thrown))

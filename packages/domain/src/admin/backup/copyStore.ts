@@ -30,6 +30,7 @@ import { restoreMarker } from "../../core/SystemKeys.ts"
 import { findStore } from "../../store/moves/identityCells.ts"
 import { restoreNotComplete } from "../../store/restoreMarker.ts"
 import { scan } from "../../store/scan.ts"
+import { Past } from "../../transaction/past/Past.ts"
 import { inSmallSteps } from "../../store/StepLimit.ts"
 import { type BackupRecord, bytesOf, type Frame } from "./backupFormat.ts"
 
@@ -192,7 +193,8 @@ const lastFrames = (backend: Backend["Service"], buffer: ChangeBuffer): Stream.S
         return [[outsideInbox(taken.records)], taken.version < version ? Option.some(version) : Option.none()] as const
       })
     )
-  return Stream.flatMap(scan(backend, [InboxCells.all], buffer.version), ({ entries, isFirst, isLast, version }) => {
+  const inbox = Effect.map(Past.make(backend), (past) => scan(past, backend, [InboxCells.all], buffer.version))
+  return Stream.flatMap(Stream.unwrap(inbox), ({ entries, isFirst, isLast, version }) => {
     const rows: Frame = { _tag: "Records", records: entries.map(({ cell, key }) => makeRecord(key, cell.value)) }
     const end = Effect.zipWith(storeNow(backend), findStore(backend), (takenMillis, found): Frame => ({
       _tag: "End",

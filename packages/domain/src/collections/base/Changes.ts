@@ -341,7 +341,7 @@ export const pages = <K, V>(
       const { engine } = yield* storeIn(base.store)
       const { end, start } = yield* within
       const startMillis = yield* storeNow(engine.backend)
-      return Stream.mapEffect(scan(engine.patient, [{ start, end }]), (page) => decoded(page, startMillis))
+      return Stream.mapEffect(scan(engine.past, engine.patient, [{ start, end }]), (page) => decoded(page, startMillis))
     })
   )
 }

@@ -8,8 +8,7 @@
  */
 import type { Append, CommitRequest, Conflict, Count, RangeCheck, Refused, Reply, Write } from "../commits/Commit.ts"
 import * as Apply from "../commits/Apply.ts"
-import type { Cells } from "./Cells.ts"
-import type { Slot } from "./History.ts"
+import type { Cells, Slot } from "./Cells.ts"
 import type { Key } from "../keys/Key.ts"
 import { stampLength } from "../keys/KeyCodec.ts"
 import * as Limits from "../commits/Limits.ts"

@@ -10,8 +10,7 @@
 import type * as Commit from "../commits/Commit.ts"
 import type { Key } from "../keys/Key.ts"
 import * as Apply from "../commits/Apply.ts"
-import { Cells, defaultHistoryBytes, defaultHistoryStates } from "./Cells.ts"
-import { cellAt } from "./History.ts"
+import { Cells } from "./Cells.ts"
 import * as Limits from "../commits/Limits.ts"
 import { Outcomes, type ClientState } from "./Outcomes.ts"
 import { RecentCommits, defaultRecentBytes } from "./RecentCommits.ts"
@@ -22,10 +21,6 @@ export interface Options {
   readonly limits?: Partial<Limits.Limits> | undefined
   /** The version to start from. A store that may have lost commits starts a new epoch: `Version.make(epoch, 0)`. */
   readonly version?: Version.Version | undefined
-  /** Most older states kept for open snapshots. Beyond it, the oldest snapshot is closed. */
-  readonly historyStates?: number | undefined
-  /** Most bytes in the values of these states. Beyond it, the oldest snapshot is closed. */
-  readonly historyBytes?: number | undefined
   /** Most bytes of keys and values in the recent commits. Beyond it, the oldest are forgotten. */
   readonly recentBytes?: number | undefined
 }
@@ -52,7 +47,7 @@ const maxScannedCommits = 32
 export class Machine implements Apply.View {
   readonly limits: Limits.Limits
   version: Version.Version
-  readonly cells: Cells
+  readonly cells: Cells = new Cells()
   readonly outcomes: Outcomes
   recent: RecentCommits
   /** A listener may remove itself while the list is being called. So the array is replaced instead of changed. */
@@ -67,7 +62,6 @@ export class Machine implements Apply.View {
   constructor(options: Options = {}) {
     this.limits = Limits.make(options.limits)
     this.version = options.version ?? Version.none
-    this.cells = new Cells(options.historyStates ?? defaultHistoryStates, options.historyBytes ?? defaultHistoryBytes)
     this.outcomes = new Outcomes(this.limits)
     this.recentBytes = options.recentBytes ?? defaultRecentBytes
     this.recent = this.makeRecent()
@@ -175,34 +169,6 @@ export class Machine implements Apply.View {
     return outcomeOf(this.commitOne(sealRequest(id, Version.none)))
   }
 
-  /** Keeps the current version readable by `cellAt` and `rangeAt`. */
-  openSnapshot(): Version.Version {
-    this.cells.history.openSnapshot(this.version)
-    return this.version
-  }
-
-  closeSnapshot(at: Version.Version): void {
-    this.cells.history.closeSnapshot(at)
-  }
-
-  holds(at: Version.Version): boolean {
-    return at === this.version || this.cells.history.isOpen(at)
-  }
-
-  /** Throws `RangeError` if `at` is neither the current version nor held by an open snapshot. */
-  cellAt(key: Key, at: Version.Version): Commit.Cell | undefined {
-    const slot = this.cells.slot(key)
-    if (at !== this.version) this.checkHeld(at)
-    return slot === undefined ? undefined : cellAt(slot, at)
-  }
-
-  /** Throws like `cellAt`. */
-  rangeAt(range: Commit.Range, at: Version.Version): ReadonlyArray<Commit.Entry> {
-    if (at === this.version) return this.cells.range(range)
-    this.checkHeld(at)
-    return this.cells.rangeAt(range, at)
-  }
-
   /** Whether every commit after `since` is kept. */
   remembers(since: Version.Version): boolean {
     return this.recent.remembers(since)
@@ -243,8 +209,8 @@ export class Machine implements Apply.View {
   }
 
   /**
-   * Starts a new epoch, because commits may have been lost. Refuses requests based on the old one, closes all snapshots
-   * and forgets the recent commits.
+   * Starts a new epoch, because commits may have been lost. Refuses requests based on the old one, and forgets the recent
+   * commits.
    */
   raiseEpoch(version: Version.Version = Version.nextEpoch(this.version)): void {
     if (Version.epochOf(version) <= Version.epochOf(this.version)) {
@@ -252,7 +218,6 @@ export class Machine implements Apply.View {
     }
     this.version = version
     this.lastReported = version
-    this.cells.history.clear()
     this.recent = this.makeRecent()
     for (const listener of this.epochListeners) listener()
   }
@@ -278,13 +243,6 @@ export class Machine implements Apply.View {
   private makeRecent(): RecentCommits {
     const { batchRequests, recentCommits } = this.limits
     return new RecentCommits(this.version, recentCommits, batchRequests, this.recentBytes)
-  }
-
-  private checkHeld(at: Version.Version): void {
-    if (this.cells.history.isOpen(at)) return
-    throw new RangeError(
-      `version ${Version.format(at)} is no longer held by an open snapshot. Read at a newer one (the store is at ${Version.format(this.version)})`
-    )
   }
 
   private endBatch(): void {

@@ -2,20 +2,10 @@
  * Reads a store in memory as of an older version, and streams its changes. Both need the recent commits, which the
  * store remembers.
  */
-import type {
-  Cell,
-  Change,
-  ChangesRequest,
-  CommitRecord,
-  Entry,
-  KeyChange,
-  Range,
-  ReadReply,
-  ReadRequest
-} from "../commits/Commit.ts"
+import type { Change, ChangesRequest, CommitRecord, KeyChange, ReadReply, ReadRequest } from "../commits/Commit.ts"
 import { isFollowed } from "../keys/Channels.ts"
-import type { Key } from "../keys/Key.ts"
 import type { Machine } from "./Machine.ts"
+import { MachineSnapshot } from "./MachineSnapshot.ts"
 import * as Version from "../commits/Version.ts"
 
 /** Most commits that a read at an older version undoes. Beyond it, the reply is at the current version. */
@@ -28,43 +18,9 @@ export const read = (machine: Machine, request: ReadRequest): ReadReply => {
   if (at === undefined || at === version) {
     return { version, cells: keys.map((key) => machine.cell(key)), ranges: ranges.map((range) => machine.range(range)) }
   }
-  if (machine.holds(at)) {
-    return {
-      version: at,
-      cells: keys.map((key) => machine.cellAt(key, at)),
-      ranges: ranges.map((range) => machine.rangeAt(range, at))
-    }
-  }
-  if (machine.remembers(at) && version - at <= maxUndoCommits) {
-    const older = cellsAsOf(machine, at)
-    return {
-      version: at,
-      cells: keys.map((key) => (older.has(key) ? older.get(key) : machine.cell(key))),
-      ranges: ranges.map((range) => rangeAsOf(machine, older, range))
-    }
-  }
-  return { ...read(machine, { keys, ranges }), changed: machine.changedKeys(at) }
-}
-
-/** Returns the cells as of `at`, for the keys changed since. */
-const cellsAsOf = (machine: Machine, at: Version.Version): ReadonlyMap<Key, Cell | undefined> => {
-  const older = new Map<Key, Cell | undefined>()
-  for (let version = machine.version; version > at; version--) {
-    for (const { before, key } of machine.changesOf(version)) older.set(key, before)
-  }
-  return older
-}
-
-const rangeAsOf = (machine: Machine, older: ReadonlyMap<Key, Cell | undefined>, range: Range): ReadonlyArray<Entry> => {
-  const { end, limit, reverse, start } = range
-  const max = limit ?? Infinity
-  const merged: Array<Entry> = []
-  // Each changed key hides at most one present entry.
-  for (const entry of machine.range({ ...range, limit: max + older.size }))
-    if (!older.has(entry.key)) merged.push(entry)
-  for (const [key, cell] of older) if (cell !== undefined && start <= key && key < end) merged.push({ key, cell })
-  merged.sort((a, b) => (a.key < b.key === (reverse !== true) ? -1 : 1))
-  return merged.length > max ? merged.slice(0, max) : merged
+  if (!machine.remembers(at) || version - at > maxUndoCommits)
+    return { ...read(machine, { keys, ranges }), changed: machine.changedKeys(at) }
+  return new MachineSnapshot(machine, at).read(request)
 }
 
 /** Commits examined in one step of a change stream. */

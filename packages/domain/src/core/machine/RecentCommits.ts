@@ -10,7 +10,7 @@
  */
 import type { CommitId, CommitRecord, KeyChange, RecentKeys } from "../commits/Commit.ts"
 import { listRecentKeys } from "./KeyLog.ts"
-import { cellOf } from "./History.ts"
+import { cellOf } from "./Cells.ts"
 import type { Key } from "../keys/Key.ts"
 import type { Value } from "../values/Value.ts"
 import type { Version } from "../commits/Version.ts"

@@ -116,7 +116,11 @@ export class Looks {
       throw error
     }
     // A cell that a commit has moved between the snapshot and the look would be in neither.
-    if (root.version < exit.value.version) root.snapshot.doubt()
+    if (root.version < exit.value.version) {
+      // A held version would fail each check. But it still has the cells that were moved since.
+      if (root.snapshot.state === "held") return root.peek({ ...range, limit: 1 }).length > 0
+      root.snapshot.doubt()
+    }
     return exit.value.ranges[0]!.length > 0
   }
 }

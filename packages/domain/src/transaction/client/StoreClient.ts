@@ -44,11 +44,18 @@ export interface EngineOptions {
   /** How many commits may wait for the batches in flight. Further ones fail with `Overloaded`. Default 65,536. */
   readonly maxQueuedRequests: number
   /**
+   * How much memory the open snapshots of this process may keep together, for cells that others have replaced since. Beyond
+   * it, the oldest transaction, stream or export fails with `LimitExceeded`. Default 268,435,456 (256 MiB).
+   */
+  readonly maxSnapshotBytes: number
+  /**
    * How often this process writes the figures of its named transactions and its jobs to the store, for the web page. 0
    * switches that off. Default: the variable `WEFT_REPORT_MILLIS`, or else 10,000. With a `TestClock`, the default is 0.
    */
   readonly reportMillis: number | undefined
 }
+
+export const defaultSnapshotBytes = 256 * 1024 * 1024
 
 const defaultOptions: EngineOptions = {
   keyHoldMillis: 5,
@@ -56,6 +63,7 @@ const defaultOptions: EngineOptions = {
   priorityHoldMillis: 1_000,
   priorityLeaseMillis: 1_000,
   maxQueuedRequests: 65_536,
+  maxSnapshotBytes: defaultSnapshotBytes,
   reportMillis: undefined
 }
 

@@ -84,6 +84,8 @@ export class SpeculativeReads {
   /** All commits after the position `forgottenUpTo`, in order. */
   private recent: Array<PendingCommit> = []
   private forgottenUpTo = -1
+  /** No forgotten commit has a higher version. */
+  private forgottenVersion: Version = -1
   /** An index of `recent` by key. It is built when an attempt is many commits behind. */
   private lastWriters: LastWriters | undefined = undefined
   /** Number of writes in the resolved commits of `recent`. `resolvedBytes` is their size. */
@@ -220,6 +222,12 @@ export class SpeculativeReads {
   positionAt(version: Version): number {
     const last = this.recent.findLast(({ settledAt }) => settledAt <= version)
     return last?.position ?? this.forgottenUpTo
+  }
+
+  /** Whether the store at `version` is known to have all commits of this process up to a position. */
+  hasAllUpTo(position: number, version: Version): boolean {
+    const last = this.recent.findLast((pending) => pending.position <= position && pending.status !== "failed")
+    return (last?.settledAt ?? this.forgottenVersion) <= version
   }
 
   /**
@@ -423,6 +431,7 @@ export class SpeculativeReads {
     const open = this.recent.findIndex(({ isResolved }) => !isResolved)
     const resolved = this.recent.splice(0, open < 0 ? this.recent.length : open)
     this.forgottenUpTo = resolved.at(-1)?.position ?? this.forgottenUpTo
+    this.forgottenVersion = this.newestOwnVersion
     this.lastWriters = undefined
     this.startVersion = this.version
     this.resolvedWriteCount = 0

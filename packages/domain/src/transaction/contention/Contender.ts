@@ -30,6 +30,7 @@ import type { KeyQueues } from "./KeyQueues.ts"
 import type { LocalPriority, PrioritizedTransaction } from "./LocalPriority.ts"
 import { NestedLimits, type PolicyState } from "./NestedLimits.ts"
 import { askPolicies } from "./policies.ts"
+import { needsSnapshot } from "./readers.ts"
 import type { SharedPriority } from "./SharedPriority.ts"
 
 /**
@@ -130,6 +131,12 @@ export class Contender implements Kernel.Contender, PrioritizedTransaction, Poli
 
   afterLoss(attempt: Attempt, loss: Loss): Effect.Effect<void, unknown> {
     if (!loss.local) this.hasLostToOtherProcess = true
+    if (needsSnapshot(this.engine, attempt, loss)) {
+      if (loss._tag === "Conflict") this.count(loss)
+      this.transaction.keepsSnapshot = true
+      this.releaseAll()
+      return Effect.void
+    }
     const compete = Effect.suspend(() => this.compete(attempt, loss))
     if (loss._tag === "WrongGuess") return attempt.hasBodyEnded && !attempt.journal.hasWrites ? Effect.void : compete
     const asked = askPolicies(this.engine, this.transaction, this, this.count(loss))

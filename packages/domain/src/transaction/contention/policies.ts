@@ -21,6 +21,14 @@ const programPolicyOf = (engine: StoreClient, { context }: RunningTransaction): 
   return policy === "default" ? undefined : policy
 }
 
+const nestedWithPolicy = (transaction: RunningTransaction) =>
+  transaction.find(NestedLimits.is)?.open.filter(({ options }) => options.retry !== undefined) ?? []
+
+/** Whether `askPolicies` would ask any. */
+export const hasPolicy = (engine: StoreClient, transaction: RunningTransaction): boolean =>
+  (transaction.options.retry ?? programPolicyOf(engine, transaction)) !== undefined ||
+  nestedWithPolicy(transaction).length > 0
+
 /** Returns the delay that a policy gives after a conflict, or nothing if it gives up. */
 const nextDelay = Effect.fnUntraced(function* (state: PolicyState, policy: Policy, conflict: Conflict) {
   state.policyStep ??= yield* Schedule.toStep(scheduleOf(policy))
@@ -39,7 +47,7 @@ export const askPolicies = (
   state: PolicyState,
   conflict: Conflict
 ): Effect.Effect<Duration.Duration, unknown> | undefined => {
-  const nested = transaction.find(NestedLimits.is)?.open.filter(({ options }) => options.retry !== undefined) ?? []
+  const nested = nestedWithPolicy(transaction)
   const policy = transaction.options.retry ?? (nested.length === 0 ? programPolicyOf(engine, transaction) : undefined)
   if (policy === undefined && nested.length === 0) return undefined
   return Effect.gen(function* () {

@@ -36,6 +36,7 @@ import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import type { TxView } from "../kernel/TxView.ts"
 import { commitJournalSync, SyncCommitter } from "../memory/commitSync.ts"
 import { SyncReader } from "../memory/SyncReader.ts"
+import { Past } from "../past/Past.ts"
 import { AsyncReader } from "../reads/AsyncReader.ts"
 import { ChangeFeeds } from "../waiting/ChangeFeed.ts"
 import { OnWait } from "../waiting/OnWait.ts"
@@ -53,6 +54,12 @@ export class Engine extends StoreClient implements EngineParts {
   readonly waitQueues: WaitQueues = new WaitQueues()
   readonly streamStarts: StreamStarts = new StreamStarts()
   readonly dueWork: DueWork = new DueWork(this)
+  readonly past: Past = new Past({
+    backend: this.backend,
+    changes: this.patient.changes,
+    fork: (effect) => this.forkWith(this.context, effect),
+    maxBytes: this.options.maxSnapshotBytes
+  })
   readonly reader: SyncReader | AsyncReader
   readonly committer: Committer
   /** When such a transaction ends, the items that its commit took are requeued. */

@@ -3,7 +3,7 @@
  *
  * The first read fixes the snapshot, and all other reads see the same state of the store. If the store changes later,
  * the engine does one of these:
- * - It keeps the snapshot.
+ * - It keeps the snapshot. For a long attempt that has not written, it *holds* that version, whatever others commit.
  * - It checks that everything read so far is unchanged, and moves the snapshot forward.
  * - It aborts the attempt. Every further read then throws the signal `restart`, so the body ends soon.
  *
@@ -19,6 +19,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import { StoreError } from "../../backend/StoreError.ts"
+import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import { askForTime, followedClock, storeMillis } from "../../backend/time/storeTime.ts"
 import type { Entry, Range } from "../../core/commits/Commit.ts"
 import { Journal } from "../../core/commits/Journal.ts"
@@ -32,7 +33,15 @@ import { type Abort, conflictOn, newEpoch } from "./Ending.ts"
 import type { EngineParts, ReadSource } from "./EngineParts.ts"
 import type { Opening, OperationSpec } from "./OperationSpec.ts"
 import { itemsOf, noItems, readMerged } from "./readMerged.ts"
-import { failedAddition, keyTooLong, notCounter, overflow, tooManyAppends, valueTooLarge } from "./refusals.ts"
+import {
+  failedAddition,
+  keyTooLong,
+  notCounter,
+  overflow,
+  tooManyAppends,
+  valueTooLarge,
+  writeInReadOnly
+} from "./refusals.ts"
 import type { RunningTransaction } from "./RunningTransaction.ts"
 import { hasEndedBySignal, hasSignal, restart, restartExit, suspend, TransactionSignal } from "./signals.ts"
 import type { Snapshot } from "./Snapshot.ts"
@@ -70,7 +79,8 @@ export class Attempt implements TxView, TransactionHandle {
   declare readonly snapshot: Snapshot
   /** What `EngineParts.opened` was when the attempt began. */
   declare readonly opened: object
-  readonly journal: Journal = new Journal()
+  /** With `readOnly`, each operation gets a new one. */
+  journal: Journal = new Journal()
   /** Whether operations may still use the attempt. */
   active = true
   /** Whether the body ran to its end, so that all its reads are known. */
@@ -93,6 +103,10 @@ export class Attempt implements TxView, TransactionHandle {
   private nextFreeIndex = 0
   /** What `nowMillis` returns, or -1 before its first call. */
   clockMillis = -1
+  /** Set if that is the time of a held version. A time to live that counted from it could be over before the commit. */
+  declare hasOldTime: true | undefined
+  /** Only in a branch: set if it is a nested transaction with `readOnly`. */
+  declare isReadOnly: true | undefined
   /** Whether the attempt has asked the store for its time. */
   declare private hasAskedTime: true | undefined
   /**
@@ -226,10 +240,13 @@ export class Attempt implements TxView, TransactionHandle {
       const { changeCount } = this.journal
       const value = operation(this)
       if (this.journal.changeCount !== changeCount) {
+        // An operation may have undone its writes.
+        if (this.journal.hasWrites) this.noteWrite()
         opening?.afterWrite(this)
         const error = guard.refuseWrite(fiber, this)
         if (error !== undefined) throw error
       }
+      if (options.readOnly === true) this.forgetReads()
       return Exit.succeed(value)
     } catch (thrown) {
       if (thrown === restart) return restartExit
@@ -246,6 +263,20 @@ export class Attempt implements TxView, TransactionHandle {
       }
       return StoreError.is(thrown) ? Exit.fail(thrown) : Exit.die(thrown)
     }
+  }
+
+  private noteWrite(): void {
+    const { transaction } = this
+    if (this.isReadOnly === true || transaction.options.readOnly === true) throw writeInReadOnly(this.label)
+    if (this.parent !== undefined) return this.parent.noteWrite()
+    transaction.isWriter = true
+  }
+
+  /** Nothing is validated in a transaction with `readOnly`, so it needs no read set. */
+  private forgetReads(): void {
+    this.journal = new Journal()
+    if (this.parent === undefined) this.snapshot.trim()
+    else this.parent.forgetReads()
   }
 
   /** Runs the only operation of a transaction, once its first reads are in memory. */
@@ -579,7 +610,12 @@ export class Attempt implements TxView, TransactionHandle {
     if (this.clockMillis >= 0) return this.clockMillis
     const { backend } = this.engine
     if (this.mustAskTime) this.suspend(Effect.map(askForTime(backend), () => void (this.hasAskedTime = true)))
-    return (this.clockMillis = storeMillis(backend.capabilities, this.transaction.clock()))
+    const now = storeMillis(backend.capabilities, this.transaction.clock())
+    const { heldSinceMillis } = this.snapshot
+    if (heldSinceMillis === undefined || this.transaction.isWriter) return (this.clockMillis = now)
+    // An old version needs its old time. Otherwise what was renewed since would seem to have expired.
+    this.hasOldTime = true
+    return (this.clockMillis = now - Math.floor(monotonicMillis(this.engine.clock) - heldSinceMillis))
   }
 
   /** Whether `nowMillis` needs a round trip, because the process is in doubt about the store's time. */

@@ -54,5 +54,7 @@ export const wait: Wait = { _tag: "Wait" }
 /** The store may have lost commits, and with them what this process has set up there. */
 export const newEpoch: Restart = { _tag: "Restart", reason: "the store had begun a new epoch" }
 
+export const oldTime: Restart = { _tag: "Restart", reason: "its time was too old for a write" }
+
 /** The store has answered `TooOld`. */
 export const tooOld: Restart = { _tag: "Restart", reason: "the store no longer accepted the version that it had read" }

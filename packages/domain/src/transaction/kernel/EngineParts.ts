@@ -1,5 +1,6 @@
 /** All that the kernel needs from outside. The other folders of `transaction/` implement these interfaces. */
 import type * as Cause from "effect/Cause"
+import type * as Clock from "effect/Clock"
 import type * as Effect from "effect/Effect"
 import type * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
@@ -28,6 +29,7 @@ export interface EngineParts {
   noteFailure(label: string, cause: Cause.Cause<unknown>): void
   readonly backend: Backend["Service"]
   readonly limits: Limits
+  readonly clock: Clock.Clock
   readonly outages: Outages
   readonly stats: { attempts: number; waits: number }
   /** The highest epoch that this process has seen, or -1. A store begins a new epoch if it may have lost commits. */
@@ -56,6 +58,7 @@ export interface ReadSource {
 export interface Reader extends ReadSource {
   /** Makes the empty snapshot of the attempt after `last`. After a wrong guess, that snapshot comes from the store. */
   openSnapshot(last: Attempt | undefined): Snapshot
+  /** Releases a version that the snapshot holds. May be called again. */
   closeSnapshot(snapshot: Snapshot): void
   /** Fetches the first reads of an attempt, and then calls `next`. */
   fetchFirst?<A>(attempt: Attempt, reads: Reads, next: () => Effect.Effect<A, StoreError>): Effect.Effect<A, StoreError>
@@ -82,7 +85,7 @@ export interface Contender {
   readonly isContended: boolean
   /**
    * Waits until the next attempt should begin. Only after a `Conflict` does it ask the caller's Schedule, count the loss,
-   * or get priority. Fails if the Schedule has ended.
+   * or get priority. Fails if the Schedule has ended. For a transaction that has not written, it may set `keepsSnapshot` instead.
    */
   afterLoss(attempt: Attempt, loss: Loss): Effect.Effect<void, unknown>
   /** Extends a priority to a key or a range, before a commit can change it while it is being fetched. */

@@ -12,7 +12,7 @@ import * as Effect from "effect/Effect"
 import type * as Exit from "effect/Exit"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Attempt } from "./Attempt.ts"
-import type { Ending, Loss, Restart } from "./Ending.ts"
+import { type Ending, type Loss, oldTime, type Restart } from "./Ending.ts"
 
 /** Work in an attempt, by `Attempt.perform`. Its failure counts as that of the body. `undefined` if there is none. */
 export type Work = Effect.Effect<void, StoreError> | undefined
@@ -60,6 +60,7 @@ export const workAfterBody = (attempt: Attempt): Work => {
 export const mayCommit = (attempt: Attempt, isWriting: boolean): boolean => {
   const { participants } = attempt.transaction
   if (isWriting) attempt.checkEpoch()
+  if (isWriting && attempt.hasOldTime === true) attempt.abort(oldTime)
   for (let i = 0; i < participants.length && attempt.ending === undefined; i++)
     participants[i]!.beforeCommit?.(attempt, isWriting)
   return attempt.ending === undefined

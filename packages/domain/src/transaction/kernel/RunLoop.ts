@@ -32,6 +32,9 @@
  * wrong guess. The next attempt takes its snapshot from the store, so each later loss is a real conflict. Restarts end at
  * `maxRestarts`, with an error that is not transient. A wait resets both counts.
  *
+ * A transaction is a *reader* until it writes. A reader that is long, or has lost twice, *holds* its snapshot: its version
+ * stays readable, whatever others commit. So a reader always ends, asks no Schedule, and never gets priority.
+ *
  * An error of the store ends the transaction, unless that is *patient*, because it has waited or its caller says so.
  * A patient transaction treats a transient error as one more reason to begin again, after a backoff (`outliveOutages`).
  *
@@ -110,6 +113,7 @@ export class RunLoop<A, E, R> {
         onFailure: (cause) => this.afterBody(attempt, Exit.failCause(cause))
       })
     transaction.restoreContext()
+    transaction.engine.reader.closeSnapshot(attempt.snapshot)
     if (attempt.isDecided === true) return this.finish(attempt, exit)
     if (transaction.patience === "wanted") return this.outliveOutages(attempt, exit)
     if (attempt.ending !== undefined) return this.afterAbort(attempt, attempt.ending)
@@ -201,7 +205,9 @@ export class RunLoop<A, E, R> {
 
   /** A transaction that waits for a change or for its store does not starve, and no other one must wait for it. */
   private startAfresh(): void {
-    this.transaction.contender?.reset()
+    const { transaction } = this
+    transaction.contender?.reset()
+    transaction.keepsSnapshot = transaction.options.readOnly === true
     this.restarts = 0
     this.hasGuessedWrong = false
   }

@@ -34,6 +34,10 @@ export class RunningTransaction {
   contender: Contender | undefined = undefined
   /** Whether the transaction has queued for a key, or must not. Otherwise it queues for the first key that it reads. */
   hasQueued = false
+  /** Whether an attempt has written, or the caller's options imply writes. Until then, the transaction is a *reader*. */
+  declare isWriter: boolean
+  /** Whether a reader's attempt holds its version from its first read on. No commit can then make that attempt lose. */
+  declare keepsSnapshot: boolean
   attempt: Attempt | undefined = undefined
   /** Number of the current attempt, from 1. */
   number = 0
@@ -64,6 +68,8 @@ export class RunningTransaction {
     this.options = options
     this.operation = operation
     this.startNumber = engine.nextStartNumber()
+    this.isWriter = options.external !== undefined || options.isExclusive === true
+    this.keepsSnapshot = options.readOnly === true
   }
 
   /** Name for messages: the given label, or that of the only operation. */
@@ -112,7 +118,7 @@ export class RunningTransaction {
   /** Ends the current attempt. Its view can't be used any more, and its snapshot is closed. */
   endAttempt(): void {
     const { attempt } = this
-    if (attempt === undefined || !attempt.active) return
+    if (attempt === undefined) return
     attempt.active = false
     this.engine.reader.closeSnapshot(attempt.snapshot)
   }

@@ -18,7 +18,7 @@ export interface ReadPoint {
 /**
  * - `empty`: the attempt has read nothing.
  * - `stored`: a version that was the store's newest at some time during the attempt.
- * - `held`: the same, and a store in memory keeps this version readable until the attempt ends.
+ * - `held`: the same, and the reader keeps this version readable until the body ends, whatever others commit.
  * - `cached`: a version from the memory of this process. It may have been outdated before the attempt began.
  * - `speculative`: a version plus the pending commits of this process, which may still fail.
  */
@@ -30,6 +30,8 @@ export class Snapshot implements ReadPoint {
   private ownVersion: Version = -1
   private ownPosition = -1
   private ownLineage: object | undefined = undefined
+  /** Only while `held`, and if known: a monotonic time at which the version was not outdated yet, in milliseconds. */
+  declare heldSinceMillis: number | undefined
 
   get state(): SnapshotState {
     return this.ownState
@@ -66,15 +68,20 @@ export class Snapshot implements ReadPoint {
   }
 
   /** Changes the state from `stored` to `held`. */
-  hold(version: Version): void {
+  hold(version: Version, sinceMillis: number | undefined): void {
     this.ownState = "held"
     this.ownVersion = version
+    this.heldSinceMillis = sinceMillis
   }
 
   /** Changes the state from `held` to `stored`. */
   release(): void {
     this.ownState = "stored"
+    this.heldSinceMillis = undefined
   }
+
+  /** Called between the operations of an attempt that keeps no read set. Lets the reader forget what they have read. */
+  trim(): void {}
 
   /**
    * Moves the snapshot to a version that this process knows from memory. An empty snapshot becomes `cached`. Any other

@@ -8,12 +8,13 @@ import type { Key } from "../../core/keys/Key.ts"
 import type { Attempt } from "./Attempt.ts"
 import type { Participant } from "./Participant.ts"
 
-/** `Tx.Options` describes the first four. Only Weft itself sets the others. */
+/** `Tx.Options` describes the first five. Only Weft itself sets the others. */
 export interface TransactOptions {
   readonly retry?: Policy | undefined
   readonly timeout?: Duration.Input | undefined
   readonly label?: string | undefined
   readonly escalate?: boolean | undefined
+  readonly readOnly?: boolean | undefined
   /** The label is Weft's own, not the user's. */
   readonly isOwn?: boolean | undefined
   /** The transaction has priority over all keys, from its first attempt on. */

@@ -30,6 +30,18 @@ export class NothingToWaitFor extends Error {
   }
 }
 
+/** A transaction with `readOnly` asked to wait for a change of what it read, but it keeps no read set. */
+export class WaitInReadOnly extends Error {
+  readonly _tag = "WaitInReadOnly"
+  constructor(label: string | undefined) {
+    super(
+      `The transaction ${shown(label)} waits for a change of something it read, but with readOnly it does not remember its reads. ` +
+        "Remove that option: without it, a transaction that only reads delays no writer either."
+    )
+    this.name = "WaitInReadOnly"
+  }
+}
+
 /** A body has failed with the signal that ended another attempt. Nothing was written. */
 export class ForeignSignal extends Error {
   readonly _tag = "ForeignSignal"

@@ -52,6 +52,12 @@ export const tooManyRestarts = (label: string | undefined, reason: string, max: 
     { code: "Contended" }
   )
 
+export const writeInReadOnly = (label: string | undefined): StoreError =>
+  invalidInput(
+    `The transaction ${label === undefined ? "" : `"${label}" `}has tried to write under readOnly. Nothing was written. ` +
+      "Remove that option, or move the write into Tx.onCommit or after the transaction."
+  )
+
 export const tooManyAppends = (index: number): StoreError =>
   limitExceeded(
     `A transaction can append at most ${maxAppendIndex + 1} items. Nothing was written. Use several transactions.`,

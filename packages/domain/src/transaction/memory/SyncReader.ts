@@ -1,94 +1,107 @@
 /** Reads from a store in memory for a transaction, so that everything it reads belongs to one state of the store. */
 import type { SyncLane } from "../../backend/Backend.ts"
+import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { Entry, Range } from "../../core/commits/Commit.ts"
-import type { JournalEntry } from "../../core/commits/Journal.ts"
+import type { Journal, JournalEntry } from "../../core/commits/Journal.ts"
 import { isSame } from "../../core/commits/sameReads.ts"
+import type { Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { typeId } from "../../core/typeId.ts"
 import { type ContendedEngine, takeFirstKey } from "../contention/Contender.ts"
+import { holdsFromStart, isLongReader, isReaderWithPolicy, maxShortReads } from "../contention/readers.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
 import { conflictOn, type Loss } from "../kernel/Ending.ts"
 import type { Reader } from "../kernel/EngineParts.ts"
 import { Snapshot } from "../kernel/Snapshot.ts"
+import { endAfterLoss, type EngineWithPast } from "../past/afterLoss.ts"
+import type { HeldVersion } from "../past/HeldVersion.ts"
 
-/**
- * Each move of a snapshot compares all reads, so a long transaction beside a writer would cost O(n^2). After a move
- * with more reads than this, the store keeps the snapshot's version readable instead.
- */
-const maxMovedReads = 16
+const readCount = ({ entries, ranges = [] }: Journal): number =>
+  entries.filter(({ read }) => read).length + ranges.reduce((sum, range) => sum + range.entries.length + 1, 0)
+
+class SyncSnapshot extends Snapshot {
+  declare held: HeldVersion | undefined
+}
+
+interface SyncAttempt extends Attempt {
+  readonly snapshot: SyncSnapshot
+}
 
 /**
  * Reads a store in memory. If the store has changed since the attempt's last read, compares the whole read set with the
- * store, and then moves the snapshot or abandons the attempt.
+ * store, and then moves the snapshot, holds it, or abandons the attempt.
  */
 export class SyncReader implements Reader {
   static readonly is = typeId(this, "SyncReader")
-  private readonly engine: ContendedEngine
+  private readonly engine: ContendedEngine & EngineWithPast
   private readonly sync: SyncLane
 
-  constructor(engine: ContendedEngine, sync: SyncLane) {
+  constructor(engine: SyncReader["engine"], sync: SyncLane) {
     this.engine = engine
     this.sync = sync
   }
 
-  cell(attempt: Attempt, entry: JournalEntry): void {
+  cell(attempt: SyncAttempt, entry: JournalEntry): void {
     const { key } = entry
-    const at = this.snapshot(attempt, key)
-    entry.base = attempt.snapshot.state === "held" ? this.sync.cellAt(key, at) : this.sync.cell(key)
+    const held = this.beginRead(attempt, key)
+    entry.base = held === undefined ? this.sync.cell(key) : held.cell(key, this.sync.cell(key))
     entry.known = true
   }
 
-  range(attempt: Attempt, range: Range): ReadonlyArray<Entry> {
-    const at = this.snapshot(attempt, range.reverse === true ? range.end : range.start)
-    return attempt.snapshot.state === "held" ? this.sync.rangeAt(range, at) : this.sync.range(range)
+  range(attempt: SyncAttempt, range: Range): ReadonlyArray<Entry> {
+    const held = this.beginRead(attempt, range.reverse === true ? range.end : range.start)
+    return held === undefined ? this.sync.range(range) : held.rangeIn(this.sync, range)
   }
 
   openSnapshot(): Snapshot {
-    return new Snapshot()
+    return new SyncSnapshot()
   }
 
-  closeSnapshot(snapshot: Snapshot): void {
+  closeSnapshot(snapshot: SyncSnapshot): void {
     if (snapshot.state !== "held") return
     snapshot.release()
-    this.sync.closeSnapshot(snapshot.version)
+    snapshot.held!.close()
   }
 
-  /** Returns the version of the attempt's snapshot. Creates it or moves it forward if necessary. */
-  private snapshot(attempt: Attempt, first: Key): number {
+  /** Takes the attempt's snapshot, or moves it forward if necessary. Returns its version if that is not the present one. */
+  private beginRead(attempt: SyncAttempt, first: Key): HeldVersion | undefined {
     const { snapshot } = attempt
     if (snapshot.state === "empty") this.takeSnapshot(attempt, first)
-    else if (snapshot.state === "held") {
-      if (!this.sync.holds(snapshot.version)) this.replaceLostSnapshot(attempt)
-    } else if (this.sync.version !== snapshot.version) this.moveForward(attempt)
-    return snapshot.version
+    else if (snapshot.state !== "held" && this.sync.version !== snapshot.version) this.moveForward(attempt)
+    if (this.sync.version === snapshot.version) return undefined
+    const held = snapshot.held!
+    this.engine.past.catchUp(held)
+    if (held.loss === undefined) return held
+    if (!attempt.transaction.isWriter) throw endAfterLoss(attempt, held.loss)
+    // A writer can commit only if its reads still hold, so it needs no old version.
+    this.closeSnapshot(snapshot)
+    return this.beginRead(attempt, first)
   }
 
-  private takeSnapshot(attempt: Attempt, first: Key): void {
-    const queued = takeFirstKey(this.engine, attempt.transaction, first)
+  private takeSnapshot(attempt: SyncAttempt, first: Key): void {
+    const { transaction } = attempt
+    if (holdsFromStart(transaction)) return this.hold(attempt, this.sync.version, monotonicMillis(this.engine.clock))
+    const queued = takeFirstKey(this.engine, transaction, first)
     if (queued !== undefined) attempt.suspend(queued)
     attempt.snapshot.moveToStored(this.sync.version, -1)
   }
 
-  /**
-   * Called if the store has dropped the old version that it kept for this attempt. Moves the snapshot to the current
-   * version, or abandons the attempt if a read has changed.
-   */
-  private replaceLostSnapshot(attempt: Attempt): void {
-    attempt.snapshot.release()
-    this.moveForward(attempt)
+  private hold({ snapshot, transaction }: SyncAttempt, version: Version, sinceMillis?: number): void {
+    snapshot.held = this.engine.past.open(version)
+    snapshot.hold(version, sinceMillis)
+    if (!transaction.isWriter) transaction.contender?.releaseKeys()
   }
 
-  private moveForward(attempt: Attempt): void {
+  private moveForward(attempt: SyncAttempt): void {
     const conflict = this.conflictOf(attempt)
-    if (conflict !== undefined) attempt.abandon(conflict)
-    const { journal } = attempt
-    let reads = 0
-    for (const entry of journal.entries) {
-      if (entry.read) reads++
-      else entry.known = false
+    if (conflict !== undefined) {
+      const goesOn = !attempt.hasBodyEnded && (isLongReader(attempt) || isReaderWithPolicy(this.engine, attempt))
+      return goesOn ? this.hold(attempt, attempt.version) : attempt.abandon(conflict)
     }
-    for (const read of journal.ranges ?? []) reads += read.entries.length + 1
-    if (reads > maxMovedReads) attempt.snapshot.hold(this.sync.openSnapshot())
+    const { journal } = attempt
+    for (const entry of journal.entries) if (!entry.read) entry.known = false
+    // Each move compares all reads, so a long transaction beside a writer would cost O(n^2).
+    if (!attempt.hasBodyEnded && readCount(journal) > maxShortReads) this.hold(attempt, this.sync.version)
     else attempt.snapshot.moveToStored(this.sync.version, -1)
   }
 

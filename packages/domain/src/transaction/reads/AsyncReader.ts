@@ -23,13 +23,16 @@ import { dependencyOf, overwrittenBy, type PendingCommit } from "../commits/Pend
 import type { SpeculativeReads } from "../commits/SpeculativeReads.ts"
 import { openObstacleOf } from "../commits/UnacknowledgedWrites.ts"
 import { type ContendedEngine, takeFirstKey } from "../contention/Contender.ts"
+import { holdsFromStart } from "../contention/readers.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
 import type { Abort, Loss } from "../kernel/Ending.ts"
 import type { Reader } from "../kernel/EngineParts.ts"
+import type { EngineWithPast } from "../past/afterLoss.ts"
 import { type AsyncAttempt, AsyncSnapshot, isAsync } from "./AsyncSnapshot.ts"
 import { expectedAfter, maxExpectedRanges } from "./expectedReads.ts"
 import { type Origin } from "./Fetched.ts"
 import { Fetcher, firstAfter, knownPartOf } from "./Fetcher.ts"
+import { Holds } from "./Holds.ts"
 
 /**
  * How many pending commits an attempt may wait for because their writes can't be read yet. One more wait counts as a
@@ -45,13 +48,15 @@ export class AsyncReader implements Reader {
   /** Keys that `getUsuallyAbsent` has found absent. */
   readonly absentKeys = new Set<Key>()
   readonly fetcher: Fetcher
-  private readonly engine: ContendedEngine
+  private readonly engine: ContendedEngine & EngineWithPast
+  private readonly holds: Holds
   private readonly readCache: ReadCache | undefined
   private readonly groupCommit: GroupCommit
   readonly speculativeReads: SpeculativeReads
 
-  constructor(engine: ContendedEngine, groupCommit: GroupCommit) {
-    this.fetcher = new Fetcher(engine, groupCommit)
+  constructor(engine: AsyncReader["engine"], groupCommit: GroupCommit) {
+    this.holds = new Holds(engine, groupCommit)
+    this.fetcher = new Fetcher(engine, groupCommit, this.holds)
     this.engine = engine
     this.readCache = engine.backend.readCache
     this.groupCommit = groupCommit
@@ -61,6 +66,7 @@ export class AsyncReader implements Reader {
   /** The first request of a retry also fetches all that the `last` attempt has read. */
   openSnapshot(last: AsyncAttempt | undefined): AsyncSnapshot {
     const snapshot = new AsyncSnapshot()
+    snapshot.queuedBefore = this.speculativeReads.position
     if (last === undefined) return snapshot
     snapshot.fetched.expected = expectedAfter(last)
     snapshot.distrustsCache = last.ending !== undefined && this.distrustsCacheAfter(last.ending)
@@ -74,7 +80,12 @@ export class AsyncReader implements Reader {
     return ending.local ? ending._tag === "WrongGuess" : this.engine.backend.capabilities.reach !== "host"
   }
 
-  closeSnapshot(): void {}
+  closeSnapshot(snapshot: AsyncSnapshot): void {
+    if (snapshot.past === undefined) return
+    snapshot.past.close()
+    snapshot.past = undefined
+    if (snapshot.state === "held") snapshot.release()
+  }
 
   hasGuessed({ journal, snapshot }: AsyncAttempt, { cause, keys, local }: Loss): boolean {
     if (cause !== undefined) return false
@@ -128,6 +139,16 @@ export class AsyncReader implements Reader {
   // Keys -------------------------------------------------------------------------------------------------------------
 
   cell(attempt: AsyncAttempt, entry: JournalEntry): void {
+    const past = this.holds.readerOf(attempt)
+    if (past === undefined) this.presentCell(attempt, entry)
+    else {
+      entry.base = past.cell(entry.key)
+      entry.dependsOn = undefined
+    }
+    entry.known = true
+  }
+
+  private presentCell(attempt: AsyncAttempt, entry: JournalEntry): void {
     const { key } = entry
     this.beginRead(attempt, key)
     const { speculativeReads } = this
@@ -158,7 +179,6 @@ export class AsyncReader implements Reader {
       entry.base = stored
       entry.dependsOn = undefined
     }
-    entry.known = true
   }
 
   /**
@@ -216,9 +236,11 @@ export class AsyncReader implements Reader {
   // Ranges -----------------------------------------------------------------------------------------------------------
 
   range(attempt: AsyncAttempt, range: Range): ReadonlyArray<Entry> {
-    this.beginRead(attempt, range.reverse === true ? range.end : range.start)
+    const past = this.holds.readerOf(attempt)
+    if (past === undefined) this.beginRead(attempt, range.reverse === true ? range.end : range.start)
     const asked = (attempt.snapshot.rangesAsked ??= [])
     if (asked.length < maxExpectedRanges) asked.push(range)
+    if (past !== undefined) return past.range(range)
     const { speculativeReads } = this
     const isSpeculative = attempt.snapshot.state === "speculative"
     let isWritten = false
@@ -396,13 +418,15 @@ export class AsyncReader implements Reader {
    */
   private moveToNewest(attempt: AsyncAttempt): boolean {
     const reached = this.speculativeReads.moveToNewest(attempt)
-    if (typeof reached === "object") attempt.abandon(overwrittenBy(reached))
-    return reached === "moved"
+    if (typeof reached !== "object") return reached === "moved"
+    if (this.holds.whenOvertaken(attempt)) attempt.startOver()
+    return attempt.abandon(overwrittenBy(reached))
   }
 
   /** Moves the snapshot to the newest speculative state. Returns `false` if the attempt must ask the store instead. */
   private speculate(attempt: AsyncAttempt): boolean {
     const { groupCommit, speculativeReads } = this
+    if (this.holds.insteadOfCheck(attempt)) attempt.startOver()
     // A read has shown the attempt a version beyond the lineage. That may be the version of a commit of this process
     // whose reply is still on its way. The outcome of that commit will tell.
     const unanswered = groupCommit.mayHaveMade(attempt.version)
@@ -431,7 +455,7 @@ export class AsyncReader implements Reader {
    * writes in a range, or at which version.
    *
    * Beside a busy writer, the next such commit is pending by then, and the reader could wait for ever. So too many
-   * waits count as a conflict. Conflicts earn the reader priority, and priority stops the writers.
+   * waits count as a conflict. Conflicts earn a reader a snapshot, and a writer priority.
    */
   private awaitUnreadable(attempt: AsyncAttempt, pending: PendingCommit, { end, start }: Range): never {
     const awaited = (attempt.snapshot.awaitedCommits ??= new Set()).add(pending.position)
@@ -458,6 +482,7 @@ export class AsyncReader implements Reader {
     const { keys, ranges } = reads
     const first = keys[0] ?? ranges[0]?.start
     if (first === undefined || this.engine.backend.capabilities.reach === "host") return next()
+    if (holdsFromStart(attempt.transaction)) return next()
     const { unacknowledged } = this.speculativeReads
     if (keys.some((key) => (unacknowledged.get(key) ?? unacknowledged.deletesRangeWith(key)) !== undefined))
       return next()
@@ -474,7 +499,11 @@ export class AsyncReader implements Reader {
   prefetch(attempt: AsyncAttempt, keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>): void {
     const { journal, snapshot } = attempt
     const { unacknowledged } = this.speculativeReads
-    const unread = keys.filter((key) => journal.find(key)?.known !== true && unacknowledged.get(key)?.isKnown !== true)
+    const past = this.holds.readerOf(attempt)
+    const isKnown = (key: Key) =>
+      journal.find(key)?.known === true || (past === undefined && unacknowledged.get(key)?.isKnown === true)
+    const unread = keys.filter((key) => !isKnown(key))
+    if (past !== undefined) return past.prefetch(unread, ranges)
     const first = unread[0] ?? ranges[0]?.start
     if (first === undefined) return
     this.beginRead(attempt, first)

@@ -1,11 +1,20 @@
 /** The snapshot of an attempt on a store that answers asynchronously, with all that the reader keeps for that attempt. */
-import type { Range } from "../../core/commits/Commit.ts"
+import type { Cell, Entry, Range } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
 import { Snapshot } from "../kernel/Snapshot.ts"
 import type { Fetch } from "./Fetch.ts"
 import { Fetched } from "./Fetched.ts"
+
+/** Answers reads at a held version (`PastReader.ts`). Like any read, they may throw `suspend` or `restart`. */
+export interface HeldReads {
+  cell(key: Key): Cell | undefined
+  range(range: Range): ReadonlyArray<Entry>
+  prefetch(keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>): void
+  trim(): void
+  close(): void
+}
 
 export class AsyncSnapshot extends Snapshot {
   /** The one request to the store that the attempt's fibers are filling or waiting for. */
@@ -23,6 +32,10 @@ export class AsyncSnapshot extends Snapshot {
   hasAssumptions = false
   /** The monotonic time before the first read, in milliseconds. The snapshot is no older. */
   firstReadMillis: number | undefined = undefined
+  /** The position of the newest commit that this process had queued when the attempt began. */
+  queuedBefore = -1
+  /** Answers all reads of an attempt that holds its version, or will with its first read. */
+  past: HeldReads | undefined = undefined
   private ownFetched: Fetched | undefined = undefined
 
   /**
@@ -42,6 +55,10 @@ export class AsyncSnapshot extends Snapshot {
   override moveToStored(version: Version, position: number, changed?: ReadonlyArray<Key>): void {
     super.moveToStored(version, position)
     this.ownFetched?.invalidate(changed)
+  }
+
+  override trim(): void {
+    this.past?.trim()
   }
 }
 

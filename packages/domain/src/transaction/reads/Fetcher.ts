@@ -29,6 +29,7 @@ import { type ChangedReads, conflictOn } from "../kernel/Ending.ts"
 import type { AsyncAttempt } from "./AsyncSnapshot.ts"
 import { Fetch } from "./Fetch.ts"
 import { distinct } from "./Fetched.ts"
+import { type Holds, isLargeReader } from "./Holds.ts"
 
 /** A request takes the reads of further fibers until it has so many keys and ranges. */
 const maxGatheredReads = 10_000
@@ -37,6 +38,7 @@ export class Fetcher {
   private readonly engine: StoreClient
   private readonly groupCommit: GroupCommit
   private readonly speculativeReads: SpeculativeReads
+  private readonly holds: Holds
   /** Requests for speculative rows, by `loadName`. All attempts that miss the same rows wait for one request. */
   private readonly loading = new Map<string, Fetch>()
   /**
@@ -46,8 +48,9 @@ export class Fetcher {
    */
   private readonly maxOperations = new WeakMap<AsyncAttempt, number>()
 
-  constructor(engine: StoreClient, groupCommit: GroupCommit) {
+  constructor(engine: StoreClient, groupCommit: GroupCommit, holds: Holds) {
     this.engine = engine
+    this.holds = holds
     this.groupCommit = groupCommit
     this.speculativeReads = groupCommit.speculativeReads
   }
@@ -97,7 +100,7 @@ export class Fetcher {
     const { behind } = fetch
     if (behind?.isResolved === false)
       return Effect.flatMap(this.groupCommit.awaitOutcome(behind), () => this.send(attempt, fetch))
-    if (attempt.ending !== undefined || !attempt.active) return Effect.void
+    if (attempt.ending !== undefined || !attempt.active || attempt.snapshot.past !== undefined) return Effect.void
     const isOwnReadsOnly = fetch.operations === 1 && this.maxOperations.has(attempt)
     return Effect.catch(this.read(attempt, fetch), (error) => {
       const { cells, expected, ranges } = attempt.snapshot.fetched
@@ -167,6 +170,7 @@ export class Fetcher {
     // overwritten.
     const reached = snapshot.state === "empty" ? "moved" : this.speculativeReads.moveToNewest(attempt)
     if (typeof reached === "object") {
+      if (this.holds.whenOvertaken(attempt)) return Effect.void
       // A commit of this process has overwritten a read, so this attempt can't commit. On a distant store the attempt
       // still goes on at its old version. The retry then knows all reads, and fetches them in one round trip.
       if (isFar && snapshot.state !== "speculative" && fetch.behind === undefined)
@@ -178,8 +182,12 @@ export class Fetcher {
     if (snapshot.state === "speculative")
       return reached === "moved" ? this.loadRows(attempt, fetch, wanted) : this.returnToStore(attempt, wanted)
     return reached === "impossible" && (fetch.behind !== undefined || this.isOverwritten(attempt, wanted))
-      ? Effect.asVoid(this.check(attempt, wanted))
+      ? this.checkOrHold(attempt, wanted)
       : this.readAtSnapshot(attempt, wanted)
+  }
+
+  private checkOrHold(attempt: AsyncAttempt, wanted: Reads): Effect.Effect<void, StoreError> {
+    return this.holds.whenInDoubt(attempt) ? Effect.void : Effect.asVoid(this.check(attempt, wanted))
   }
 
   /**
@@ -224,7 +232,7 @@ export class Fetcher {
       if (!attempt.active || snapshot.version !== version) return Effect.void
       const changed =
         at === undefined || reply.version === at ? [] : this.changedSince(attempt, { keys, ranges }, reply)
-      if (changed === "unknown") return Effect.asVoid(this.check(attempt, wanted))
+      if (changed === "unknown") return this.checkOrHold(attempt, wanted)
       fetched.expected = noReads
       if (at === undefined) snapshot.moveToStored(reply.version, position)
       else if (reply.version !== at) this.followChanges(attempt, { keys, ranges }, reply, changed, position)
@@ -255,7 +263,7 @@ export class Fetcher {
    * - If the attempt has neither read nor fetched a changed key, the snapshot moves. The next reply then names fewer
    *   keys.
    * - Otherwise, if the reply contains no changed key, it is valid at the old version, too. The snapshot stays.
-   * - Otherwise the snapshot must move. If the read set has a changed key, the attempt is aborted instead.
+   * - Otherwise the snapshot must move. If the read set has a changed key, the attempt holds its version or is aborted.
    */
   private followChanges(
     attempt: AsyncAttempt,
@@ -269,7 +277,8 @@ export class Fetcher {
     const losesData = read !== undefined || sizeOf(snapshot.fetched.among(changed)) > 0
     if (losesData && !isAffected(request, reply, changed)) return
     if (read === undefined) snapshot.moveToStored(reply.version, position, changed)
-    else attempt.abort(conflictOn(read, this.groupCommit.isLocalSince(snapshot.version, reply.version)))
+    else if (!this.holds.whenOvertaken(attempt))
+      attempt.abort(conflictOn(read, this.groupCommit.isLocalSince(snapshot.version, reply.version)))
   }
 
   /**
@@ -377,7 +386,7 @@ export class Fetcher {
   checkCached(attempt: AsyncAttempt): Effect.Effect<void, StoreError> {
     const { backend } = this.engine
     // The version alone would not tell whether the reads have changed.
-    if (backend.readCache?.willHear?.([...attempt.journal.readChannels()]) === false)
+    if (backend.readCache?.willHear?.([...attempt.journal.readChannels()]) === false && !isLargeReader(attempt))
       return Effect.asVoid(this.check(attempt))
     return Effect.flatMap(this.request(attempt, noReads), ({ version }) => {
       const before = attempt.version
@@ -385,7 +394,7 @@ export class Fetcher {
         // In a busy store the version has nearly always moved. If this process knows the keys of the commits in
         // between, it compares them with the read set. Otherwise it needs a second round trip to read everything again.
         const commits = this.recentKeys(before, version, [...attempt.journal.readChannels()])
-        if (commits.length === 0) return Effect.asVoid(this.check(attempt))
+        if (commits.length === 0) return this.checkOrHold(attempt, noReads)
         this.groupCommit.noticeVersion(version)
         const read = readsAmong(attempt.journal, commits.flat())
         if (read !== undefined) {
@@ -424,6 +433,7 @@ export class Fetcher {
           if (snapshot.version !== before || readCount(journal) !== sizeOf(readSet)) return this.check(attempt, wanted)
           this.leaveOldEpoch(attempt, version)
           const changed = changedReads(entries, reads, reply)
+          if (changed !== undefined && this.holds.whenOvertaken(attempt)) return Effect.undefined
           if (changed !== undefined) attempt.abort(conflictOn(changed, this.groupCommit.isLocalSince(before, version)))
           if (attempt.ending !== undefined) {
             snapshot.fetched.expected = concat(snapshot.fetched.expected, wanted)

@@ -1,7 +1,7 @@
 /**
  * Lets an operation guess what the store has, which saves the round trip of a read. The guess joins the read set, so the
  * commit validates it. A wrong one costs an attempt, but is no conflict. Only a first attempt guesses, and none on a
- * store in memory.
+ * store in memory, or that holds its version.
  */
 import type { Cell, Range } from "../../core/commits/Commit.ts"
 import { JournalEntry, WriteKind } from "../../core/commits/JournalEntry.ts"
@@ -16,7 +16,11 @@ import { type AsyncAttempt, isAsync } from "./AsyncSnapshot.ts"
 const maxAbsentKeys = 65_536
 
 export const mayGuess = (attempt: Attempt): attempt is AsyncAttempt =>
-  isAsync(attempt) && attempt.parent === undefined && attempt.transaction.number === 1
+  isAsync(attempt) &&
+  attempt.parent === undefined &&
+  attempt.transaction.number === 1 &&
+  !attempt.transaction.keepsSnapshot &&
+  attempt.snapshot.past === undefined
 
 // The cast is right, because no other reader opens such a snapshot.
 const readerOf = ({ engine }: AsyncAttempt) => engine.reader as AsyncReader

@@ -1,14 +1,20 @@
 /** Runs a transaction inside another one. Each of its options holds, or is refused. */
-import type * as Effect from "effect/Effect"
+import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import { NestedLimits } from "../contention/NestedLimits.ts"
 import { engineIn } from "../engine/Engine.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
 import { branch } from "../kernel/branch.ts"
 import type { TransactOptions } from "../kernel/TransactOptions.ts"
+import { attemptOf } from "./currentAttempt.ts"
 import { onlyOutside } from "./onlyOutside.ts"
 
 type AnyEffect = Effect.Effect<any, any, any>
+
+const refuseWrites = /* @__PURE__ */ Effect.withFiber((fiber) => {
+  attemptOf(fiber)!.isReadOnly = true
+  return Effect.void
+})
 
 export const nestedTransaction = (
   self: AnyEffect,
@@ -20,7 +26,8 @@ export const nestedTransaction = (
   if (options.isExclusive === true && transaction.options.isExclusive !== true)
     return onlyOutside("Store.runLocked", "Put it outside, around the outermost transaction.")
   if (options.escalate !== undefined) engineIn(parent).contenderOf(transaction).noteEscalate(options.escalate)
-  if (options.retry === undefined && options.timeout === undefined) return branch(self, parent, fiber)
+  const body = options.readOnly === true ? Effect.andThen(refuseWrites, self) : self
+  if (options.retry === undefined && options.timeout === undefined) return branch(body, parent, fiber)
   const limits = transaction.find(NestedLimits.is) ?? transaction.join(new NestedLimits(transaction))
-  return limits.run(self, options, (limited) => branch(limited, parent, fiber))
+  return limits.run(body, options, (limited) => branch(limited, parent, fiber))
 }

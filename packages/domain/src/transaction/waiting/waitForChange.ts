@@ -8,7 +8,7 @@ import { sleepUntil } from "../../backend/time/timers.ts"
 import { racesOf } from "../../interop/races.ts"
 import type { StoreClient } from "../client/StoreClient.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
-import { NothingToWaitFor } from "../kernel/defects.ts"
+import { NothingToWaitFor, WaitInReadOnly } from "../kernel/defects.ts"
 import { SyncReader } from "../memory/SyncReader.ts"
 import { AsyncReader } from "../reads/AsyncReader.ts"
 import type { AttemptWaiter, ChangeFeed, ChangeFeeds } from "./ChangeFeed.ts"
@@ -31,8 +31,10 @@ const waitsForNothing = ({ journal, version, wakeMillis }: Attempt): boolean =>
   (version < 0 || (journal.ranges === undefined && !journal.entries.some((entry) => entry.read)))
 
 /** Returns the defect of an attempt that has asked to wait, if that wait could hang. */
-export const refusalOfWait = (attempt: Attempt): Error | undefined =>
-  waitsForNothing(attempt) ? new NothingToWaitFor(attempt.label) : racesOf(attempt)?.refusalOfWait
+export const refusalOfWait = (attempt: Attempt): Error | undefined => {
+  if (attempt.transaction.options.readOnly === true) return new WaitInReadOnly(attempt.label)
+  return waitsForNothing(attempt) ? new NothingToWaitFor(attempt.label) : racesOf(attempt)?.refusalOfWait
+}
 
 /** Waits until something read has changed. All commits that the attempt has read from must have an outcome. */
 export const waitForChange = (engine: Engine, attempt: Attempt): Effect.Effect<void, StoreError> => {

@@ -17,7 +17,7 @@ export const makePlace = (options?: MemoryBackend.Options): Service => {
   let confirmations = 0
   return {
     ...store,
-    capabilities: { ...capabilities, durability: "disk", reach: "host", history: false, isEphemeral: false },
+    capabilities: { ...capabilities, durability: "disk", reach: "host", isEphemeral: false },
     // As that of a file, the cache shows a new epoch before any reply does, and its answers need no check.
     readCache: {
       version: () => sync!.version,

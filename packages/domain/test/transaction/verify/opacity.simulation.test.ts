@@ -35,14 +35,12 @@ const courses: ReadonlyArray<Course> = [
     name: "by batches on a store without history",
     rates: delays,
     moving: false,
-    history: false,
     attempts: "ignored"
   },
   {
     name: "by batches on a store without history, while others move it",
     rates: delays,
     moving: true,
-    history: false,
     attempts: "ignored"
   },
   {

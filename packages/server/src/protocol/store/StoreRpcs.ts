@@ -183,7 +183,6 @@ const StoreCapabilities = wire<
     name: Schema.String,
     durability: Schema.Literals(["memory", "disk", "quorum"]),
     reach: Schema.Literals(["process", "host", "network"]),
-    history: Schema.Boolean,
     rules: Schema.Number,
     limits: Schema.Record(Schema.String, Schema.Number),
     reads: Schema.optional(Schema.Literals(["latest", "local"])),

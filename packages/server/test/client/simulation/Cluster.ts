@@ -7,6 +7,7 @@ import * as Redacted from "effect/Redacted"
 import * as Stream from "effect/Stream"
 import { Backend } from "@weft/domain/Backend"
 import { Machine } from "@weft/domain/core/machine/Machine"
+import { MachineSnapshot } from "@weft/domain/core/machine/MachineSnapshot"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as FarStore from "@weft/domain/testing/FarStore"
 import { type Fault, Faults } from "@weft/domain/testing/FaultyBackend"
@@ -60,7 +61,7 @@ export class Cluster {
   readonly #users: Set<string>
   readonly #updates = new Map<string, Queue.Queue<StoreServer.Credentials>>()
   /** The version of each replica that lags, by the name of its server. */
-  readonly #lagging = new Map<string, number>()
+  readonly #lagging = new Map<string, { readonly snapshot: MachineSnapshot; readonly stop: () => void }>()
 
   constructor(world: World, network: Network, options: Options) {
     const { faultRate = 0, recentCommits, users } = (this.#options = options)
@@ -118,21 +119,32 @@ export class Cluster {
 
   /** Lets the replica of a server catch up only when that server commits. Returns the function that ends this. */
   lag(name: string): () => void {
-    this.#lagging.set(name, this.machine.openSnapshot())
+    this.#holdPresent(name)
     const heal = this.#network.partition((from, to) => from === "leader" && to === name)
     return () => {
+      this.#lagging.get(name)?.stop()
       this.#lagging.delete(name)
       heal()
     }
   }
 
+  #holdPresent(name: string): void {
+    const snapshot = new MachineSnapshot(this.machine)
+    this.#lagging.get(name)?.stop()
+    this.#lagging.set(name, { snapshot, stop: snapshot.follow() })
+  }
+
   #replicaOf(name: string, replicate: Effect.Effect<void>): Backend["Service"] {
-    const { machine, store } = this
-    const catchUp = Effect.sync(() => this.#lagging.has(name) && this.#lagging.set(name, machine.openSnapshot()))
+    const { store } = this
+    const catchUp = Effect.sync(() => this.#lagging.has(name) && this.#holdPresent(name))
     return {
       ...store,
       capabilities: { ...store.capabilities, reads: "local" },
-      read: (request) => store.read({ ...request, at: request.at ?? this.#lagging.get(name) }),
+      read: (request) => {
+        const { snapshot } = this.#lagging.get(name) ?? {}
+        const isHeld = snapshot !== undefined && (request.at ?? snapshot.version) === snapshot.version
+        return isHeld ? Effect.sync(() => snapshot.read(request)) : store.read(request)
+      },
       commit: (requests) => Effect.tap(store.commit(requests), catchUp),
       outcome: (id) => Effect.tap(store.outcome(id), catchUp),
       changes: (request) => Stream.mapArrayEffect(store.changes(request), (changes) => Effect.as(replicate, changes))

@@ -26,7 +26,7 @@ export const withoutHistory = (memory: Service, seed: number): Service => {
     return [...keys]
   }
   return {
-    capabilities: { ...memory.capabilities, name: "without history", history: false },
+    capabilities: { ...memory.capabilities, name: "without history" },
     commit: (requests) => memory.commit(requests),
     changes: (request) => memory.changes(request),
     outcome: (id) => memory.outcome(id),

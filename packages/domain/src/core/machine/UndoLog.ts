@@ -1,0 +1,194 @@
+/**
+ * Reads a store as it was at an earlier version, from its present cells and the changes since.
+ *
+ * A present cell that is no newer than the version is right as it is. Each other cell of that version has been replaced
+ * or deleted since, so it is the `before` of a change. This log keeps those, as long as an open snapshot can see them.
+ * Keys that come and go after the newest snapshot take no memory, and a key that changes often is kept once.
+ *
+ * Before a read, the log must have all commits between the snapshot's version and that of the present cells. It may have
+ * later ones, and it may get a commit twice.
+ */
+import type { Cell, CommitRecord, Entry, Range } from "../commits/Commit.ts"
+import { readPartOf } from "../commits/Reads.ts"
+import type { Version } from "../commits/Version.ts"
+import type { Key } from "../keys/Key.ts"
+import { OrderedKeys } from "../keys/OrderedKeys.ts"
+
+export interface OpenSnapshot {
+  readonly version: Version
+  /** Whether the snapshot may still read a key. Default: yes. */
+  readonly mayRead?: ((key: Key) => boolean) | undefined
+}
+
+/** A cell, and the version of the commit that has replaced it. */
+interface Replaced {
+  readonly cell: Cell
+  readonly until: Version
+}
+
+/** The replaced cells of one key, the oldest first. */
+interface Chain {
+  readonly key: Key
+  replaced: Array<Replaced>
+}
+
+/** A part of a range, as it was. If entries are missing, read `rest` in the present, and undo that. */
+export interface UndoneRange {
+  readonly entries: ReadonlyArray<Entry>
+  readonly rest: Range | undefined
+}
+
+/** Estimated memory of a replaced cell besides its key and value, in bytes. */
+const cellBytes = 400
+
+/** A smaller log is not searched for cells that only closed snapshots could see. */
+const minSweptBytes = 1024 * 1024
+
+/** If newer keys have used up the limit of a range, the next read asks for up to so many more than are missing. */
+const maxExtraEntries = 1024
+
+const bytesOf = (key: Key, { value }: Cell): number => cellBytes + key.length + value.size
+
+/** Whether a present cell is also that of an earlier version. */
+export const isOfVersion = (cell: Cell | undefined, version: Version): cell is Cell =>
+  cell !== undefined && cell.version <= version
+
+/** Returns the index of the first cell that was replaced after a version. */
+const firstAfter = (replaced: ReadonlyArray<Replaced>, version: Version): number =>
+  replaced.findLastIndex(({ until }) => until <= version) + 1
+
+const cellAt = ({ replaced }: Chain, version: Version): Cell | undefined => {
+  const cell = replaced[firstAfter(replaced, version)]?.cell
+  return isOfVersion(cell, version) ? cell : undefined
+}
+
+export class UndoLog<S extends OpenSnapshot> {
+  readonly snapshots = new Set<S>()
+  /** Estimated memory of the kept cells. */
+  bytes = 0
+  private chains = new OrderedKeys<Chain>()
+  /** No open snapshot is newer. */
+  private newestVersion: Version = -1
+  private sweepAtBytes = 0
+  private readonly maxBytes: number
+  private readonly own: (cell: Cell) => Cell
+
+  /** `own` returns what to keep of a cell, for cells that are a small part of a large buffer. */
+  constructor(maxBytes: number, own: (cell: Cell) => Cell = (cell) => cell) {
+    this.maxBytes = maxBytes
+    this.own = own
+    this.planSweep()
+  }
+
+  open(snapshot: S): void {
+    this.snapshots.add(snapshot)
+    this.newestVersion = Math.max(this.newestVersion, snapshot.version)
+  }
+
+  close(snapshot: S): void {
+    if (!this.snapshots.delete(snapshot) || this.snapshots.size > 0) return
+    this.newestVersion = -1
+    if (this.bytes > 0) this.sweep()
+  }
+
+  add({ changes, version: until }: Pick<CommitRecord, "changes" | "version">): void {
+    for (const { before, key } of changes) {
+      if (before === undefined || !this.isVisible(key, before, until)) continue
+      let chain = this.chains.get(key)
+      if (chain === undefined) this.chains.insert(key, (chain = { key, replaced: [] }))
+      const index = firstAfter(chain.replaced, until)
+      if (chain.replaced[index - 1]?.until === until) continue
+      chain.replaced.splice(index, 0, { cell: this.own(before), until })
+      this.bytes += bytesOf(key, before)
+    }
+  }
+
+  private isVisible(key: Key, cell: Cell, until: Version): boolean {
+    if (cell.version > this.newestVersion) return false
+    for (const snapshot of this.snapshots)
+      if (cell.version <= snapshot.version && snapshot.version < until && snapshot.mayRead?.(key) !== false) return true
+    return false
+  }
+
+  /**
+   * Keeps the log near `maxBytes`. While the open snapshots need more, calls `evict` with the oldest one, which `evict` must
+   * close. Call this after `add`. Amortized cost: O(1) for each added cell.
+   */
+  trim(evict: (oldest: S) => void): void {
+    if (this.bytes <= this.sweepAtBytes) return
+    this.sweep()
+    while (this.bytes > this.maxBytes) {
+      evict([...this.snapshots].reduce((a, b) => (b.version < a.version ? b : a)))
+      this.sweep()
+    }
+  }
+
+  /** Drops the cells that no open snapshot can see. */
+  private sweep(): void {
+    const all = this.chains
+    this.chains = new OrderedKeys()
+    this.bytes = 0
+    if (this.snapshots.size > 0)
+      all.forEach("", "\u0100", (chain) => {
+        const { key } = chain
+        chain.replaced = chain.replaced.filter(({ cell, until }) => this.isVisible(key, cell, until))
+        if (chain.replaced.length > 0) this.chains.insert(key, chain)
+        for (const { cell } of chain.replaced) this.bytes += bytesOf(key, cell)
+        return true
+      })
+    this.planSweep()
+  }
+
+  /** Near the limit, each commit would cause a sweep. So the log may exceed `maxBytes` by an eighth. */
+  private planSweep(): void {
+    const { bytes, maxBytes } = this
+    this.sweepAtBytes = Math.min(Math.max(2 * bytes, minSweptBytes), Math.max(maxBytes, bytes + maxBytes / 8))
+  }
+
+  /** Returns the cell that a key had at a version. `present` is its cell at a later one. */
+  cell(key: Key, present: Cell | undefined, version: Version): Cell | undefined {
+    if (isOfVersion(present, version)) return present
+    const chain = this.chains.get(key)
+    return chain && cellAt(chain, version)
+  }
+
+  /** Returns up to `wanted` entries that a range had at a version. `present` is the result of reading it at a later one. */
+  range(range: Range, present: ReadonlyArray<Entry>, version: Version, wanted = range.limit ?? Infinity): UndoneRange {
+    if (wanted <= 0) return { entries: [], rest: undefined }
+    const isReverse = range.reverse === true
+    const part = readPartOf(range, present)
+    const entries: Array<Entry> = []
+    let next = 0
+    const addPresentBefore = (key: Key | undefined): void => {
+      for (; next < present.length; next++) {
+        const entry = present[next]!
+        if (key !== undefined && (isReverse ? entry.key <= key : entry.key >= key)) return
+        if (entry.cell.version <= version) entries.push(entry)
+      }
+    }
+    this.chains[isReverse ? "forEachReverse" : "forEach"](part.start, part.end, (chain) => {
+      const cell = cellAt(chain, version)
+      if (cell === undefined) return true
+      addPresentBefore(chain.key)
+      // If the log is ahead of the present cells, both have this one.
+      if (present[next]?.key === chain.key) next++
+      return entries.push({ key: chain.key, cell }) < wanted
+    })
+    addPresentBefore(undefined)
+    if (entries.length >= wanted) return { entries: entries.slice(0, wanted), rest: undefined }
+    const [start, end] = isReverse ? [range.start, part.start] : [part.end, range.end]
+    const limit = wanted - entries.length + Math.min(2 * (present.length - entries.length), maxExtraEntries)
+    return { entries, rest: start < end ? { start, end, limit, reverse: isReverse } : undefined }
+  }
+
+  /** Like `range`, for a store that answers at once. */
+  rangeIn(store: { range(range: Range): ReadonlyArray<Entry> }, range: Range, version: Version): ReadonlyArray<Entry> {
+    let { entries, rest } = this.range(range, store.range(range), version)
+    while (rest !== undefined) {
+      const more = this.range(rest, store.range(rest), version, range.limit! - entries.length)
+      entries = entries.concat(more.entries)
+      rest = more.rest
+    }
+    return entries
+  }
+}

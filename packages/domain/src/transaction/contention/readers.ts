@@ -1,0 +1,46 @@
+/**
+ * Decides what follows when a commit overtakes an attempt of a *reader*: a transaction that has not written so far. A reader
+ * can always end on a snapshot, so it never needs priority, and its losses are nothing for the caller's Schedule.
+ *
+ * But each writer begins as a reader, and a snapshot can cost a stream of changes. So a short attempt first runs again as a
+ * writer's would. A reader thus needs at most three attempts, and a long one two.
+ */
+import type { Journal } from "../../core/commits/Journal.ts"
+import type { StoreClient } from "../client/StoreClient.ts"
+import type { Attempt } from "../kernel/Attempt.ts"
+import type { Loss } from "../kernel/Ending.ts"
+import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
+import { hasPolicy } from "./policies.ts"
+
+/** An attempt with more keys, ranges and entries than this is *long*. */
+export const maxShortReads = 16
+
+/** Whether a journal has more than `max` keys, ranges and entries of ranges. Cost: O(max). */
+export const readsMoreThan = ({ entries, ranges }: Journal, max: number): boolean => {
+  let count = entries.length
+  for (let i = 0; count <= max && i < (ranges?.length ?? 0); i++) count += ranges![i]!.entries.length + 1
+  return count > max
+}
+
+/** Whether an attempt is a reader's, and has read so much that it should rather go on at its version than run again. */
+export const isLongReader = ({ journal, transaction }: Attempt): boolean =>
+  !transaction.isWriter && readsMoreThan(journal, maxShortReads)
+
+/**
+ * Whether an attempt is a reader's that has a Schedule. Only the rest of its body can tell whether that Schedule must be
+ * asked, so it goes on at its version if it can.
+ */
+export const isReaderWithPolicy = (engine: StoreClient, { transaction }: Attempt): boolean =>
+  !transaction.isWriter && hasPolicy(engine, transaction)
+
+/** Whether the current attempt holds its version from its first read on. */
+export const holdsFromStart = ({ isWriter, keepsSnapshot }: RunningTransaction): boolean => keepsSnapshot && !isWriter
+
+/** Whether the attempt after a loss holds its version from its first read on. */
+export const needsSnapshot = (engine: StoreClient, attempt: Attempt, { _tag }: Loss): boolean => {
+  const { isWriter, keepsSnapshot, lastEnding } = attempt.transaction
+  if (isWriter) return false
+  const hasLostBefore = lastEnding?._tag === "Conflict" || lastEnding?._tag === "WrongGuess"
+  if (keepsSnapshot || hasLostBefore || isLongReader(attempt)) return true
+  return _tag === "Conflict" && isReaderWithPolicy(engine, attempt)
+}

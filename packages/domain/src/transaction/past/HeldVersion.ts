@@ -1,0 +1,145 @@
+/** One version of a store that stays readable until it is closed, whatever others commit. `Past.ts` opens it. */
+import * as Effect from "effect/Effect"
+import * as Schedule from "effect/Schedule"
+import type { Backend } from "../../backend/Backend.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Cell, Entry, Range, ReadReply } from "../../core/commits/Commit.ts"
+import { noReads, type Reads } from "../../core/commits/Reads.ts"
+import { epochOf, type Version } from "../../core/commits/Version.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import { isOfVersion, type OpenSnapshot, type UndoLog } from "../../core/machine/UndoLog.ts"
+import { lostInEpoch, type SnapshotLoss } from "./snapshotErrors.ts"
+
+/** The stream of changes waits out an outage, but a read must not. So a read that waits for it asks the store so often. */
+const probeMillis = 1000
+
+/** The backoff before a read is sent again to a member of the store that lags. */
+const lagBackoff = /* @__PURE__ */ Schedule.spaced("5 millis")
+
+/** The store, as a snapshot reads it. */
+export type Source = Pick<Backend["Service"], "read">
+
+/** What a snapshot will read. */
+export interface Interest {
+  /** Default: all keys. */
+  readonly ranges?: ReadonlyArray<Range> | undefined
+  readonly mayRead?: OpenSnapshot["mayRead"]
+}
+
+/** `Past`, as its snapshots use it. */
+export interface Owner {
+  readonly log: UndoLog<HeldVersion>
+  /** Whether reads may miss the latest commits. */
+  readonly mayLag: boolean
+  /** Waits until `knownUpTo` of the snapshot has reached a version, or the snapshot is lost. */
+  awaitChanges(snapshot: HeldVersion, version: Version): Effect.Effect<void>
+  close(snapshot: HeldVersion, loss?: SnapshotLoss): void
+}
+
+export class HeldVersion implements OpenSnapshot {
+  readonly version: Version
+  readonly ranges: Interest["ranges"]
+  readonly mayRead: Interest["mayRead"]
+  /** The log has all that this snapshot needs of the commits up to this version. */
+  knownUpTo: Version
+  /** Set when the log no longer keeps anything for this snapshot, although its reader has not closed it. */
+  loss: SnapshotLoss | undefined = undefined
+  private readonly owner: Owner
+
+  constructor(owner: Owner, version: Version, { mayRead, ranges }: Interest) {
+    this.owner = owner
+    this.knownUpTo = this.version = version
+    this.ranges = ranges
+    this.mayRead = mayRead
+  }
+
+  close(): void {
+    this.owner.close(this)
+  }
+
+  /** Whether `cell` and `rangeIn` can undo what was read at a version. */
+  canUndo(version: Version): boolean {
+    return version === this.version || (this.version < version && version <= this.knownUpTo && this.loss === undefined)
+  }
+
+  cell(key: Key, present: Cell | undefined): Cell | undefined {
+    return this.owner.log.cell(key, present, this.version)
+  }
+
+  rangeIn(store: { range(range: Range): ReadonlyArray<Entry> }, range: Range): ReadonlyArray<Entry> {
+    return this.owner.log.rangeIn(store, range, this.version)
+  }
+
+  /** Reads keys and ranges at this version. Fails with the error of `loss` if it needs the log, and the snapshot is lost. */
+  read(source: Source, reads: Reads): Effect.Effect<ReadReply, StoreError> {
+    return Effect.flatMap(source.read(reads), (reply) => this.undo(source, reads, reply))
+  }
+
+  /** Turns a reply of any version into one of this version. */
+  undo(source: Source, reads: Reads, given: ReadReply): Effect.Effect<ReadReply, StoreError> {
+    const { version } = this
+    const { keys, ranges } = reads
+    return Effect.flatMap(this.unlessOlder(source, reads, given), (reply) => {
+      if (reply.version === version || (ranges.length === 0 && reply.cells.every((cell) => isOfVersion(cell, version))))
+        return Effect.succeed({ ...reply, version })
+      return this.whenKnown(source, reply.version, () => {
+        const cells = keys.map((key, i) => this.cell(key, reply.cells[i]))
+        const undone = ranges.map((range, i) =>
+          this.undoRange(source, range, reply.ranges[i]!, range.limit ?? Infinity)
+        )
+        return Effect.map(Effect.all(undone, { concurrency: "unbounded" }), (ranges) => ({ version, cells, ranges }))
+      })
+    })
+  }
+
+  /** Reads at this version or a later one. */
+  private readPresent(source: Source, reads: Reads): Effect.Effect<ReadReply, StoreError> {
+    return Effect.flatMap(source.read(reads), (reply) => this.unlessOlder(source, reads, reply))
+  }
+
+  /** An older reply may be that of an earlier request, or of a member that lags. Or else the store has gone back. */
+  private unlessOlder(source: Source, reads: Reads, reply: ReadReply): Effect.Effect<ReadReply, StoreError> {
+    const isOlder = ({ version }: ReadReply) => version < this.version && epochOf(version) === epochOf(this.version)
+    const again = Effect.suspend(() => source.read(reads))
+    const backedOff = Effect.repeat(again, {
+      while: (next) => isOlder(next) && this.owner.mayLag,
+      schedule: lagBackoff
+    })
+    return Effect.flatMap(isOlder(reply) ? backedOff : Effect.succeed(reply), (last) => {
+      if (last.version >= this.version && epochOf(last.version) === epochOf(this.version)) return Effect.succeed(last)
+      this.owner.close(this, lostInEpoch())
+      return Effect.fail(this.loss!.error)
+    })
+  }
+
+  private undoRange(
+    source: Source,
+    range: Range,
+    present: ReadonlyArray<Entry>,
+    wanted: number
+  ): Effect.Effect<ReadonlyArray<Entry>, StoreError> {
+    const { entries, rest } = this.owner.log.range(range, present, this.version, wanted)
+    if (rest === undefined) return Effect.succeed(entries)
+    const more = Effect.flatMap(this.readPresent(source, { keys: [], ranges: [rest] }), (reply) =>
+      this.whenKnown(source, reply.version, () =>
+        this.undoRange(source, rest, reply.ranges[0]!, wanted - entries.length)
+      )
+    )
+    return Effect.map(more, (others) => entries.concat(others))
+  }
+
+  /** Calls `next` in the very step in which the log can undo a version. At a later one, the snapshot might be lost. */
+  private whenKnown<A>(
+    source: Source,
+    version: Version,
+    next: () => Effect.Effect<A, StoreError>
+  ): Effect.Effect<A, StoreError> {
+    if (this.canUndo(version)) return next()
+    if (this.loss !== undefined) return Effect.fail(this.loss.error)
+    const known = Effect.timeoutOrElse(this.owner.awaitChanges(this, version), {
+      duration: probeMillis,
+      orElse: () => this.readPresent(source, noReads)
+    })
+    return Effect.flatMap(known, () => this.whenKnown(source, version, next))
+  }
+}

@@ -1,0 +1,235 @@
+/**
+ * Keeps versions of a store readable for transactions, scans and exports, without the store knowing. A reader gets the
+ * present cells, and an `UndoLog` undoes what was committed since its version. So writers pay nothing, and a snapshot
+ * outlives the log of its store. docs/internals/READS.md has the whole picture.
+ *
+ * All snapshots of a process share that log, and the one stream of changes that fills it. The stream runs only while a
+ * snapshot is open. A store in memory needs none, because it tells of each commit at once.
+ *
+ * Measured in simulated time, beside 200 transfers a second: a report over 1,500 accounts delays a write by 3 ms. With
+ * priority instead of a snapshot, it was 2,675 ms.
+ */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as FiberSet from "effect/FiberSet"
+import * as Option from "effect/Option"
+import type * as Scope from "effect/Scope"
+import * as Stream from "effect/Stream"
+import type { Backend, SyncLane } from "../../backend/Backend.ts"
+import { closedError, unavailable } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { inBackground } from "../../backend/time/timers.ts"
+import type { Cell, Change, CommitRecord, Gap } from "../../core/commits/Commit.ts"
+import { epochOf, type Version } from "../../core/commits/Version.ts"
+import { UndoLog } from "../../core/machine/UndoLog.ts"
+import { Value } from "../../core/values/Value.ts"
+import { defaultSnapshotBytes } from "../client/StoreClient.ts"
+import { FollowedChanges } from "./FollowedChanges.ts"
+import { HeldVersion, type Interest, type Owner } from "./HeldVersion.ts"
+import { lostAtLimit, lostInEpoch, lostInGap, type SnapshotLoss } from "./snapshotErrors.ts"
+
+/**
+ * A short reader seldom needs the stream. A long one must follow it before the store forgets its version. So the stream
+ * starts when a read needs it, or when a snapshot has been open for one to two such intervals.
+ */
+const checkMillis = 50
+
+export interface PastOptions {
+  readonly backend: Backend["Service"]
+  readonly changes: Backend["Service"]["changes"]
+  /** Starts a fiber that ends when the store closes. */
+  readonly fork: (effect: Effect.Effect<unknown>) => Fiber.Fiber<unknown>
+  readonly maxBytes: number
+}
+
+/** The bytes of a value may be a view of a whole response, which the log would keep alive without counting it. */
+const copyOf = ({ value, version }: Cell): Cell => ({ value: new Value(new Uint8Array(value.bytes)), version })
+
+export class Past implements Owner {
+  /** For a reader that has a backend, but no engine. Its stream ends with the scope. */
+  static readonly make = (backend: Backend["Service"]): Effect.Effect<Past, never, Scope.Scope> =>
+    Effect.map(
+      FiberSet.makeRuntime<never, unknown, never>(),
+      (fork) => new Past({ backend, changes: backend.changes, fork, maxBytes: defaultSnapshotBytes })
+    )
+
+  readonly log: UndoLog<HeldVersion>
+  private readonly options: PastOptions
+  private readonly sync: SyncLane | undefined
+  /** For a store in memory: the version of the last commit in the log, and the end of its watch. */
+  private watched: { version: Version; readonly stop: () => void } | undefined = undefined
+  /** For other stores: what the stream has brought so far. */
+  private followed: FollowedChanges | undefined = undefined
+  /** The fiber of the latest stream, which may still be ending. */
+  private fiber: Fiber.Fiber<unknown> | undefined = undefined
+  /** The snapshots that the stream does not serve yet, and whether `check` has seen them. */
+  private readonly unfollowed = new Map<HeldVersion, boolean>()
+  private isChecking = false
+  /** Each wakes a read that waits for the stream, if the read can go on. */
+  private readonly waiters = new Set<() => void>()
+
+  constructor(options: PastOptions) {
+    this.options = options
+    this.sync = options.backend.sync
+    this.log = new UndoLog(options.maxBytes, this.sync === undefined ? copyOf : undefined)
+  }
+
+  get mayLag(): boolean {
+    return this.options.backend.capabilities.reads === "local"
+  }
+
+  /** Holds a version that the store has had. If the store has forgotten the commits since, the snapshot is soon lost. */
+  open(version: Version, interest: Interest = {}): HeldVersion {
+    const snapshot = new HeldVersion(this, version, interest)
+    if (this.sync === undefined) this.openFollowing(snapshot)
+    else this.openInMemory(snapshot, this.sync)
+    return snapshot
+  }
+
+  close(snapshot: HeldVersion, loss?: SnapshotLoss): void {
+    if (!this.log.snapshots.has(snapshot)) return
+    // A fiber that has outlived its transaction may still read.
+    snapshot.loss = loss ?? hasEnded
+    this.log.close(snapshot)
+    this.unfollowed.delete(snapshot)
+    if (this.log.snapshots.size === this.unfollowed.size) this.stop()
+    for (const wake of this.waiters) wake()
+  }
+
+  awaitChanges(snapshot: HeldVersion, version: Version): Effect.Effect<void> {
+    return Effect.callback((resume) => {
+      if (this.sync !== undefined) this.catchUp(snapshot)
+      else if (this.unfollowed.has(snapshot)) this.follow()
+      const isOver = () => snapshot.knownUpTo >= version || snapshot.loss !== undefined
+      if (isOver()) return resume(Effect.void)
+      // The reader yields, so that it does not run in the middle of a method of this class.
+      const wake = () => isOver() && this.waiters.delete(wake) && resume(Effect.yieldNow)
+      this.waiters.add(wake)
+      return Effect.sync(() => void this.waiters.delete(wake))
+    })
+  }
+
+  private add(record: CommitRecord): void {
+    this.log.add(record)
+    this.log.trim((oldest) => this.close(oldest, lostAtLimit(this.log.bytes, this.options.maxBytes)))
+  }
+
+  private closeAll(loss: SnapshotLoss, isLost: (snapshot: HeldVersion) => boolean = () => true): void {
+    for (const snapshot of this.log.snapshots) if (isLost(snapshot)) this.close(snapshot, loss)
+  }
+
+  private stop(): void {
+    this.watched?.stop()
+    this.watched = this.followed = undefined
+    this.fiber?.interruptUnsafe()
+  }
+
+  // A store in memory ------------------------------------------------------------------------------------------------
+
+  private openInMemory(snapshot: HeldVersion, sync: SyncLane): void {
+    if (!sync.remembers(snapshot.version)) {
+      snapshot.loss = epochOf(snapshot.version) === epochOf(sync.version) ? lostInGap() : lostInEpoch()
+      return
+    }
+    this.addNewCommits(sync)
+    this.log.open(snapshot)
+    this.watched ??= { version: sync.version, stop: sync.watch(() => this.addNewCommits(sync)) }
+    this.watched.version = snapshot.version
+    this.catchUp(snapshot)
+  }
+
+  /** Lets a snapshot undo the present of a store in memory. A watcher before ours may have resumed its reader. */
+  catchUp(snapshot: HeldVersion): void {
+    this.addNewCommits(this.sync!)
+    snapshot.knownUpTo = this.sync!.version
+  }
+
+  private addNewCommits(sync: SyncLane): void {
+    const { watched } = this
+    if (watched === undefined) return
+    if (!sync.remembers(watched.version)) return this.closeAll(lostInEpoch())
+    while (watched.version < sync.version) this.add(sync.record(++watched.version))
+  }
+
+  // The stream of changes --------------------------------------------------------------------------------------------
+
+  private openFollowing(snapshot: HeldVersion): void {
+    this.log.open(snapshot)
+    const missed = this.followed?.missedBy(snapshot)
+    if (missed !== undefined) {
+      snapshot.knownUpTo = Math.max(snapshot.version, this.followed!.version)
+      for (const record of missed) this.add(record)
+      return
+    }
+    this.unfollowed.set(snapshot, false)
+    if (this.isChecking) return
+    this.isChecking = true
+    this.options.fork(inBackground(Effect.repeat(Effect.sleep(checkMillis), { while: () => this.check() })))
+  }
+
+  /** Follows the snapshots that the previous call has seen already. Returns whether there are others. */
+  private check(): boolean {
+    if ([...this.unfollowed.values()].includes(true)) this.follow()
+    for (const snapshot of this.unfollowed.keys()) this.unfollowed.set(snapshot, true)
+    return (this.isChecking = this.unfollowed.size > 0)
+  }
+
+  /** Replaces the stream by one that serves all open snapshots. */
+  private follow(): void {
+    const last = this.fiber
+    this.stop()
+    this.unfollowed.clear()
+    if (this.log.snapshots.size === 0) return
+    const followed = (this.followed = new FollowedChanges([...this.log.snapshots]))
+    const { ranges, version: from } = followed
+    const changes = this.options.changes({ from, ranges, values: true, progress: true, onlyReadable: true })
+    const run = Stream.runForEachArray(changes, (all) => Effect.sync(() => this.receive(followed, all)))
+    const end = (cause: Cause.Cause<StoreError>) =>
+      Effect.sync(() => this.followed === followed && this.closeAll({ error: errorOf(cause), isOtherStore: false }))
+    // A server limits the streams of its clients, so the last one ends first.
+    const steps = [Effect.yieldNow, last === undefined ? Effect.void : Fiber.await(last), run]
+    const untilEnded = Effect.andThen(Effect.all(steps), Effect.failCause(Cause.empty))
+    this.fiber = this.options.fork(Effect.exit(Effect.onError(untilEnded, end)))
+  }
+
+  private receive(followed: FollowedChanges, changes: ReadonlyArray<Change>): void {
+    let gap: Gap | undefined
+    for (const change of changes) {
+      if (this.followed !== followed) return
+      if (change._tag === "Gap") {
+        gap = change
+        break
+      }
+      followed.add(change)
+      if (change._tag === "Commit") this.add(change)
+    }
+    for (const snapshot of this.log.snapshots)
+      if (!this.unfollowed.has(snapshot)) snapshot.knownUpTo = Math.max(snapshot.knownUpTo, followed.version)
+    if (gap !== undefined) {
+      // A newer snapshot may need none of the commits that are missing.
+      this.closeAll(gap.reason === "epoch" ? lostInEpoch() : lostInGap(), (each) => each.knownUpTo <= followed.version)
+      this.follow()
+    }
+    for (const wake of this.waiters) wake()
+  }
+}
+
+const hasEnded: SnapshotLoss = {
+  isOtherStore: false,
+  get error() {
+    return unavailable("This read belongs to a snapshot that has ended. Nothing was written.", { code: "SnapshotLost" })
+  }
+}
+
+const errorOf = (cause: Cause.Cause<StoreError>): StoreError =>
+  Option.getOrElse(Cause.findErrorOption(cause), () =>
+    Cause.hasInterrupts(cause)
+      ? closedError()
+      : unavailable(
+          `This read has lost its snapshot, because the stream of changes has ended. ${Cause.pretty(cause)}`,
+          {
+            code: "SnapshotLost"
+          }
+        )
+  )

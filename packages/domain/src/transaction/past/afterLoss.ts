@@ -1,0 +1,26 @@
+/** What a transaction does when it has lost the version that it held. */
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { StoreClient } from "../client/StoreClient.ts"
+import type { Attempt } from "../kernel/Attempt.ts"
+import { restart, type TransactionSignal } from "../kernel/signals.ts"
+import type { Past } from "./Past.ts"
+import type { SnapshotLoss } from "./snapshotErrors.ts"
+
+export interface EngineWithPast extends StoreClient {
+  readonly past: Past
+}
+
+/**
+ * Aborts the attempt if the next one has a better chance, and returns what its operation must throw. That is so if the
+ * attempt has begun to hold its version only after a while, when the store may have forgotten it already.
+ *
+ * A transaction also outlives a move or a new epoch, unless its caller has asked for one snapshot by `readOnly`.
+ */
+export const endAfterLoss = (attempt: Attempt, loss: SnapshotLoss): StoreError | TransactionSignal => {
+  const { transaction } = attempt
+  const startsOver = !transaction.keepsSnapshot || (loss.isOtherStore && transaction.options.readOnly !== true)
+  if (!startsOver) return loss.error
+  transaction.keepsSnapshot = !transaction.isWriter
+  attempt.abort({ _tag: "Restart", reason: "it had lost its snapshot" })
+  return restart
+}

@@ -1,0 +1,37 @@
+/** The errors with which a snapshot ends. */
+import { limitExceeded, unavailable } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+
+/** Why a version can't be read any more. */
+export interface SnapshotLoss {
+  readonly error: StoreError
+  /** Whether the store itself has changed, and not only its cells. A new snapshot then has the same chance as the first. */
+  readonly isOtherStore: boolean
+}
+
+export const lostInGap = (): SnapshotLoss => ({
+  isOtherStore: false,
+  error: unavailable(
+    "This read has lost its snapshot, because the store has forgotten commits before this process could follow them. " +
+      "Others have written very much at once, or the process was paused or cut off. Nothing was written. Try again, or read less at once.",
+    { code: "SnapshotLost" }
+  )
+})
+
+export const lostInEpoch = (): SnapshotLoss => ({
+  isOtherStore: true,
+  error: unavailable(
+    "This read has lost its snapshot, because the store has moved, was restored or has begun a new epoch, " +
+      "or the rights of this user have changed. Nothing was written. Run the read again.",
+    { code: "SnapshotLost" }
+  )
+})
+
+export const lostAtLimit = (actual: number, max: number): SnapshotLoss => ({
+  isOtherStore: false,
+  error: limitExceeded(
+    `This read has lost its snapshot, because others have replaced ${actual} bytes of cells since it began (maxSnapshotBytes is ${max}). ` +
+      "Nothing was written. Read less or faster in one transaction or stream, or raise maxSnapshotBytes in Store.layer.",
+    { limit: "maxSnapshotBytes", max, actual }
+  )
+})

@@ -1,0 +1,175 @@
+/**
+ * Answers the reads of one attempt that holds its version, whatever others commit (`past/Past.ts`). The attempt neither
+ * queues for keys nor reads pending commits. If it writes after all, its commit is validated as any other.
+ */
+import * as Effect from "effect/Effect"
+import { rangeName } from "../../backend/rangeName.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { monotonicMillis } from "../../backend/time/StoreClock.ts"
+import type { Cell, Entry, Range, ReadReply } from "../../core/commits/Commit.ts"
+import { concat, noReads, type Reads, sizeOf } from "../../core/commits/Reads.ts"
+import { epochOf } from "../../core/commits/Version.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import { isOfVersion } from "../../core/machine/UndoLog.ts"
+import type { GroupCommit } from "../commits/GroupCommit.ts"
+import { isBatchRefused } from "../commits/PendingCommit.ts"
+import { endAfterLoss, type EngineWithPast } from "../past/afterLoss.ts"
+import type { HeldVersion, Source } from "../past/HeldVersion.ts"
+import { lostInEpoch } from "../past/snapshotErrors.ts"
+import type { AsyncAttempt, HeldReads } from "./AsyncSnapshot.ts"
+import { distinct } from "./Fetched.ts"
+
+/** An attempt without a read set forgets what it has fetched when that has more bytes than this. */
+const maxKeptBytes = 2 * 1024 * 1024
+
+/** Estimated memory of a fetched cell or range besides its key and value, in bytes. */
+const cellBytes = 400
+
+export class PastReader implements HeldReads {
+  private readonly engine: EngineWithPast
+  private readonly groupCommit: GroupCommit
+  private readonly attempt: AsyncAttempt
+  /** `undefined` until the first reply has fixed the version. */
+  private held: HeldVersion | undefined = undefined
+  private isClosed = false
+  private readonly cells = new Map<Key, Cell | undefined>()
+  private readonly ranges = new Map<string, ReadonlyArray<Entry>>()
+  private keptBytes = 0
+  private readonly source: Source = { read: (request) => this.request(request) }
+
+  /** The attempt's snapshot must be empty, or a version that the store had during the attempt. */
+  constructor(engine: EngineWithPast, groupCommit: GroupCommit, attempt: AsyncAttempt) {
+    this.engine = engine
+    this.groupCommit = groupCommit
+    this.attempt = attempt
+    if (attempt.snapshot.state !== "empty") this.hold()
+  }
+
+  private hold(): void {
+    const { snapshot } = this.attempt
+    this.held = this.engine.past.open(snapshot.version)
+    snapshot.hold(snapshot.version, snapshot.firstReadMillis)
+    // If the attempt writes, its reads must be compared with each commit of this process that the version lacks.
+    const position = this.groupCommit.speculativeReads.positionAt(snapshot.version)
+    snapshot.include({ version: snapshot.version, position })
+  }
+
+  close(): void {
+    this.isClosed = true
+    this.held?.close()
+  }
+
+  cell(key: Key): Cell | undefined {
+    this.prefetch([key], [])
+    return this.cells.get(key)
+  }
+
+  range(range: Range): ReadonlyArray<Entry> {
+    this.prefetch([], [range])
+    return this.ranges.get(rangeName(range))!
+  }
+
+  prefetch(keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>): void {
+    const { attempt } = this
+    // In a new epoch, the Schemas that this process knows may not be those of the held version.
+    if (this.held !== undefined && attempt.opened !== this.engine.opened) throw endAfterLoss(attempt, lostInEpoch())
+    const missing = { keys: keys.filter((key) => !this.hasCell(key)), ranges: ranges.filter((r) => !this.hasRange(r)) }
+    if (sizeOf(missing) > 0) attempt.suspend(Effect.suspend(() => this.fetch(missing)))
+  }
+
+  /** Called between operations. While one runs again and again, it needs all that it has fetched. */
+  trim(): void {
+    if (this.keptBytes <= maxKeptBytes) return
+    this.cells.clear()
+    this.ranges.clear()
+    this.keptBytes = 0
+  }
+
+  // The read cache ---------------------------------------------------------------------------------------------------
+
+  private hasCell(key: Key): boolean {
+    const { held } = this
+    const { readCache } = this.engine.backend
+    if (this.cells.has(key)) return true
+    if (held === undefined || readCache === undefined) return false
+    const version = readCache.version()
+    if (version < held.version || epochOf(version) !== epochOf(held.version)) return false
+    const present = readCache.cell(key)
+    if (present === "unknown" || !(isOfVersion(present, held.version) || held.canUndo(version))) return false
+    this.keepCell(key, held.cell(key, present))
+    return true
+  }
+
+  private hasRange(range: Range): boolean {
+    const { readCache } = this.engine.backend
+    if (this.ranges.has(rangeName(range))) return true
+    const isCached = this.held !== undefined && readCache?.version() === this.held.version
+    const entries = isCached ? readCache.range(range) : undefined
+    if (entries !== undefined) this.keepRange(range, entries)
+    return entries !== undefined
+  }
+
+  private keepCell(key: Key, cell: Cell | undefined): void {
+    this.cells.set(key, cell)
+    this.keptBytes += cellBytes + (cell?.value.size ?? 0)
+  }
+
+  private keepRange(range: Range, entries: ReadonlyArray<Entry>): void {
+    this.ranges.set(rangeName(range), entries)
+    this.keptBytes += entries.reduce((sum, { cell }) => sum + cellBytes + cell.value.size, cellBytes)
+  }
+
+  // The store --------------------------------------------------------------------------------------------------------
+
+  /** Also fetches what earlier attempts have read, unless the store then refuses the request. */
+  private fetch(missing: Reads): Effect.Effect<void, StoreError> {
+    const { attempt } = this
+    const { fetched } = attempt.snapshot
+    const ahead = distinct(fetched.expected, missing)
+    const reads = concat(missing, ahead)
+    fetched.expected = noReads
+    const read = this.held === undefined ? this.readFirst(reads) : this.held.read(this.source, reads)
+    return Effect.matchEffect(read, {
+      onSuccess: (reply) => Effect.sync(() => reply && this.keep(reads, reply)),
+      onFailure: (error) => {
+        const loss = this.held?.loss
+        if (this.isClosed) return Effect.void
+        if (loss?.error !== error) return sizeOf(ahead) > 0 && isBatchRefused(error) ? Effect.void : Effect.fail(error)
+        // If the attempt is aborted, its operation ends when it runs again.
+        return endAfterLoss(attempt, loss) === error ? Effect.fail(error) : Effect.void
+      }
+    })
+  }
+
+  /** The first reply fixes the version. It must have the commits that this process has queued before the attempt. */
+  private readFirst(reads: Reads): Effect.Effect<ReadReply | undefined, StoreError> {
+    const { attempt, groupCommit } = this
+    const { snapshot } = attempt
+    const open = groupCommit.openUpTo(snapshot.queuedBefore)
+    if (open !== undefined) return Effect.flatMap(groupCommit.awaitOutcome(open), () => this.readFirst(reads))
+    snapshot.firstReadMillis ??= monotonicMillis(this.engine.clock)
+    const position = groupCommit.settledPosition
+    return Effect.flatMap(this.request(reads), (reply) => {
+      if (this.isClosed) return Effect.undefined
+      // The reply to another fiber of the attempt has come first.
+      if (this.held !== undefined) return this.held.undo(this.source, reads, reply)
+      attempt.checkEpoch()
+      snapshot.moveToStored(reply.version, position)
+      this.hold()
+      return Effect.succeed(reply)
+    })
+  }
+
+  private request(reads: Reads): Effect.Effect<ReadReply, StoreError> {
+    this.attempt.transaction.roundTrips++
+    return Effect.map(this.engine.backend.read(reads), (reply) => {
+      this.groupCommit.noticeVersion(reply.version)
+      return reply
+    })
+  }
+
+  private keep({ keys, ranges }: Reads, reply: ReadReply): void {
+    keys.forEach((key, i) => this.keepCell(key, reply.cells[i]))
+    ranges.forEach((range, i) => this.keepRange(range, reply.ranges[i]!))
+  }
+}
