@@ -37,6 +37,7 @@ import type { TxView } from "../kernel/TxView.ts"
 import { WorkBudget } from "../kernel/WorkBudget.ts"
 import { commitJournalSync, SyncCommitter } from "../memory/commitSync.ts"
 import { SyncReader } from "../memory/SyncReader.ts"
+import { Past } from "../past/Past.ts"
 import { AsyncReader } from "../reads/AsyncReader.ts"
 import { ChangeFeeds } from "../waiting/ChangeFeed.ts"
 import { OnWait } from "../waiting/OnWait.ts"
@@ -55,6 +56,12 @@ export class Engine extends StoreClient implements EngineParts {
   readonly streamStarts: StreamStarts = new StreamStarts()
   readonly dueWork: DueWork = new DueWork(this)
   readonly workBudget: WorkBudget = new WorkBudget()
+  readonly past: Past = new Past({
+    backend: this.backend,
+    changes: this.patient.changes,
+    fork: (effect) => this.forkWith(this.context, effect),
+    maxBytes: this.options.maxSnapshotBytes
+  })
   readonly reader: SyncReader | AsyncReader
   readonly committer: Committer
   /** When such a transaction ends, the items that its commit took are requeued. */
