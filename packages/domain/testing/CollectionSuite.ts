@@ -35,6 +35,7 @@ import { indexLaws } from "./collections/indexLaws.ts"
 import { interruptionLaws } from "./collections/interruptionLaws.ts"
 import { listenLaws } from "./collections/listenLaws.ts"
 import { liveLaws, liveTimeLaws } from "./collections/liveLaws.ts"
+import { longCallLaws } from "./collections/longCallLaws.ts"
 import { lossLaws } from "./collections/lossLaws.ts"
 import { migrationLaws } from "./collections/migrationLaws.ts"
 import { newFieldLaws } from "./collections/newFieldLaws.ts"
@@ -101,6 +102,7 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...topicLaws,
       ...followLaws,
       ...streamLaws,
+      ...longCallLaws,
       ...indexLaws,
       ...listenLaws,
       ...liveLaws,
