@@ -95,6 +95,7 @@ export const filteredItems = (
   let count = limit
   while (start < end && out.length < limit) {
     const items = tx.range({ start, end, limit: count, reverse })
+    if (out.length === 0 && items.length < limit) return filter(items)
     for (const item of filter(items)) if (out.length < limit) out.push(item)
     if (items.length < count || out.length === limit) break
     const last = items[items.length - 1]!.key
