@@ -42,6 +42,28 @@ const One = ({ row }: { readonly row: NameStats | undefined }) =>
     />
   )
 
+/** While such a snapshot is open, its process follows all changes of the store, and keeps what they replace. */
+const LongSnapshots = ({ params }: { readonly params: Params }) => {
+  const rows = useStats("snapshot", params, params.name)?.rows ?? []
+  return rows.length === 0 ? null : (
+    <Card title="Snapshots of a second or more">
+      <Table
+        rows={rows}
+        columns={[
+          { title: "held by", class: "wide", cell: ({ name }) => name },
+          ...(rows.some(({ error }) => error !== undefined) ? [lastError] : []),
+          { ...columns.calls, title: "snapshots" },
+          { ...columns.errors, title: "lost" },
+          columns.p50,
+          { ...columns.p99, class: "number" }
+        ]}
+        keyOf={({ name }) => name}
+        empty=""
+      />
+    </Card>
+  )
+}
+
 export const Transactions = ({ params }: { readonly params: Params }) => {
   const stats = useStats("transaction", params, params.name)
   const { calls = [], conflicts = [], errors = [], p50 = [], p99 = [] } = stats ?? {}
@@ -83,6 +105,7 @@ export const Transactions = ({ params }: { readonly params: Params }) => {
           <One row={stats.rows[0]} />
         )}
       </Card>
+      <LongSnapshots params={params} />
     </>
   )
 }

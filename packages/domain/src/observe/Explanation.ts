@@ -22,6 +22,8 @@ export interface Explanation<out A> {
   readonly roundTrips: ReadonlyArray<ReadonlyArray<string>>
   /** Another commit that changes one of these `reads` makes it run again. `cures` says what helps if that is frequent. */
   readonly conflicts: ReadonlyArray<{ readonly reads: ReadonlyArray<string>; readonly cures: ReadonlyArray<string> }>
+  /** Whether it only reads, and so much that it keeps its snapshot beside writers. It has no `conflicts` then. */
+  readonly keepsSnapshot: boolean
   /** Returns all of this as lines of text, with at most 8 keys in each. */
   readonly toString: () => string
 }
@@ -33,6 +35,7 @@ export interface Trace<A> {
   readonly ranges: ReadonlyArray<RangeRead>
   readonly writes: ReadonlyArray<Write>
   readonly fetches: ReadonlyArray<Reads>
+  readonly keepsSnapshot: boolean
 }
 
 type Kinds = ReadonlyMap<string, string>
@@ -82,7 +85,16 @@ const maxListed = 8
 const listed = (all: ReadonlyArray<string>): string =>
   all.slice(0, maxListed).join("; ") + (all.length > maxListed ? `; and ${all.length - maxListed} more` : "")
 
-const textOf = ({ conflicts, roundTrips, value, writes }: Omit<Explanation<unknown>, "toString">): string =>
+const onSnapshot =
+  "It reads so much that it keeps its snapshot beside writers, and delays none of them. Meanwhile its process follows their changes."
+
+const textOf = ({
+  conflicts,
+  keepsSnapshot,
+  roundTrips,
+  value,
+  writes
+}: Omit<Explanation<unknown>, "toString">): string =>
   [
     ...roundTrips.map((reads, i) => `Round trip ${i + 1}: ${listed(reads)}`),
     value._tag === "None"
@@ -92,7 +104,7 @@ const textOf = ({ conflicts, roundTrips, value, writes }: Omit<Explanation<unkno
       `It conflicts with writers of ${listed(reads)}.`,
       ...cures.map((cure) => `  ${cure}`)
     ]),
-    ...(conflicts.length === 0 ? ["It reads nothing, so no commit makes it run again."] : [])
+    ...(conflicts.length > 0 ? [] : [keepsSnapshot ? onSnapshot : "It reads nothing, so no commit makes it run again."])
   ].join("\n")
 
 export const explanationOf = <A>(trace: Trace<A>, kinds: Kinds): Explanation<A> => {
@@ -111,7 +123,7 @@ export const explanationOf = <A>(trace: Trace<A>, kinds: Kinds): Explanation<A> 
       }
     )
   ]
-  const byCures = Map.groupBy(readSet, ({ key }) => curesOf(format(key), kinds).join("\n"))
+  const byCures = Map.groupBy(trace.keepsSnapshot ? [] : readSet, ({ key }) => curesOf(format(key), kinds).join("\n"))
   const fetches = trace.fetches.map(({ keys, ranges }) => {
     const own = [
       ...keys.filter((key) => !isBookkeeping(key)).map(words),
@@ -122,6 +134,7 @@ export const explanationOf = <A>(trace: Trace<A>, kinds: Kinds): Explanation<A> 
   const writes = trace.writes.map((write) => writeInWords(write, kinds)).filter(([key]) => !isBookkeeping(key))
   const found = {
     value: trace.value,
+    keepsSnapshot: trace.keepsSnapshot,
     reads: distinct(readSet.map(({ text }) => text)),
     writes: distinct(writes.map(([, text]) => text)),
     roundTrips: trace.writes.length > 0 ? [...fetches, ["commit"]] : fetches,

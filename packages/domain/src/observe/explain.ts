@@ -6,13 +6,13 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type * as Option from "effect/Option"
 import { Backend } from "../backend/Backend.ts"
-import { noReads } from "../core/commits/Reads.ts"
+import { noReads, type Reads } from "../core/commits/Reads.ts"
 import { IsOutside } from "../interop/sharedWork.ts"
+import { isLongReader } from "../transaction/contention/readers.ts"
 import * as Engine from "../transaction/engine/Engine.ts"
 import { type StoreKey, storeIn } from "../transaction/engine/StoreKey.ts"
 import { branch } from "../transaction/kernel/branch.ts"
 import type { AsyncAttempt } from "../transaction/reads/AsyncSnapshot.ts"
-import type { Fetch } from "../transaction/reads/Fetch.ts"
 import { onlyOutside } from "../transaction/run/onlyOutside.ts"
 import { withoutCommit } from "../transaction/run/ownCommits.ts"
 import { attemptOf } from "../transaction/run/runTransaction.ts"
@@ -21,7 +21,7 @@ import { explanationOf, type Trace } from "./Explanation.ts"
 type AnyEffect = Effect.Effect<any, any, any>
 
 /** Called for each read of the store that a fiber of the body makes. */
-const OnRead = Context.Reference<(() => void) | undefined>("@weft/domain/explain/OnRead", {
+const OnRead = Context.Reference<((reads: Reads) => void) | undefined>("@weft/domain/explain/OnRead", {
   defaultValue: () => undefined
 })
 
@@ -34,7 +34,7 @@ const withoutCache = (backend: Backend["Service"]): Backend["Service"] =>
     read: (request) =>
       Effect.withFiber((fiber) => {
         // Openings and background work read, too, but not in the attempt of the body.
-        if (!fiber.getRef(IsOutside)) fiber.getRef(OnRead)?.()
+        if (!fiber.getRef(IsOutside)) fiber.getRef(OnRead)?.(request)
         return backend.read(request)
       })
   })
@@ -45,16 +45,24 @@ const trace = (self: AnyEffect): Effect.Effect<Trace<any>, any, any> =>
     const attempt = attemptOf(fiber) as AsyncAttempt
     // After a conflict, a retry would fetch everything in one round trip.
     attempt.snapshot.fetched.expected = noReads
-    const fetches = new Set<Fetch>()
-    const body = Effect.provideService(Effect.asSome(self), OnRead, () => {
-      if (attempt.snapshot.fetch !== undefined) fetches.add(attempt.snapshot.fetch)
+    const fetches = new Set<Reads>()
+    const body = Effect.provideService(Effect.asSome(self), OnRead, (reads) => {
+      const { fetch, past } = attempt.snapshot
+      if (fetch !== undefined || past !== undefined) fetches.add(fetch ?? reads)
     })
     return Effect.map(
       branch(body, attempt, fiber, () => Effect.succeedNone),
       (value: Option.Option<unknown>) => {
         const { journal } = attempt
         const [keys, ranges] = [journal.reads().map(({ key }) => key), journal.ranges ?? []]
-        return { value, keys, ranges, writes: journal.writes(), fetches: [...fetches] }
+        return {
+          value,
+          keys,
+          ranges,
+          writes: journal.writes(),
+          fetches: [...fetches],
+          keepsSnapshot: isLongReader(attempt)
+        }
       }
     )
   })

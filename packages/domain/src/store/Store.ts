@@ -118,7 +118,7 @@ export interface StoreStatics<Id> {
    * Reads several collections at one version, in one transaction. Returns their contents under the same names.
    *
    * - Errors: also those of the collections, such as `Undecodable`.
-   * - Conflicts: writers of any of these collections.
+   * - Conflicts: none in the end. It keeps its snapshot beside writers, as each transaction that only reads.
    * - Cost: reads all of them into memory.
    */
   readonly snapshot: <const C extends Readonly<Record<string, unknown>>>(

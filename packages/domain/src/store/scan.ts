@@ -138,16 +138,23 @@ export const scanToEnd = <A, R>(
     )
   )
 
+interface ScanOptions {
+  /** Names the scan among the long snapshots of the reports. */
+  readonly name: string
+  readonly backend: Source
+  readonly past: Past
+  /** The scan's version is at least this one, even on a server that lags. */
+  readonly least?: Version
+}
+
 /**
  * Streams the entries of one or more ranges, which must not overlap, in their order. Each range has at least one page.
  * Fails if its snapshot is lost (`past/snapshotErrors.ts`). Needs memory for a page, and for what others change ahead of
- * it. Its version is at least `least`, even on a server that lags.
+ * it.
  */
 export const scan = (
-  past: Past,
-  backend: Source,
   ranges: readonly [KeySpan, ...ReadonlyArray<KeySpan>],
-  least: Version = -1
+  { backend, least = -1, name, past }: ScanOptions
 ): Stream.Stream<Page, StoreError> => {
   const read = pagesOf(backend, ranges)
   const pages = Effect.gen(function* () {
@@ -159,7 +166,7 @@ export const scan = (
       const range = ranges.findIndex(({ end, start }) => start <= key && key < end)
       return ahead !== undefined && (range > ahead.range || (range === ahead.range && key >= ahead.from))
     }
-    const open = Effect.sync(() => past.open(version, { ranges, mayRead }))
+    const open = Effect.sync(() => past.open(version, { name, ranges, mayRead }))
     const held = ahead && (yield* Effect.acquireRelease(open, (own) => Effect.sync(() => own.close())))
     return Stream.paginate<ScanPosition, Page, StoreError>(start, (position) =>
       Effect.map(position === start ? Effect.succeed(first) : read(position, held), ({ next, ranges: [entries] }) => {

@@ -183,3 +183,14 @@ it.effect("refuses what would commit on its own", () =>
     assert.strictEqual(yield* visits.get, 1)
   }).pipe(Effect.provide(inMemory))
 )
+
+it.effect("says that a long reader keeps its snapshot, and that the same body with a write has conflicts", () =>
+  Effect.gen(function* () {
+    yield* accounts.setMany(Array.from({ length: 20 }, (_, i) => [`account ${i}`, i]))
+    const reader = yield* Tx.explain(accounts.entries())
+    assert.deepStrictEqual([reader.keepsSnapshot, reader.conflicts], [true, []])
+    assert.include(String(reader), "keeps its snapshot")
+    const writer = yield* Tx.explain(Effect.andThen(accounts.entries(), visits.add(1)))
+    assert.deepStrictEqual([writer.keepsSnapshot, writer.conflicts.length], [false, 1])
+  }).pipe(Effect.provide(Store.layerMemory))
+)

@@ -52,6 +52,26 @@ const problems = problemsFor(administrator)
 const stranger: Viewer = { user: { name: "eve", rights: {} }, isReadOnly: false }
 const afterReport = Effect.andThen(TestClock.adjust("10 seconds"), problems)
 
+it.effect("snapshots of a second or more are listed by their holders, and so are lost ones", () =>
+  Effect.gen(function* () {
+    const report = (label: string, pause: Effect.Effect<unknown, unknown>) =>
+      Tx.transactWith(Effect.all([stock.size, Tx.outside(pause), stock.entries()]), { label, readOnly: true })
+    const { raiseEpoch, sync } = yield* Backend
+    yield* report("short", TestClock.adjust(900))
+    yield* report("inventory", TestClock.adjust(3000))
+    yield* Effect.flip(report("lost", raiseEpoch!(sync!.version)))
+    yield* TestClock.adjust("10 seconds")
+    const { rows } = statsOf(yield* InspectHistory.reader()("hour"), "snapshot", () => true)
+    assert.deepStrictEqual(
+      rows.map(({ calls, errors, name, p50 }) => [name, calls, errors, Math.round(p50! / 1000)]),
+      [
+        ["lost", 1, 1, 0],
+        ["inventory", 1, 0, 3]
+      ]
+    )
+  }).pipe(Effect.provide(onMemory()))
+)
+
 it.effect("a key that most attempts lose on is a problem, with its transactions, for five minutes", () =>
   Effect.gen(function* () {
     const other = yield* Layer.build(Layer.fresh(reporting(yield* Backend, 0)))

@@ -38,8 +38,8 @@ type Collections = ReadonlyArray<{ readonly name: string }>
  * Streams lines, each with its line end. Each value is exported under the Schema that it was written with, also if this
  * process can't read it. Needs memory for about a thousand entries. To show progress, count the lines.
  *
- * Fails with `SchemaMismatch` if a collection is stored as another kind, with `Corrupt`, or with `Unavailable` if the
- * store forgets the version of the export or is being restored. Then the last line, `{"end":true}`, is missing, and an
+ * Fails with `SchemaMismatch` if a collection is stored as another kind, with `Corrupt`, with `Unavailable` if the
+ * export loses its snapshot or the store is being restored, or at `maxSnapshotBytes`. Then the last line, `{"end":true}`, is missing, and an
  * import fails.
  *
  * - Conflicts: none. It can't run inside a transaction.
@@ -64,7 +64,7 @@ const contentOf = (prepared: ReadonlyArray<PreparedCollection>): Stream.Stream<s
     const { backend, past } = (yield* storeIn(store)).engine
     // By a later time, an entry that was renewed since the first page would seem to have expired.
     const startMillis = yield* storeNow(backend)
-    return Stream.mapEffect(scan(past, backend, [first, ...others]), (page) =>
+    return Stream.mapEffect(scan([first, ...others], { name: "Archive.export", backend, past }), (page) =>
       Effect.catchDefect(
         Effect.sync(() => exporter.linesOf(page, startMillis)),
         (thrown) => (StoreError.is(thrown) ? Effect.fail(thrown) : Effect.die(thrown))

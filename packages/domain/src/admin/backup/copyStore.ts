@@ -193,7 +193,9 @@ const lastFrames = (backend: Backend["Service"], buffer: ChangeBuffer): Stream.S
         return [[outsideInbox(taken.records)], taken.version < version ? Option.some(version) : Option.none()] as const
       })
     )
-  const inbox = Effect.map(Past.make(backend), (past) => scan(past, backend, [InboxCells.all], buffer.version))
+  const inbox = Effect.map(Past.make(backend), (past) =>
+    scan([InboxCells.all], { name: "backup", backend, past, least: buffer.version })
+  )
   return Stream.flatMap(Stream.unwrap(inbox), ({ entries, isFirst, isLast, version }) => {
     const rows: Frame = { _tag: "Records", records: entries.map(({ cell, key }) => makeRecord(key, cell.value)) }
     const end = Effect.zipWith(storeNow(backend), findStore(backend), (takenMillis, found): Frame => ({

@@ -212,7 +212,7 @@ export class Rewriter<E, R> {
       const { places } = this.#base.registration
       const { engine }: StoreShape = yield* this.#base.store
       const spans = yield* places.spans
-      const first = yield* scan(engine.past, engine.patient, spans).pipe(
+      const first = yield* scan(spans, { name: "Migrations.migrate", backend: engine.patient, past: engine.past }).pipe(
         Stream.mapEffect(({ entries }) => Effect.tap(this.#oldAmong(entries), Effect.yieldNow)),
         Stream.flattenIterable,
         Stream.runHead

@@ -341,7 +341,12 @@ export const pages = <K, V>(
       const { engine } = yield* storeIn(base.store)
       const { end, start } = yield* within
       const startMillis = yield* storeNow(engine.backend)
-      return Stream.mapEffect(scan(engine.past, engine.patient, [{ start, end }]), (page) => decoded(page, startMillis))
+      const scanned = scan([{ start, end }], {
+        name: `${base.name}.stream`,
+        backend: engine.patient,
+        past: engine.past
+      })
+      return Stream.mapEffect(scanned, (page) => decoded(page, startMillis))
     })
   )
 }

@@ -19,6 +19,7 @@ import { DueWork } from "../../due/DueWork.ts"
 import { checkInterruptions } from "../../interop/fibers.ts"
 import { StreamStarts } from "../../live/StreamStarts.ts"
 import { countConflict } from "../../observe/CountedCall.ts"
+import { countSnapshot } from "../../observe/countSnapshot.ts"
 import type { Reporter } from "../../observe/Reporter.ts"
 import { SessionNames } from "../client/SessionNames.ts"
 import { type EngineOptions, StoreClient } from "../client/StoreClient.ts"
@@ -58,7 +59,8 @@ export class Engine extends StoreClient implements EngineParts {
     backend: this.backend,
     changes: this.patient.changes,
     fork: (effect) => this.forkWith(this.context, effect),
-    maxBytes: this.options.maxSnapshotBytes
+    maxBytes: this.options.maxSnapshotBytes,
+    onOpen: (name) => countSnapshot(this, name)
   })
   readonly reader: SyncReader | AsyncReader
   readonly committer: Committer

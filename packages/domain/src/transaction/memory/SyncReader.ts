@@ -87,7 +87,7 @@ export class SyncReader implements Reader {
   }
 
   private hold({ snapshot, transaction }: SyncAttempt, version: Version, sinceMillis?: number): void {
-    snapshot.held = this.engine.past.open(version)
+    snapshot.held = this.engine.past.open(version, { name: transaction.label })
     snapshot.hold(version, sinceMillis)
     if (!transaction.isWriter) transaction.contender?.releaseKeys()
   }

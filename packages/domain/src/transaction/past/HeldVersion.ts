@@ -19,8 +19,9 @@ const lagBackoff = /* @__PURE__ */ Schedule.spaced("5 millis")
 /** The store, as a snapshot reads it. */
 export type Source = Pick<Backend["Service"], "read">
 
-/** What a snapshot will read. */
+/** Who holds a snapshot, and what it will read. */
 export interface Interest {
+  readonly name: string | undefined
   /** Default: all keys. */
   readonly ranges?: ReadonlyArray<Range> | undefined
   readonly mayRead?: OpenSnapshot["mayRead"]
@@ -44,6 +45,8 @@ export class HeldVersion implements OpenSnapshot {
   knownUpTo: Version
   /** Set when the log no longer keeps anything for this snapshot, although its reader has not closed it. */
   loss: SnapshotLoss | undefined = undefined
+  /** Called once, when it is closed or lost. */
+  onEnd: ((error: StoreError | undefined) => void) | undefined = undefined
   private readonly owner: Owner
 
   constructor(owner: Owner, version: Version, { mayRead, ranges }: Interest) {

@@ -41,6 +41,7 @@ export interface PastOptions {
   /** Starts a fiber that ends when the store closes. */
   readonly fork: (effect: Effect.Effect<unknown>) => Fiber.Fiber<unknown>
   readonly maxBytes: number
+  readonly onOpen?: (name: Interest["name"]) => HeldVersion["onEnd"]
 }
 
 /** The bytes of a value may be a view of a whole response, which the log would keep alive without counting it. */
@@ -80,8 +81,9 @@ export class Past implements Owner {
   }
 
   /** Holds a version that the store has had. If the store has forgotten the commits since, the snapshot is soon lost. */
-  open(version: Version, interest: Interest = {}): HeldVersion {
+  open(version: Version, interest: Interest): HeldVersion {
     const snapshot = new HeldVersion(this, version, interest)
+    snapshot.onEnd = this.options.onOpen?.(interest.name)
     if (this.sync === undefined) this.openFollowing(snapshot)
     else this.openInMemory(snapshot, this.sync)
     return snapshot
@@ -91,6 +93,7 @@ export class Past implements Owner {
     if (!this.log.snapshots.has(snapshot)) return
     // A fiber that has outlived its transaction may still read.
     snapshot.loss = loss ?? hasEnded
+    snapshot.onEnd?.(loss?.error)
     this.log.close(snapshot)
     this.unfollowed.delete(snapshot)
     if (this.log.snapshots.size === this.unfollowed.size) this.stop()
