@@ -185,7 +185,7 @@ const statics = <Id>(key: () => StoreKey<Id>): StoreStatics<Id> => {
  * **Conflicts.** Each operation lists the concurrent commits that make its transaction run again.
  *
  * **Costs** count cells of the store. A remote store returns all cells in one round trip if the operation knows in
- * advance which it needs.
+ * advance which it needs. A long range or list of keys takes one for each 1,024 entries.
  */
 export class Store extends Context.Service<Store, StoreShape>()("@weft/Store/default") {
   private static readonly statics: StoreStatics<Store> = statics<Store>(() => Store)
