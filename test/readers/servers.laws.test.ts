@@ -1,0 +1,123 @@
+/** The law of readers behind a server: as server functions, and for a user whose rights are narrow, or change midway. */
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, Layer, Redacted, Schema, Stream } from "effect"
+import * as RpcServer from "effect/rpc/RpcServer"
+import { Backend, type StoreError } from "@weft/domain"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { withoutSyncMethods } from "@weft/domain/testing/CollectionSuite"
+import { plainMap } from "@weft/domain/testing/readers/keyedParts"
+import type { Part, Run } from "@weft/domain/testing/readers/Part"
+import { parts } from "@weft/domain/testing/readers/parts"
+import type { Mode } from "@weft/domain/testing/readers/Reader"
+import { isLostByReadOnly, throughFault } from "@weft/domain/testing/readers/reports"
+import { playRounds } from "@weft/domain/testing/readers/rounds"
+import { World } from "@weft/domain/testing/readers/World"
+import { isFullScale } from "@weft/domain/testing/scale"
+import * as Collections from "@weft/server/Collections"
+import * as RemoteStore from "@weft/server/RemoteStore"
+import { rights } from "@weft/server/Rights"
+import * as ServerFunction from "@weft/server/ServerFunction"
+import { listen, protocol } from "../../packages/server/test/support/connection.ts"
+import { serve } from "../../packages/server/test/support/served.ts"
+
+const rounds = (isFullScale ? 20 : 1) * parts.length
+
+const inMemory = () => Layer.succeed(Backend, MemoryBackend.make())
+
+describe.each([
+  ["in memory", inMemory],
+  ["on a distant store", () => withoutSyncMethods(inMemory())]
+])("server functions %s", (_, layerOf) => {
+  it.live("give results of one version, and no writer waits", () =>
+    Effect.gen(function* () {
+      const world = yield* World.make({ backend: layerOf() }, parts)
+      const bodies: Array<Run<ReadonlyArray<unknown>>> = []
+      const report = ServerFunction.make("report", {
+        payload: { number: Schema.Int },
+        success: Schema.String,
+        // The limit for a body of its own would end when the clock jumps.
+        timeout: "1 day",
+        run: ({ number }) => Effect.map(bodies[number]!, (results) => JSON.stringify(results)) as Effect.Effect<string>
+      })
+      const server = RpcServer.layer(Collections.rpcs({ report })).pipe(
+        Layer.provide(Collections.layerHandlers({ report }))
+      )
+      const port = yield* world.inOwn(listen(server))
+      const client = yield* Layer.build(Layer.provide(Collections.layerRemote({ report }), protocol(port)))
+      const call = (number: number) => Effect.provideContext(Collections.remote({ report }).report({ number }), client)
+      const mode: Mode = {
+        name: "server function",
+        results: (body) => Stream.fromEffect(Effect.map(call(bodies.push(body) - 1), (text) => JSON.parse(text)))
+      }
+      yield* playRounds(world, parts, rounds, { modes: [mode], restarts: false })
+    })
+  )
+})
+
+/** Reading an index that is behind may need the right to write. */
+const readable = parts.filter(({ name }) => name !== "behind")
+const [some, others] = [readable.filter((_, i) => i % 2 === 0), readable.filter((_, i) => i % 2 === 1)]
+
+/** The readers' process is a user who may read only `granted`. */
+const asUser = Effect.fnUntraced(function* (granted: ReadonlyArray<Part>) {
+  const [backend, token] = [inMemory(), Redacted.make("ada's")]
+  const port = yield* serve({ token: Redacted.make("secret"), users: { ada: token } }, backend)
+  const world = yield* World.make(
+    { backend, readersBackend: RemoteStore.layer({ url: `weft://127.0.0.1:${port}`, token }) },
+    parts
+  )
+  const grant = (to: ReadonlyArray<Part>) =>
+    world.inOther(rights.set("ada", { read: [...new Set([plainMap, ...to])].map(({ name }) => name), write: [] }))
+  yield* grant(granted)
+  return { world, grant }
+})
+
+const isLostOrDenied = (error: StoreError, mode: Mode) =>
+  error.reason._tag === "Denied" || isLostByReadOnly(error, mode)
+
+describe("a user who may read only some collections", () => {
+  it.live("gets results of one version, and no writer waits", () =>
+    Effect.gen(function* () {
+      const { grant, world } = yield* asUser(some)
+      yield* playRounds(world, some, rounds / 2)
+      yield* grant(others)
+      yield* playRounds(world, others, rounds / 2)
+    })
+  )
+
+  it.live("keeps its snapshot while the other collections change", () =>
+    Effect.gen(function* () {
+      const { world } = yield* asUser(some)
+      const fault = world.writeMany(20, others)
+      assert.deepStrictEqual(yield* throughFault(world, { before: [], after: some, fault }), [])
+    })
+  )
+
+  it.live("misses no entry of a collection that is granted midway", () =>
+    Effect.gen(function* () {
+      const { grant, world } = yield* asUser(some)
+      yield* throughFault(world, { before: some, after: readable, fault: grant(readable) })
+    })
+  )
+
+  it.live("misses no entry of a collection that is revoked midway, and granted again", () =>
+    Effect.gen(function* () {
+      const { grant, world } = yield* asUser(readable)
+      const fault = Effect.all([grant(some), world.writeMany(20, others), grant(readable)])
+      yield* throughFault(world, { before: some, after: readable, fault })
+    })
+  )
+
+  it.live("gets nothing of a collection that is revoked midway", () =>
+    Effect.gen(function* () {
+      const { grant, world } = yield* asUser(readable)
+      const failed = yield* throughFault(world, {
+        before: some,
+        after: others,
+        fault: grant(some),
+        mayFail: isLostOrDenied
+      })
+      assert.lengthOf(failed, 4)
+    })
+  )
+})

@@ -1,0 +1,11 @@
+/** The law of readers on Ceph. */
+import { Effect } from "effect"
+import * as CephBackend from "@weft/backends/CephBackend"
+import * as ReaderSuite from "@weft/domain/testing/ReaderSuite"
+import { onCeph } from "../../packages/backends/test/services/onCeph.ts"
+
+onCeph("on Ceph", ({ fresh }) =>
+  ReaderSuite.suite("small shards", {
+    store: (limits) => Effect.sync(() => CephBackend.layer({ ...fresh(), limits, flushRows: 20, shardCells: 200 }))
+  })
+)
