@@ -1,7 +1,7 @@
 /** The states that the models have had, in the order of the writes. It decides whether a reader's result is one of them. */
 import { isDeepStrictEqual } from "node:util"
 import { type Step, toComparable } from "../collections/subjects/Subject.ts"
-import type { Part } from "./Part.ts"
+import { numbers, type Part } from "./Part.ts"
 
 /** A read or a write, with the part that it belongs to. */
 export interface Call extends Step<any> {
@@ -19,7 +19,6 @@ interface State {
 export const toPlain = (result: unknown): unknown => JSON.parse(JSON.stringify(toComparable(result)))
 
 const textOf = ({ part, text }: Call): string => `${part.name}.${text}`
-const cut = (text: string): string => (text.length > 400 ? `${text.slice(0, 400)}…` : text)
 
 export class Timeline {
   readonly #states: Array<State> = [{ models: new Map(), period: 0, cause: "the start" }]
@@ -61,37 +60,38 @@ export class Timeline {
     this.acknowledged = this.newest
   }
 
+  #expected(read: Call, state: number, period = this.#states[state]!.period): unknown {
+    return toPlain(read.model(this.modelOf(read.part, state), period))
+  }
+
   /**
-   * Returns the reads that differ from a state. A transaction may read the time before its version, so it may see an entry
+   * Whether a read has this result in a state. A transaction may read the time before its version, so it may see an entry
    * that has expired since `start`. It must see each entry that was alive in the state.
    */
-  #differences(reads: ReadonlyArray<Call>, results: ReadonlyArray<unknown>, state: number, start: number) {
-    const [first, last] = [this.#states[start]!.period, this.#states[state]!.period]
-    return reads.flatMap((read, i) => {
-      const expectedAt = (period: number) => toPlain(read.model(this.modelOf(read.part, state), period))
-      for (let period = first; period <= last; period++)
-        if (isDeepStrictEqual(expectedAt(period), results[i])) return []
-      const [actual, expected] = [results[i], expectedAt(last)].map((each) => cut(JSON.stringify(each)))
-      return [`${textOf(read)}\n    gave     ${actual}\n    expected ${expected}`]
-    })
+  #fits(read: Call, result: unknown, state: number, start: number): boolean {
+    for (let period = this.#states[start]!.period; period <= this.#states[state]!.period; period++)
+      if (isDeepStrictEqual(this.#expected(read, state, period), result)) return true
+    return false
   }
 
   /** Returns the states from `start` on in which the reads have these results. Throws if there is none. */
   statesOf(reads: ReadonlyArray<Call>, results: ReadonlyArray<unknown>, start: number): ReadonlyArray<number> {
-    const all = this.#states.slice(start).map(({ cause }, i) => ({
-      cause,
-      state: start + i,
-      differences: this.#differences(reads, results, start + i, start)
-    }))
-    const matches = all.filter(({ differences }) => differences.length === 0)
-    if (matches.length > 0) return matches.map(({ state }) => state)
-    const nearest = all.reduce((a, b) => (b.differences.length < a.differences.length ? b : a))
-    throw new Error(
-      [
-        `The result is that of no state between the call's start and its end. The nearest is ${nearest.state}:`,
-        ...nearest.differences,
-        ...all.slice(0, 40).map(({ cause, state }) => `state ${state}: ${cut(cause)}`)
-      ].join("\n  ")
-    )
+    const states = numbers(this.#states.length).slice(start)
+    const matches = states.filter((state) => reads.every((read, i) => this.#fits(read, results[i], state, start)))
+    if (matches.length > 0) return matches
+    const [nearest] = states
+      .map((state) => ({ state, wrong: reads.filter((read, i) => !this.#fits(read, results[i], state, start)) }))
+      .sort((a, b) => a.wrong.length - b.wrong.length)
+    const { state, wrong } = nearest!
+    const lines = [
+      `The result is that of no state between the call's start and its end. The nearest is ${state}:`,
+      ...wrong.flatMap((read) => [
+        textOf(read),
+        `  gave     ${JSON.stringify(results[reads.indexOf(read)])}`,
+        `  expected ${JSON.stringify(this.#expected(read, state))}`
+      ]),
+      ...states.slice(0, 40).map((each) => `state ${each}: ${this.#states[each]!.cause}`)
+    ]
+    throw new Error(lines.map((line) => (line.length > 400 ? `${line.slice(0, 400)}…` : line)).join("\n  "))
   }
 }
