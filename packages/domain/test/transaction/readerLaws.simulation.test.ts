@@ -55,17 +55,18 @@ test("readers are right through a move, and after it", function* () {
   yield* Effect.provideService(moveTwice, Move.Places, layerOf)
 })
 
-for (const [name, layerOf] of Object.entries({
-  "in memory": () => Layer.succeed(Backend, MemoryBackend.make()),
-  "with a read cache": () => new Link().layer(makePlace())
-})) {
-  test(`readers are right through a restore, ${name}`, function* () {
-    const world = yield* worldOf(layerOf())
+// A restore waits for the host, so simulated time would run away.
+it.for([
+  ["in memory", MemoryBackend.make],
+  ["with a read cache", makePlace]
+] as const)("readers are right through a restore, %s", ([, make]) =>
+  Effect.gen(function* () {
+    const world = yield* worldOf(Layer.succeed(Backend, make()))
     const chunks = yield* world.inOther(Stream.runCollect(Backup.stream()))
     const restore = world.inOther(Backup.restore(Stream.fromIterable(chunks), { replace: true }))
-    yield* throughLoss(world, Effect.void, restore)
-  })
-}
+    expect(yield* throughLoss(world, Effect.void, restore)).toEqual(["readOnly"])
+  }).pipe(Effect.scoped, Effect.runPromise)
+)
 
 test("readers whose stream falls behind the log end with SnapshotLost, or are right", function* () {
   const gate = Latch.makeUnsafe(true)

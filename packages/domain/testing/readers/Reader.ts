@@ -120,6 +120,7 @@ export const check = (world: World, { body, maxRuns, mode, mustCatchUp = false, 
       goal < 0 && ++runs > maxRuns ? Effect.die(new Error(`The body runs more than ${maxRuns} times`)) : body.effect
     )
     const isLast = (results: Results): boolean => {
+      assert.ok(world.phase < 0.5, "Something has waited for minutes")
       const states = timeline.statesOf(body.reads, results, start)
       if (goal < 0) {
         goal = timeline.acknowledged

@@ -28,8 +28,11 @@ export interface Options {
 
 type Process = Context.Context<Store>
 
-/** The engine ends a writer's wait after these times. Here it doesn't, so a writer that waits for a paused reader hangs. */
-const endlessWaits = { keyHoldMillis: 2 ** 30, priorityHoldMillis: 2 ** 30, priorityLeaseMillis: 2 ** 30 }
+/**
+ * The engine ends a writer's wait for priority after these times. Here it doesn't, so a writer that waits for a paused reader
+ * hangs. `keyHoldMillis` stays: each transaction queues for a contended key before the engine can know that it only reads.
+ */
+const endlessWaits = { priorityHoldMillis: 2 ** 30, priorityLeaseMillis: 2 ** 30 }
 
 /** Returns a clock that is `aheadMillis()` ahead, also in its monotonic time. Its timers are those of `clock`. */
 const jumpingClock = (clock: Clock.Clock, aheadMillis: () => number): Clock.Clock => {

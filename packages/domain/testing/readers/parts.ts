@@ -188,7 +188,7 @@ const queue = DQueue.make("queue", { value })
 const priorityQueue = DPriorityQueue.make("priority queue", { value, first: "lowest" })
 const priorityOf = (n: number) => n % 3
 
-const topic = DTopic.make("topic", { value })
+const topic = DTopic.make("topic", { value, timeToLive: Infinity })
 
 const topicPart: Part<Items> = {
   name: topic.name,
