@@ -1,4 +1,4 @@
-/** The law of readers behind a server: as server functions, and for a user whose rights are narrow, or change midway. */
+/** The law of readers behind a server: as server queries, and for a user whose rights are narrow, or change midway. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Layer, Redacted, Schema, Stream } from "effect"
 import * as RpcServer from "effect/rpc/RpcServer"
@@ -16,7 +16,7 @@ import { isFullScale } from "@weft/domain/testing/scale"
 import * as Collections from "@weft/server/Collections"
 import * as RemoteStore from "@weft/server/RemoteStore"
 import { rights } from "@weft/server/Rights"
-import * as ServerFunction from "@weft/server/ServerFunction"
+import * as ServerQuery from "@weft/server/ServerQuery"
 import { listen, protocol } from "../../packages/server/test/support/connection.ts"
 import { serve } from "../../packages/server/test/support/served.ts"
 
@@ -27,16 +27,14 @@ const inMemory = () => Layer.succeed(Backend, MemoryBackend.make())
 describe.each([
   ["in memory", inMemory],
   ["on a distant store", () => withoutSyncMethods(inMemory())]
-])("server functions %s", (_, layerOf) => {
+])("server queries %s", (_, layerOf) => {
   it.live("give results of one version, and no writer waits", () =>
     Effect.gen(function* () {
       const world = yield* World.make({ backend: layerOf() }, parts)
       const bodies: Array<Run<ReadonlyArray<unknown>>> = []
-      const report = ServerFunction.make("report", {
+      const report = ServerQuery.make("report", {
         payload: { number: Schema.Int },
         success: Schema.String,
-        // The limit for a body of its own would end when the clock jumps.
-        timeout: "1 day",
         run: ({ number }) => Effect.map(bodies[number]!, (results) => JSON.stringify(results)) as Effect.Effect<string>
       })
       const server = RpcServer.layer(Collections.rpcs({ report })).pipe(
@@ -46,7 +44,7 @@ describe.each([
       const client = yield* Layer.build(Layer.provide(Collections.layerRemote({ report }), protocol(port)))
       const call = (number: number) => Effect.provideContext(Collections.remote({ report }).report({ number }), client)
       const mode: Mode = {
-        name: "server function",
+        name: "server query",
         results: (body) => Stream.fromEffect(Effect.map(call(bodies.push(body) - 1), (text) => JSON.parse(text)))
       }
       yield* playRounds(world, parts, rounds, { modes: [mode], restarts: false })

@@ -47,15 +47,16 @@ const recentCommits = 40
 const outlivesLog = Effect.fnUntraced(function* (world: World) {
   const after = parts.slice(0, 4)
   const ends = yield* Effect.forEach(modes, (mode) => startReport(world, { mode, before: [], after }))
-  const { streams } = world.tap
-  for (let written = 0; written < 3 * recentCommits * scale; written += 4) {
-    yield* world.writeMany(4, after)
+  const { needsStreams, streams } = world.tap
+  for (let written = 0; written < 3 * recentCommits * scale; written += 5) {
     // A stream that falls behind the log has a gap by right, so the writers let it keep up.
     const increment = { ...counterPart.fill(world.random), part: counterPart }
     let version = 0
     const effect = Effect.map(Tx.versioned(increment.effect), (done) => (version = done.version))
     yield* world.commit([{ ...increment, effect }], {})
-    yield* until(() => streams.open === 0 || streams.version >= version)
+    const hasKeptUp = until(() => !needsStreams || streams.version >= version)
+    yield* world.orHangs(hasKeptUp, "No stream of changes follows the store")
+    yield* world.writeMany(4, after)
   }
   yield* Effect.all(ends)
 })

@@ -16,8 +16,11 @@ export class Tap {
   readonly gates = { requests: Latch.makeUnsafe(true), replies: Latch.makeUnsafe(true) }
   /** Opens when a commit reaches a closed gate. */
   readonly isHolding = Latch.makeUnsafe()
+  /** A store in memory tells of its commits without a stream. */
+  needsStreams = true
 
   wrap(backend: Service): Service {
+    this.needsStreams = backend.sync === undefined
     const pass = (gate: Latch.Latch) =>
       Effect.suspend(() => (gate.isOpen() ? Effect.void : Effect.andThen(this.isHolding.open, gate.await)))
     return {
