@@ -22,6 +22,10 @@ export interface Report {
   readonly restarts?: number
 }
 
+/** A write of the other process that always changes the plain map. */
+const refill = (world: World): Effect.Effect<void> =>
+  world.alone(Effect.suspend(() => world.commit([{ ...plainMap.fill(world.random), part: plainMap }], {})))
+
 /**
  * Starts a report, and returns when it has stopped. A write overtakes each run of its body before that, so the report reads
  * the past by then. The result lets it go on, and waits for its end.
@@ -31,8 +35,7 @@ export const startReport = Effect.fnUntraced(function* (world: World, { after, b
   const [hasStopped, mayGoOn] = [Latch.makeUnsafe(), Latch.makeUnsafe()]
   const overtake = Effect.suspend(() => {
     if (mayGoOn.isOpen()) return Effect.void
-    const write = world.alone(world.commit([{ ...plainMap.fill(random), part: plainMap }], { isOwn: false }))
-    return Effect.flatMap(world.fork(Effect.andThen(world.pass(100), write)), Fiber.join)
+    return Effect.flatMap(world.fork(Effect.andThen(world.pass(100), refill(world))), Fiber.join)
   })
   const body = all([
     manyKeys,
@@ -74,7 +77,11 @@ export const throughFault = Effect.fnUntraced(function* (
   const ends = yield* Effect.forEach(modes, (mode) =>
     startReport(world, { mode, before, after, restarts: mode.isReadOnly === true ? 0 : 2 })
   )
-  const writeEach = Effect.forEach(new Set([plainMap, ...before, ...after]), (part) => world.writeMany(1, [part]))
+  // Each report may read the plain map. So its stream of changes passes the other writes, even those that it may not see.
+  const writeEach = Effect.andThen(
+    Effect.forEach(new Set([...before, ...after]), (part) => world.writeMany(1, [part])),
+    refill(world)
+  )
   yield* Effect.all([writeEach, fault, writeEach])
   const results = yield* Effect.forEach(ends, Effect.result)
   return modes.flatMap((mode, i) => {
