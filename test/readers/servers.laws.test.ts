@@ -8,7 +8,7 @@ import { withoutSyncMethods } from "@weft/domain/testing/CollectionSuite"
 import { plainMap } from "@weft/domain/testing/readers/keyedParts"
 import type { Part, Run } from "@weft/domain/testing/readers/Part"
 import { parts } from "@weft/domain/testing/readers/parts"
-import { manyKeys, type Mode } from "@weft/domain/testing/readers/Reader"
+import type { Mode } from "@weft/domain/testing/readers/Reader"
 import { isLostByReadOnly, throughFault } from "@weft/domain/testing/readers/reports"
 import { playRounds } from "@weft/domain/testing/readers/rounds"
 import { World } from "@weft/domain/testing/readers/World"
@@ -101,9 +101,9 @@ describe("a user who may read only some collections", () => {
   it.live("misses no entry of a collection that is revoked midway, and granted again", () =>
     Effect.gen(function* () {
       const { grant, world } = yield* asUser(readable)
-      // The store commits at once. Each read lets the server's streams catch up with the rights and the writes.
-      const read = world.inOwn(manyKeys.effect)
-      const fault = Effect.all([grant(some), read, world.writeMany(30, readable), read, grant(readable)])
+      // The rounds let the server's streams catch up with the rights and the writes.
+      const reads = playRounds(world, some, 2, { restarts: false })
+      const fault = Effect.all([grant(some), reads, world.writeMany(30, others), reads, grant(readable)])
       yield* throughFault(world, { before: some, after: readable, fault })
     })
   )
