@@ -58,6 +58,8 @@ export const world = Effect.fnUntraced(function* (collections: object, { open, v
   const memory = MemoryBackend.make()
   const opened = Effect.map(Layer.build(Layer.fresh(open ?? Layer.succeed(Backend, memory))), Context.get(Backend))
   const stores = [yield* opened, yield* opened, yield* opened] as const
+  // It closes after the servers, whose last reads may still make a test commit.
+  const local = Effect.provideContext(yield* Layer.build(Store.layer(Layer.succeed(Backend, stores[2]))))
   const holdEnds = Latch.makeUnsafe()
   const clock = clockWith(yield* Clock.Clock, holdEnds)
   const ports = yield* Effect.forEach([0, 1] as const, (index) => {
@@ -101,6 +103,5 @@ export const world = Effect.fnUntraced(function* (collections: object, { open, v
       disconnect: Effect.sync(() => goTo(1))
     }
   })
-  const local = Effect.provideContext(yield* Layer.build(Store.layer(Layer.succeed(Backend, stores[2]))))
   return { client, local, holdEnds, ports }
 })
