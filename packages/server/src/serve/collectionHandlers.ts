@@ -7,7 +7,7 @@ import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
 import type * as Rpc from "effect/rpc/Rpc"
 import type { StoreKey } from "@weft/domain/extension"
-import { Description, IsYielding, outsideTransactions } from "@weft/domain/internal"
+import { asReader, Description, IsYielding, outsideTransactions } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
@@ -250,7 +250,8 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
     if (pipelined?.order.isMutation && store) call.mutation = new Mutation(pipelined, store, ordered.isFunction)
     const refusal = refusalOf(member.name, payload)
     if (refusal === undefined) call.key = operation.keyOf?.(payload)
-    const body = conform(refusal === undefined ? operation.run(payload, call) : Effect.fail(refusal))
+    const own = conform(refusal === undefined ? operation.run(payload, call) : Effect.fail(refusal))
+    const body = ordered.isFunction && writes(mode) ? asReader(own, pipelined) : own
     const signature = headers[signatureHeader]
     if (signature !== undefined) call.fit = requireFit(member, signature)
     const run = call.fit === undefined ? body : Effect.andThen(call.fit, body)

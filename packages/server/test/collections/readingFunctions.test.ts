@@ -1,30 +1,92 @@
 /** A function that only reads is a reader, although the server stores the outcome of its call. */
-import { Effect, Schema } from "effect"
-import { expect, it } from "vitest"
-import { DMap, Tx } from "@weft/domain"
+import { Array, Effect, Fiber, Latch, Layer, Option, Schema } from "effect"
+import { describe, expect, it } from "vitest"
+import { Backend, DMap, Tx } from "@weft/domain"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as FarStore from "@weft/domain/testing/FarStore"
 import * as Collections from "../../src/Collections.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
+import { world } from "../live/world.ts"
 import { run } from "../support/served.ts"
-import { twoServers } from "../support/twoServers.ts"
 
 const accounts = DMap.make("accounts", { key: Schema.Int, value: Schema.Int })
+const sumOf = (from: number) => Effect.map(accounts.values({ from, limit: 20 }), (all) => all.reduce((a, b) => a + b))
+const transfer = Tx.transact(Effect.all([accounts.update(0, (n) => n - 1), accounts.update(39, (n) => n + 1)]))
 
-it("a long function that only reads runs at most twice beside a writer", () =>
-  run(
-    Effect.gen(function* () {
-      let runs = 0
-      let write: Effect.Effect<unknown> = Effect.void
-      const overtake = Effect.suspend(() => (++runs < 3 ? Tx.outside(write) : Effect.void))
-      const report = ServerFunction.make("report", {
-        payload: {},
-        success: Schema.Int,
-        run: () => Effect.andThen(accounts.values(), Effect.andThen(overtake, accounts.size))
+const views = { "in memory": (store: Backend["Service"]) => store, "far away": FarStore.remote }
+
+describe.for(Object.entries(views))("%s", ([, view]) => {
+  /** `between` runs in the middle of each run of `report`. With `deposits`, it only waits for `gate`, and writes. */
+  const bank = Effect.fnUntraced(function* (between: (write: Effect.Effect<void>) => Effect.Effect<unknown>) {
+    const counts = { runs: 0, hooks: 0 }
+    const gate = Latch.makeUnsafe()
+    const middle = Effect.suspend(() => Tx.outside(between(Effect.orDie(Effect.asVoid(local(transfer))))))
+    const report = ServerFunction.make("report", {
+      payload: { saves: Schema.Boolean, deposits: Schema.optionalKey(Schema.Boolean) },
+      success: Schema.Int,
+      run: Effect.fnUntraced(function* ({ deposits, saves }) {
+        if (deposits === true) return yield* Effect.as(Effect.andThen(gate.await, accounts.set(1, 5)), 0)
+        counts.runs++
+        yield* Tx.onCommit(Effect.sync(() => counts.hooks++))
+        const [first, , second] = yield* Effect.all([sumOf(0), middle, sumOf(20)])
+        if (saves) yield* accounts.set(100, first)
+        return first + second
       })
-      const { client, local } = yield* twoServers({ report })
-      write = Effect.orDie(local(accounts.update(0, (balance) => balance + 1)))
-      yield* local(accounts.setMany(Array.from({ length: 40 }, (_, key) => [key, 0])))
-      const { use } = yield* client()
-      expect(yield* use(Collections.remote({ report }).report({}))).toBe(40)
-      expect(runs).toBeLessThanOrEqual(2)
     })
-  ))
+    const open = Layer.succeed(Backend, MemoryBackend.make())
+    const { client, local }: Effect.Success<ReturnType<typeof world>> = yield* world(
+      { report },
+      { open, viewOf: (store) => view(store) }
+    )
+    yield* local(accounts.setMany(Array.makeBy(40, (key) => [key, 0])))
+    return { counts, gate, local, remote: Collections.remote({ report }), use: (yield* client()).use }
+  })
+
+  it("a long function that only reads ends, although each run is overtaken, and runs its hook once", () =>
+    run(
+      Effect.gen(function* () {
+        const { counts, remote, use } = yield* bank((write) => write)
+        for (const options of [undefined, { idempotencyKey: "monday" }, undefined]) {
+          counts.runs = counts.hooks = 0
+          expect(yield* use(remote.report({ saves: false }, options))).toBe(0)
+          expect([counts.runs <= 2, counts.hooks]).toEqual([true, 1])
+        }
+      })
+    ))
+
+  it("concurrent calls of one client don't make each other writers", () =>
+    run(
+      Effect.gen(function* () {
+        const { counts, remote, use } = yield* bank((write) => write)
+        const sums = yield* Effect.replicateEffect(use(remote.report({ saves: false })), 5, { concurrency: 5 })
+        expect([sums, counts.hooks]).toEqual([[0, 0, 0, 0, 0], 5])
+        expect(counts.runs).toBeLessThanOrEqual(25)
+      })
+    ))
+
+  it("the same function with a write is validated", () =>
+    run(
+      Effect.gen(function* () {
+        let writes = 0
+        const { local, remote, use } = yield* bank((write) => (writes++ === 0 ? write : Effect.void))
+        yield* use(remote.report({ saves: true }))
+        expect(yield* local(accounts.get(100))).toEqual(Option.some(-1))
+      })
+    ))
+
+  it("it sees the write of an earlier call of its client that ends while it runs", () =>
+    run(
+      Effect.gen(function* () {
+        const hasRead = Latch.makeUnsafe()
+        let deposited: Effect.Effect<unknown> = Effect.void
+        const { gate, remote, use } = yield* bank(() => Effect.andThen(hasRead.open, deposited))
+        const first = yield* Effect.forkChild(use(remote.report({ saves: false, deposits: true })), {
+          startImmediately: true
+        })
+        deposited = Fiber.await(first)
+        const second = yield* Effect.forkChild(use(remote.report({ saves: false })))
+        yield* Effect.andThen(hasRead.await, gate.open)
+        expect(yield* Fiber.join(second)).toBe(5)
+      })
+    ))
+})

@@ -146,6 +146,12 @@ export class Journal {
     this.undo?.push(undoRange, undefined, 0, undefined, 0)
   }
 
+  /** Removes from the read set all but the first `entries` and `ranges`. Only at the start of an operation. */
+  forgetReadsAfter(entries: number, ranges: number): void {
+    for (const entry of this.entries.slice(entries)) forgetRead(entry)
+    this.ranges = ranges === 0 ? undefined : this.ranges?.slice(0, ranges)
+  }
+
   /** Whether this transaction has deleted the range of a key, so that its stored cell is hidden. */
   isInDeletedRange(key: Key): boolean {
     const { deletedRanges } = this

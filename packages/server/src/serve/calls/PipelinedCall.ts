@@ -61,6 +61,8 @@ export interface Pipeline {
   readonly open: Map<number, Set<PipelinedCall>>
   /** Numbers of calls that have failed, and that their client may send again. Later calls must fail, too. */
   readonly owed: Set<number>
+  /** Whether the body of a function has written, or may have, in any of its calls. */
+  hasDataWrites?: true
 }
 
 /** A call in its pipeline. */
@@ -73,6 +75,8 @@ export class PipelinedCall {
   readonly #order: Order
   readonly #pipeline: Pipeline
   readonly #arrival: number
+  /** Whether all calls before it had ended when it arrived. */
+  readonly #wasFirst: boolean
   #previous: PipelinedCall | undefined
   #state: "ordered" | "behindFailure" | "waiting" | "ended"
   #timing: "unchecked" | "checked" | "early" = "unchecked"
@@ -93,6 +97,7 @@ export class PipelinedCall {
     this.#previous = lower
     if (higher === undefined) pipeline.last = this
     else higher.#previous = this
+    this.#wasFirst = order.previous === 0 && this.#before === undefined
   }
 
   get order(): Order {
@@ -102,6 +107,15 @@ export class PipelinedCall {
   /** If so, the calls after it must fail, even if this one has a stored result. */
   get isBehindFailure(): boolean {
     return this.#state === "behindFailure"
+  }
+
+  /** Whether a result may come from a snapshot that lacks the commits of the calls before this one (`asReader`). */
+  get mayMissCommits(): boolean {
+    return !this.#order.followsUnknown && (this.#wasFirst || this.#pipeline.hasDataWrites !== true)
+  }
+
+  noteDataWrite(): void {
+    this.#pipeline.hasDataWrites = true
   }
 
   /** Notes that the call before it has failed, and may come again. */
@@ -290,6 +304,8 @@ export class PipelinedCall {
         // An interruption is no outcome of the call, so nothing records it.
         return Effect.interrupt
       }
+      // The call before has taken effect on another server, and may have written anything.
+      if (before !== undefined && before.#writes === 0) this.noteDataWrite()
       if (this.#hasLeft) return Effect.void
       // A function that waits may have been passed on an earlier connection, without its client knowing.
       const refused = this.#refusal(end === "wait" ? 0 : last)

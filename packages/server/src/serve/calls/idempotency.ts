@@ -104,7 +104,7 @@ const requeueInto = (store: StoreKey<any>, taken: TakenItems): Effect.Effect<voi
 /** A call that may say by itself what it has taken (`ServerCall.noteTaken`). Otherwise that is what it has deleted. */
 interface Taker {
   readonly taken?: string | undefined
-  readonly pipelined?: Pick<PipelinedCall, "lastWrite"> | undefined
+  readonly pipelined?: Pick<PipelinedCall, "lastWrite" | "noteDataWrite"> | undefined
 }
 
 /** Returns what a call has taken, and then makes the write that would have hidden it. */
@@ -206,8 +206,10 @@ const inStore = <A>(given: Options, isOfMutations: boolean) => {
     const entry = entryOf(fiber, series)
     // Combinators take a third less time here than a generator.
     return Effect.flatMap(calls.last(entry), (last): Run<Outcome<A>> => {
-      if (last !== undefined && last.sequence >= sequence)
+      if (last !== undefined && last.sequence >= sequence) {
+        call.pipelined?.noteDataWrite()
         return last.sequence > sequence || last.outcome === left ? late(id) : decode(last.outcome, series, id)
+      }
       return Effect.flatMap(calls.now, (now) => {
         if (atMillis !== undefined && (atMillis < now - maxAge || atMillis > now + maxLeadMillis))
           return Effect.fail(clockSkew(atMillis, now))

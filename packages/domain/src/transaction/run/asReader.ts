@@ -1,0 +1,66 @@
+/**
+ * Lets a body count as a reader in a transaction that only records its result, as a server does for each call of a function.
+ *
+ * If the body writes nothing, its result is right for its snapshot, whatever commits later. So its reads leave the read
+ * set, and the commit validates only those that were made around it.
+ */
+import * as Effect from "effect/Effect"
+import { typeId } from "../../core/typeId.ts"
+import type { Attempt } from "../kernel/Attempt.ts"
+import { mayCommit, type Participant } from "../kernel/Participant.ts"
+import { attemptOf, inAttempt } from "./currentAttempt.ts"
+
+/** A call that must see the writes of some others, although these may commit while it runs. */
+export interface OrderedCall {
+  /** Whether a result may miss all commits after its snapshot. Once this is `false`, it stays so. */
+  readonly mayMissCommits: boolean
+  noteDataWrite(): void
+}
+
+class RecordedReader implements Participant {
+  static readonly is = typeId(this, "RecordedReader")
+  private readonly call: OrderedCall | undefined
+  /** What the body of the current attempt has left: reads that were forgotten, or that need a check. */
+  private reads: "forgotten" | "kept" | undefined = undefined
+
+  constructor(call: OrderedCall | undefined) {
+    this.call = call
+  }
+
+  /** The writes of the records have made the transaction a writer, which could not hold its version. */
+  beforeBody({ transaction }: Attempt): undefined {
+    if (this.reads !== undefined) transaction.isWriter = false
+    this.reads = undefined
+  }
+
+  /** `entries` and `ranges` count what the journal had before the body. */
+  afterReads(root: Attempt, entries: number, ranges: number): void {
+    const { engine, journal, snapshot } = root
+    // The snapshot of a store that lags may never have been the newest during the call.
+    if (this.call?.mayMissCommits === false || engine.backend.capabilities.reads === "local") return
+    engine.reader.closeSnapshot(snapshot)
+    this.reads = mayCommit(root, false) && !snapshot.needsCheck ? "forgotten" : "kept"
+    if (this.reads === "forgotten") journal.forgetReadsAfter(entries, ranges)
+    // The records don't mind a time from before the body.
+    root.hasOldTime = undefined
+  }
+
+  beforeCommit(attempt: Attempt): void {
+    // If this attempt loses, the next one should hold its version, and not get priority.
+    if (this.reads === "kept") attempt.transaction.isWriter = false
+    if (this.reads === "forgotten" && this.call?.mayMissCommits === false)
+      attempt.abort({ _tag: "Restart", reason: "an earlier call of its client had written" })
+  }
+}
+
+/** Must run inside a transaction that has not written yet. */
+export const asReader = <A, E, R>(body: Effect.Effect<A, E, R>, call: OrderedCall | undefined) =>
+  Effect.withFiber((fiber) => {
+    const { root, transaction } = attemptOf(fiber)!
+    const [entries, ranges] = [root.journal.entries.length, root.journal.ranges?.length ?? 0]
+    return Effect.tap(body, () => {
+      if (transaction.isWriter) return Effect.sync(() => call?.noteDataWrite())
+      const reader = transaction.find(RecordedReader.is) ?? transaction.join(new RecordedReader(call))
+      return inAttempt(() => reader.afterReads(root, entries, ranges))
+    })
+  })
