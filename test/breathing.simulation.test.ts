@@ -20,7 +20,10 @@ const ids = Array.from({ length: 4_200 }, (_, id) => id)
 const pairs = ids.map((id) => [id, id] as const)
 
 const inTurn = new Set<number>()
-const note = (id: number) => (inTurn.add(id), id)
+const note = (id: number) => {
+  inTurn.add(id)
+  return id
+}
 const noting = SchemaGetter.transform(note)
 const Id = Schema.Int.pipe(Schema.decodeTo(Schema.Int, { decode: noting, encode: noting }))
 

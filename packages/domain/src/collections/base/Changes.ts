@@ -21,8 +21,8 @@ import type { KeyOf } from "../../schema/Key.ts"
 import { type Bounds, rangeOf } from "../../schema/KeyRange.ts"
 import { type Page, scan } from "../../store/scan.ts"
 import { storeIn } from "../../transaction/engine/StoreKey.ts"
-import { asAttempt } from "../../transaction/kernel/Attempt.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
+import { countWork } from "../../transaction/run/countWork.ts"
 import { despiteOutages } from "../../transaction/run/patiently.ts"
 import type { Collection } from "./Collection.ts"
 import { OnPosition } from "./OnPosition.ts"
@@ -313,7 +313,7 @@ export const pages = <K, V>(
     despiteOutages(
       base.store,
       base.operation("stream", (tx) => {
-        asAttempt(tx).engine.workBudget.spend(entries.length)
+        countWork(tx, entries.length)
         const { keyOf, valueOf } = sourceAt(base, entriesOf(base, key), version)
         // The second test also schedules the removal.
         const live = entries.filter(

@@ -8,8 +8,8 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range } from "../../core/commits/Commit.ts"
 import { type Key, successor } from "../../core/keys/Key.ts"
 import { pageItems } from "../../store/scan.ts"
-import { asAttempt } from "../../transaction/kernel/Attempt.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
+import { countWork } from "../../transaction/run/countWork.ts"
 import { transact } from "../../transaction/run/runTransaction.ts"
 import type { Collection } from "./Collection.ts"
 
@@ -36,7 +36,7 @@ export const forPages = <A, B>(
   const step = (page: ReadonlyArray<A>) =>
     base[kind](label, (tx) => {
       const results = run(tx, page) ?? []
-      asAttempt(tx).engine.workBudget.spend(page.length)
+      countWork(tx, page.length)
       return results
     })
   if (given.length <= pageItems) return step(given)
