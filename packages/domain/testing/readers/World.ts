@@ -158,7 +158,11 @@ export class World {
   /** Commits the writes together, in one of the processes. The caller must be `alone`. */
   readonly commit = Effect.fnUntraced(
     { self: this },
-    function* (this: World, writes: ReadonlyArray<Call & Write<any>>, { copies = 1, isOwn = false }) {
+    function* (
+      this: World,
+      writes: ReadonlyArray<Call & Write<any>>,
+      { copies = 1, isOwn = false }: { readonly copies?: number; readonly isOwn?: boolean }
+    ) {
       const { timeline } = this
       const [first] = writes
       const effect: Run = writes.length > 1 ? Tx.transact(Effect.forEach(writes, (each) => each.effect)) : first!.effect

@@ -17,10 +17,11 @@ const views = { "in memory": (store: Backend["Service"]) => store, "far away": F
 
 describe.for(Object.entries(views))("%s", ([, view]) => {
   /** `between` runs in the middle of each run of `report`. With `deposits`, it only waits for `gate`, and writes. */
-  const bank = Effect.fnUntraced(function* (between: (write: Effect.Effect<void>) => Effect.Effect<unknown>) {
+  const bank = Effect.fnUntraced(function* (between: (overtake: Effect.Effect<void>) => Effect.Effect<unknown>) {
     const counts = { runs: 0, hooks: 0 }
     const gate = Latch.makeUnsafe()
-    const middle = Effect.suspend(() => Tx.outside(between(Effect.orDie(Effect.asVoid(local(transfer))))))
+    let write: Effect.Effect<void> = Effect.void
+    const middle = Effect.suspend(() => Tx.outside(between(write)))
     const report = ServerFunction.make("report", {
       payload: { saves: Schema.Boolean, deposits: Schema.optionalKey(Schema.Boolean) },
       success: Schema.Int,
@@ -34,10 +35,8 @@ describe.for(Object.entries(views))("%s", ([, view]) => {
       })
     })
     const open = Layer.succeed(Backend, MemoryBackend.make())
-    const { client, local }: Effect.Success<ReturnType<typeof world>> = yield* world(
-      { report },
-      { open, viewOf: (store) => view(store) }
-    )
+    const { client, local } = yield* world({ report }, { open, viewOf: (store) => view(store) })
+    write = Effect.orDie(Effect.asVoid(local(transfer)))
     yield* local(accounts.setMany(Array.makeBy(40, (key) => [key, 0])))
     return { counts, gate, local, remote: Collections.remote({ report }), use: (yield* client()).use }
   })

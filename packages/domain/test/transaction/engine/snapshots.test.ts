@@ -304,7 +304,10 @@ describe("the stream of changes", () => {
     yield* keepWriting()
     let attempts = 0
     const half = (from: number) => accounts.values({ from, limit: 50 })
-    const body = Effect.suspend(() => (attempts++, Effect.all([half(0), Effect.delay(half(50), 2000)])))
+    const body = Effect.andThen(
+      Effect.sync(() => attempts++),
+      Effect.all([half(0), Effect.delay(half(50), 2000)])
+    )
     const sum = (yield* office.run(Tx.transact(body))).flat().reduce((a, b) => a + b)
     assert.deepStrictEqual([attempts, sum], [2, total])
   })
