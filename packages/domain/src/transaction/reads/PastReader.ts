@@ -7,8 +7,9 @@ import { rangeName } from "../../backend/rangeName.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { Cell, Entry, Range, ReadReply } from "../../core/commits/Commit.ts"
-import { concat, noReads, type Reads, sizeOf } from "../../core/commits/Reads.ts"
+import { concat, noReads, readPartOf, type Reads, sizeOf } from "../../core/commits/Reads.ts"
 import { epochOf } from "../../core/commits/Version.ts"
+import { channelOf } from "../../core/keys/Channels.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { isOfVersion } from "../../core/machine/UndoLog.ts"
 import type { GroupCommit } from "../commits/GroupCommit.ts"
@@ -21,6 +22,10 @@ import { distinct } from "./Fetched.ts"
 
 /** An attempt without a read set forgets what it has fetched when that has more bytes than this. */
 const maxKeptBytes = 2 * 1024 * 1024
+
+/** Limits of an attempt whose requests keep the read cache warm. A range that had to be fetched counts twice. */
+const maxRefreshedReads = 64
+const maxRefreshedBytes = 256 * 1024
 
 /** Estimated memory of a fetched cell or range besides its key and value, in bytes. */
 const cellBytes = 400
@@ -100,13 +105,23 @@ export class PastReader implements HeldReads {
     return true
   }
 
+  /** In a busy store, each reply moves the cache past the held version. Its ranges still serve if they are unchanged since. */
   private hasRange(range: Range): boolean {
+    const { held } = this
     const { readCache } = this.engine.backend
     if (this.ranges.has(rangeName(range))) return true
-    const isCached = this.held !== undefined && readCache?.version() === this.held.version
-    const entries = isCached ? readCache.range(range) : undefined
-    if (entries !== undefined) this.keepRange(range, entries)
-    return entries !== undefined
+    if (held === undefined || readCache === undefined) return false
+    const version = readCache.version()
+    const isSame = version === held.version
+    // The cache of a file would read the range from the file, and most likely in vain.
+    if (!isSame && (version < held.version || this.engine.backend.capabilities.reach === "host")) return false
+    const entries = readCache.range(range)
+    if (entries === undefined) return false
+    const { end, start } = readPartOf(range, entries)
+    const commits = isSame ? [[]] : (readCache.recentKeys?.(held.version, version, [channelOf(range)]) ?? [])
+    if (commits.length === 0 || commits.some((keys) => keys.some((key) => start <= key && key < end))) return false
+    this.keepRange(range, entries)
+    return true
   }
 
   private keepCell(key: Key, cell: Cell | undefined): void {
@@ -162,9 +177,26 @@ export class PastReader implements HeldReads {
 
   private request(reads: Reads): Effect.Effect<ReadReply, StoreError> {
     this.attempt.transaction.roundTrips++
-    return Effect.map(this.engine.backend.read(reads), (reply) => {
-      this.groupCommit.noticeVersion(reply.version)
-      return reply
+    return Effect.map(this.engine.backend.read(concat(reads, this.droppedFromCache())), (reply) => {
+      const { cells, ranges, version } = reply
+      this.groupCommit.noticeVersion(version)
+      return { version, cells: cells.slice(0, reads.keys.length), ranges: ranges.slice(0, reads.ranges.length) }
+    })
+  }
+
+  /**
+   * A small reader, such as a page of a feed, is fast if the read cache has all its reads. After an attempt with a round trip
+   * for each, writers have changed the first ones again, and the next call would be as slow. So each request refreshes
+   * these. Measured in simulated time, for 21 reads beside 400 transfers a second: 5 ms for a call, and 38 ms without.
+   */
+  private droppedFromCache(): Reads {
+    const { capabilities, readCache } = this.engine.backend
+    const { rangesAsked = [] } = this.attempt.snapshot
+    const isSmall = this.cells.size + rangesAsked.length <= maxRefreshedReads && this.keptBytes <= maxRefreshedBytes
+    if (!isSmall || readCache === undefined || capabilities.reach === "host") return noReads
+    return distinct({
+      keys: [...this.cells.keys()].filter((key) => readCache.cell(key) === "unknown"),
+      ranges: rangesAsked.filter((range) => this.ranges.has(rangeName(range)) && readCache.range(range) === undefined)
     })
   }
 
