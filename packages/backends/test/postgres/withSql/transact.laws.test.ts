@@ -111,6 +111,18 @@ onPostgres("PostgresTx", (on) => {
     assert.deepStrictEqual(yield* t.rows, ["true"])
   })
 
+  test("readOnly refuses writes to the store, and its reads are still of one version and checked", function* (t) {
+    const body = Effect.gen(function* () {
+      const first = yield* names.has("first")
+      if (!first) yield* elsewhere(t.place, Tx.transact(Effect.all([names.set("first", 1), names.set("second", 1)])))
+      yield* t.insert(`${first} ${yield* names.has("second")}`)
+    })
+    yield* names.set("opened", 1)
+    yield* PostgresTx.transact(body, { readOnly: true })
+    assert.deepStrictEqual(yield* t.rows, ["true true"])
+    assert.match((yield* Effect.flip(PostgresTx.transact(names.set("a", 1), { readOnly: true }))).message, /readOnly/)
+  })
+
   test("the retry policy gets the conflict, and can give up", function* (t) {
     const body = Effect.all([names.get("a"), t.write("b"), elsewhere(t.place, names.set("a", 1))])
     const error = yield* Effect.flip(PostgresTx.transact(body, { retry: Schedule.recurs(1) }))

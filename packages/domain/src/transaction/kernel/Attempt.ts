@@ -246,7 +246,7 @@ export class Attempt implements TxView, TransactionHandle {
         const error = guard.refuseWrite(fiber, this)
         if (error !== undefined) throw error
       }
-      if (options.readOnly === true) this.forgetReads()
+      if (options.readOnly === true && !this.transaction.isWriter) this.forgetReads()
       return Exit.succeed(value)
     } catch (thrown) {
       if (thrown === restart) return restartExit
@@ -272,7 +272,7 @@ export class Attempt implements TxView, TransactionHandle {
     transaction.isWriter = true
   }
 
-  /** Nothing is validated in a transaction with `readOnly`, so it needs no read set. */
+  /** A reader with `readOnly` needs no read set. An external transaction does: it holds no version, and its SQL may write. */
   private forgetReads(): void {
     this.journal = new Journal()
     if (this.parent === undefined) this.snapshot.trim()
