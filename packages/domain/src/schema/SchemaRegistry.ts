@@ -450,7 +450,7 @@ export class Registration {
     const { number } = own ?? (schemas.registered = this.#addRecord(tx, records))
     const next = this.#historyAfterWrite(history, number)
     if (next !== history || isFreed(comparison.stored)) this.writeHistory(tx, next)
-    if (own !== undefined && this.#isCommitted(tx, own.key)) {
+    if (own !== undefined && this.#isCommitted(tx, own.key) && !isOlderThan(tx, schemas)) {
       schemas.number = number
       schemas.registered = undefined
       schemas.fence.firstSchema = undefined
@@ -532,7 +532,7 @@ export class Registration {
     const verdict = this.#verdictOn(comparison, record)
     const { mismatch, reading } = verdict
     if (mismatch !== undefined) throw mismatch
-    if (tx.versionOf(record.key) === 0 || history.dropped.includes(number)) return reading
+    if (tx.versionOf(record.key) === 0 || history.dropped.includes(number) || isOlderThan(tx, schemas)) return reading
     // These values need a migration that the store does not know yet, and only an opening records it.
     if (comparison.unrecorded([verdict]).isInvisible && this.#options.mustMigrateFirst !== true)
       reopen(tx, schemas.fence)
@@ -540,6 +540,12 @@ export class Registration {
     return reading
   }
 }
+
+/**
+ * Whether an attempt's snapshot lacks the drop or migration after which the collection was opened. What it finds of the
+ * schemas is then outdated, and must not be kept for other transactions.
+ */
+const isOlderThan = (tx: TxView, { fence }: KnownSchemas): boolean => tx.version < (fence.cell?.version ?? 0)
 
 /** Whether a collection was dropped, and has no successor yet. */
 const isFreed = ({ history, records }: Records.StoredSchemas): boolean =>

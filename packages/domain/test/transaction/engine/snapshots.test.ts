@@ -4,7 +4,7 @@ import { Array, Clock, Effect, Exit, Fiber, Option, Schedule, Schema, type Scope
 import type { Backend } from "../../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import type { StoreError } from "../../../src/backend/StoreError.ts"
-import { DMap, type Store, Tx } from "../../../src/index.ts"
+import { DMap, Migrations, type Store, Tx } from "../../../src/index.ts"
 import type { StoreOptions } from "../../../src/store/Store.ts"
 import { attemptOf } from "../../../src/transaction/run/currentAttempt.ts"
 import { openProcess, remote } from "../../../testing/FarStore.ts"
@@ -144,6 +144,23 @@ for (const [where, connect] of Object.entries(stores))
       })
       yield* office.run(Tx.transact(body))
       assert.deepStrictEqual([attempts, yield* bank.run(logins.get(1))], [4, Option.some(1)])
+    })
+
+    test("a snapshot from before a drop does not tell its process that a Schema is still registered", function* () {
+      const { bank, office, transfer } = yield* setUp(connect)
+      yield* office.run(logins.setMany([[0, 0]]))
+      const drop = Effect.andThen(Migrations.drop(logins), logins.size)
+      const body = Effect.gen(function* () {
+        yield* accounts.values()
+        if ((yield* Tx.attempt).number > 1) return
+        yield* Tx.outside(Effect.delay(bank.run(transfer), 100))
+        yield* accounts.get(-2)
+        yield* Tx.outside(office.run(drop))
+        yield* logins.set(1, 1)
+      })
+      yield* office.run(Effect.andThen(Tx.transact(body), logins.set(2, 2)))
+      const other = DMap.make("logins", { key: Schema.Int, value: Schema.String })
+      assert.strictEqual((yield* Effect.flip(bank.run(other.set(3, "three")))).reason._tag, "SchemaMismatch")
     })
 
     test("readOnly keeps no read set, refuses writes, and can't wait", function* () {
