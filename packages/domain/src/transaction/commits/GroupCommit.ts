@@ -397,6 +397,7 @@ export class GroupCommit {
     engine.stats.batches++
     engine.stats.batchedRequests += length
     const sentMillis = monotonicMillis(engine.clock)
+    for (const pending of batch.commits) pending.sentMillis = sentMillis
     const answered = (answers: ReadonlyArray<Answer>): void => {
       const millis = monotonicMillis(engine.clock) - sentMillis
       this.batchMillis += (millis - this.batchMillis) / 8

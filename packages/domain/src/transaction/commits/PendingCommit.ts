@@ -72,6 +72,8 @@ export class PendingCommit {
   atMillis = -1
   /** Monotonic time at which it was queued, in milliseconds. Only `CommitThrottle` sets it. */
   queuedMillis = 0
+  /** Monotonic time at which its batch was sent, in milliseconds. */
+  sentMillis: number | undefined = undefined
   durability: Durability | undefined = undefined
   /** What `Attempt.opened` was. If the engine's differs when the batch is built, the store is in a new epoch. */
   opened: object | undefined = undefined

@@ -84,6 +84,8 @@ export class SpeculativeReads {
   /** All commits after the position `forgottenUpTo`, in order. */
   private recent: Array<PendingCommit> = []
   private forgottenUpTo = -1
+  /** When the last commit that has continued a lineage was sent. */
+  private sentMillis: number | undefined = undefined
   /** No forgotten commit has a higher version. */
   private forgottenVersion: Version = -1
   /** An index of `recent` by key. It is built when an attempt is many commits behind. */
@@ -145,7 +147,7 @@ export class SpeculativeReads {
       const overwritten = this.findOverwritten(journal, snapshot)
       if (overwritten !== undefined) return overwritten
     }
-    snapshot.advance(version, position)
+    snapshot.advance(version, position, this.sentMillis)
     return "moved"
   }
 
@@ -378,6 +380,7 @@ export class SpeculativeReads {
         this.restart(version)
       } else {
         lineage.version = version
+        this.sentMillis = pending.sentMillis
         for (const write of pending.writes) {
           if (write._tag === "Append")
             this.rows.set({ key: appendKey(write, version), cell: { value: write.value, version } })

@@ -86,8 +86,9 @@ export class Snapshot implements ReadPoint {
   /**
    * Moves the snapshot to a version that this process knows from memory. An empty snapshot becomes `cached`. Any other
    * snapshot keeps its state, and may only move over commits of this process that have changed none of its reads.
+   * `_sentMillis` is the monotonic time at which the last of these was sent.
    */
-  advance(version: Version, position: number): void {
+  advance(version: Version, position: number, _sentMillis?: number): void {
     if (this.ownState === "empty") this.ownState = "cached"
     this.ownVersion = version
     this.ownPosition = position

@@ -32,6 +32,10 @@ export class AsyncSnapshot extends Snapshot {
   hasAssumptions = false
   /** The monotonic time before the first read, in milliseconds. The snapshot is no older. */
   firstReadMillis: number | undefined = undefined
+  /** The monotonic time before the latest request of the `Fetcher`, in milliseconds. */
+  requestMillis: number | undefined = undefined
+  /** The same for the read or commit that the snapshot has last moved to. It has all that was committed before then. */
+  private movedMillis = Number.NEGATIVE_INFINITY
   /** The position of the newest commit that this process had queued when the attempt began. */
   queuedBefore = -1
   /** Answers all reads of an attempt that holds its version, or will with its first read. */
@@ -54,7 +58,18 @@ export class AsyncSnapshot extends Snapshot {
   /** `changed` are the keys that differ from the previous version. If they are not given, all fetched data is dropped. */
   override moveToStored(version: Version, position: number, changed?: ReadonlyArray<Key>): void {
     super.moveToStored(version, position)
+    this.movedMillis = this.requestMillis ?? this.movedMillis
     this.ownFetched?.invalidate(changed)
+  }
+
+  override advance(version: Version, position: number, sentMillis?: number): void {
+    if (version > this.version) this.movedMillis = sentMillis ?? this.movedMillis
+    super.advance(version, position)
+  }
+
+  /** The latest monotonic time at which the version is known not to have been outdated, in milliseconds. */
+  get currentMillis(): number | undefined {
+    return this.firstReadMillis === undefined ? undefined : Math.max(this.firstReadMillis, this.movedMillis)
   }
 
   override trim(): void {

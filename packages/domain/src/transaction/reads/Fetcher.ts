@@ -126,8 +126,9 @@ export class Fetcher {
 
   // Reading ----------------------------------------------------------------------------------------------------------
 
-  private request({ transaction }: AsyncAttempt, request: ReadRequest): Effect.Effect<ReadReply, StoreError> {
+  private request({ snapshot, transaction }: AsyncAttempt, request: ReadRequest): Effect.Effect<ReadReply, StoreError> {
     transaction.roundTrips++
+    snapshot.requestMillis = monotonicMillis(this.engine.clock)
     // Others wait for a transaction with priority, so its reads must not wait.
     const isContended = transaction.contender?.isContended === true && !transaction.contender.isPrioritized
     return this.engine.backend.read(isContended ? { ...request, isContended } : request)

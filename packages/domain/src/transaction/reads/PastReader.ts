@@ -48,7 +48,7 @@ export class PastReader implements HeldReads {
   private hold(): void {
     const { label, snapshot } = this.attempt
     this.held = this.engine.past.open(snapshot.version, { name: label })
-    snapshot.hold(snapshot.version, snapshot.firstReadMillis)
+    snapshot.hold(snapshot.version, snapshot.currentMillis)
     // If the attempt writes, its reads must be compared with each commit of this process that the version lacks.
     const position = this.groupCommit.speculativeReads.positionAt(snapshot.version)
     snapshot.include({ version: snapshot.version, position })

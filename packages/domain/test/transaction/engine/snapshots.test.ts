@@ -4,7 +4,7 @@ import { Array, Clock, Effect, Exit, Fiber, Option, Schedule, Schema, type Scope
 import type { Backend } from "../../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import type { StoreError } from "../../../src/backend/StoreError.ts"
-import { DMap, Migrations, type Store, Tx } from "../../../src/index.ts"
+import { DMap, DQueue, Migrations, type Store, Tx } from "../../../src/index.ts"
 import type { StoreOptions } from "../../../src/store/Store.ts"
 import { attemptOf } from "../../../src/transaction/run/currentAttempt.ts"
 import { openProcess, remote } from "../../../testing/FarStore.ts"
@@ -130,6 +130,25 @@ for (const [where, connect] of Object.entries(stores))
         assert.deepStrictEqual(found, Option.some(1))
       }
     })
+
+    for (const writer of ["bank", "office"] as const)
+      test(`a reader that holds a version after it has moved over commits of the ${writer} has its time`, function* () {
+        const { office, transfer, ...others } = yield* setUp(connect)
+        const { run } = writer === "bank" ? others.bank : office
+        const mails = DQueue.make("mails", { value: Schema.Int })
+        yield* office.run(Effect.all([mails.offer(0), mails.take, logins.get(1)]))
+        const body = Effect.gen(function* () {
+          yield* accounts.get(0)
+          if ((yield* Tx.attempt).number === 1)
+            yield* Tx.outside(run(Effect.all([mails.offer(1, { delay: 100 }), Effect.delay(logins.set(1, 1), 1000)])))
+          // The login was written long after the mail had become due.
+          const hasLogin = yield* Effect.map(logins.get(1), Option.isSome)
+          yield* accounts.values()
+          yield* Tx.outside(run(transfer))
+          return [hasLogin, Option.isSome(yield* Effect.andThen(logins.get(2), mails.peek))]
+        })
+        assert.deepStrictEqual(yield* office.run(Tx.transact(body)), [true, true])
+      })
 
     test("a time to live counts from the write, not from the snapshot that the transaction has held", function* () {
       const { bank, office } = yield* setUp(connect)
