@@ -103,7 +103,8 @@ describeUnless(withoutStrace(), "a failing disk", () => {
         const resume = Effect.ignore(Effect.try(() => process.kill(pid, "SIGCONT")))
         yield* Effect.addFinalizer(() => resume)
         const hanging = { acks: 0, isOver: false }
-        const running = runUnderFault({ file, journal: "wal", commits, fault }, (line) => {
+        // A checkpoint syncs without that lock, and the writes of this process would decide which sync that is.
+        const running = runUnderFault({ file, journal: "wal", commits, fault, walPages: 1_000_000 }, (line) => {
           if (line.startsWith("pid ")) pid = Number(line.slice(4))
           if (line.startsWith("ack ")) hanging.acks++
         }).finally(() => (hanging.isOver = true))

@@ -64,14 +64,21 @@ export const runTold = (command: string, args: ReadonlyArray<string>, onLine?: (
  * Runs the worker with `fault` in calls on the store's files. Without a fault, the calls are listed on standard error.
  */
 export const runUnderFault = (
-  options: { readonly file: string; readonly journal: Journal; readonly commits: number; readonly fault?: Fault },
+  options: {
+    readonly file: string
+    readonly journal: Journal
+    readonly commits: number
+    readonly fault?: Fault
+    readonly walPages?: number
+  },
   onLine?: (line: string) => void
 ): Promise<Told> => {
-  const { commits, fault, file, journal } = options
+  const { commits, fault, file, journal, walPages } = options
   const paths = [file, `${file}-wal`, `${file}-journal`, `${file}-shm`].flatMap((p) => ["-P", p])
   const trace = ["-f", "-qq", ...paths, "-e", `trace=${fault?.call ?? calls.join(",")}`, "-e", "signal=none"]
   const inject = fault === undefined ? [] : ["-e", `inject=${fault.call}:${fault.injection}:when=${fault.when}`]
-  return runTold("strace", [...trace, ...inject, ...workerArguments(file, journal, commits)], onLine)
+  const environment = walPages === undefined ? [] : ["-E", `WAL_PAGES=${walPages}`]
+  return runTold("strace", [...trace, ...inject, ...environment, ...workerArguments(file, journal, commits)], onLine)
 }
 
 /** How often a run without faults makes each call. */

@@ -90,7 +90,8 @@ if (process.argv[1] === import.meta.filename) {
   ]
   tell(`pid ${process.pid}`)
   // Small pages, and a write-ahead log that is brought into the file every few commits.
-  const open = FileBackend.make({ path, journal, pageBytes: 1024, walPages: 40 })
+  const walPages = Number(process.env["WAL_PAGES"] ?? 40)
+  const open = FileBackend.make({ path, journal, pageBytes: 1024, walPages })
   await Effect.runPromise(
     Effect.scoped(
       Effect.gen(function* () {
