@@ -62,6 +62,9 @@ const cellAt = ({ replaced }: Chain, version: Version): Cell | undefined => {
   return isOfVersion(cell, version) ? cell : undefined
 }
 
+const sees = (snapshot: OpenSnapshot, key: Key, { cell, until }: Replaced): boolean =>
+  cell.version <= snapshot.version && snapshot.version < until && snapshot.mayRead?.(key) !== false
+
 export class UndoLog<S extends OpenSnapshot> {
   readonly snapshots = new Set<S>()
   /** Estimated memory of the kept cells. */
@@ -105,20 +108,29 @@ export class UndoLog<S extends OpenSnapshot> {
 
   private isVisible(key: Key, cell: Cell, until: Version): boolean {
     if (cell.version > this.newestVersion) return false
-    for (const snapshot of this.snapshots)
-      if (cell.version <= snapshot.version && snapshot.version < until && snapshot.mayRead?.(key) !== false) return true
+    for (const snapshot of this.snapshots) if (sees(snapshot, key, { cell, until })) return true
     return false
   }
 
+  private keepsCellsFor(snapshot: S): boolean {
+    let isKept = false
+    this.chains.forEach("", "\u0100", ({ key, replaced }) => {
+      isKept = replaced.some((each) => sees(snapshot, key, each))
+      return !isKept
+    })
+    return isKept
+  }
+
   /**
-   * Keeps the log near `maxBytes`. While the open snapshots need more, calls `evict` with the oldest one, which `evict` must
-   * close. Call this after `add`. Amortized cost: O(1) for each added cell.
+   * Keeps the log near `maxBytes`. While the open snapshots need more, calls `evict` with the oldest one that needs any cell.
+   * `evict` must close that. Call this after `add`. Amortized cost: O(1) for each added cell.
    */
   trim(evict: (oldest: S) => void): void {
     if (this.bytes <= this.sweepAtBytes) return
     this.sweep()
     while (this.bytes > this.maxBytes) {
-      evict([...this.snapshots].reduce((a, b) => (b.version < a.version ? b : a)))
+      const oldestFirst = [...this.snapshots].sort((a, b) => a.version - b.version)
+      evict(oldestFirst.find((snapshot) => this.keepsCellsFor(snapshot))!)
       this.sweep()
     }
   }
