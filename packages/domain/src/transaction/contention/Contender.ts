@@ -115,6 +115,10 @@ export class Contender implements Kernel.Contender, PrioritizedTransaction, Poli
     this.escalate = transaction.options.escalate
   }
 
+  get isWriter(): boolean {
+    return this.transaction.isWriter
+  }
+
   get startNumber(): number {
     return this.transaction.startNumber
   }

@@ -9,6 +9,9 @@
  * Reading the clock for each key would be too slow. Instead a check runs every `keyHoldMillis` while transactions wait,
  * and takes the key from each holder that the previous check has already seen.
  *
+ * Nothing tells a reader from a writer before its first write, so readers queue too. Many slow ones would keep a writer
+ * waiting without end. So a transaction that has not written leaves the queue once readers have held it up for a few checks.
+ *
  * Only keys with recent conflicts have a queue. All other transactions pay for one comparison.
  */
 import * as Effect from "effect/Effect"
@@ -19,6 +22,8 @@ import type { StoreClient } from "../client/StoreClient.ts"
 export interface QueuedTransaction {
   /** Counts the transactions of the engine in the order of their starts. A lower number is served first. */
   readonly startNumber: number
+  /** Whether any of its attempts has written. */
+  readonly isWriter: boolean
   /** Whether it has queued for a key on which this process has recently lost to another one. */
   isContended: boolean
   /** The keys that the transaction holds. */
@@ -28,6 +33,8 @@ export interface QueuedTransaction {
 interface Waiter {
   readonly transaction: QueuedTransaction
   readonly granted: () => void
+  /** How many checks have found that it waits behind readers. */
+  readerChecks: number
 }
 
 interface KeyQueue {
@@ -35,7 +42,9 @@ interface KeyQueue {
   holder: QueuedTransaction | undefined
   /** Whether `expireHolders` has seen this holder. If so, its next run takes the key away. */
   wasChecked: boolean
-  readonly waiters: Array<Waiter>
+  /** Whether a transaction that had not written has released the key to a waiter since the last check. */
+  hadReader: boolean
+  waiters: Array<Waiter>
   /** How many times in a row the key was released while nobody waited. */
   idleReleases: number
   /** So many more transactions that queue here count as contended. */
@@ -46,6 +55,8 @@ interface KeyQueue {
 const maxIdleReleases = 64
 /** After a conflict with another process, so many transactions on the key count as contended. */
 const maxContendedTakes = 16
+/** A writer that has to fetch its key looks like a slow reader. So it takes several checks to give up on a queue. */
+const maxReaderChecks = 3
 /** Idle queues are removed when there are this many queues, or twice as many as the last removal has left. */
 const minQueuesToClean = 1024
 /**
@@ -85,7 +96,15 @@ export class KeyQueues {
       return
     }
     if (this.queues.size >= this.maxQueues) this.removeIdleQueues()
-    this.queues.set(key, { key, holder: undefined, wasChecked: false, waiters: [], idleReleases: 0, contendedTakes })
+    this.queues.set(key, {
+      key,
+      holder: undefined,
+      wasChecked: false,
+      hadReader: false,
+      waiters: [],
+      idleReleases: 0,
+      contendedTakes
+    })
   }
 
   /**
@@ -122,6 +141,7 @@ export class KeyQueues {
       if (queue === undefined || this.engine.isClosed) return resume(Effect.void)
       const waiter: Waiter = {
         transaction,
+        readerChecks: 0,
         granted: () => {
           transaction.heldKeys.push(key)
           resume(Effect.void)
@@ -155,6 +175,7 @@ export class KeyQueues {
       queue.holder = undefined
       if (queue.waiters.length > 0) {
         queue.idleReleases = 0
+        if (!transaction.isWriter) queue.hadReader = true
         this.grantNext(queue)
       } else if (++queue.idleReleases > maxIdleReleases) this.queues.delete(key)
     }
@@ -173,6 +194,7 @@ export class KeyQueues {
    */
   private expireHolders(): boolean {
     for (const queue of this.queues.values()) {
+      if (queue.hadReader || (queue.wasChecked && queue.holder?.isWriter === false)) this.releaseReaders(queue)
       if (queue.waiters.length === 0) continue
       if (queue.holder === undefined || queue.wasChecked) this.grantNext(queue)
       else queue.wasChecked = true
@@ -180,6 +202,17 @@ export class KeyQueues {
     this.resumeGranted()
     this.isCheckingHolders = this.waiting > 0
     return this.isCheckingHolders
+  }
+
+  /** Resumes, without the key, the waiters that have not written and have waited behind readers for too long. */
+  private releaseReaders(queue: KeyQueue): void {
+    queue.hadReader = false
+    queue.waiters = queue.waiters.filter((waiter) => {
+      if (waiter.transaction.isWriter || ++waiter.readerChecks < maxReaderChecks) return true
+      this.waiting--
+      this.ready.push(waiter.granted)
+      return false
+    })
   }
 
   private grantNext(queue: KeyQueue): void {

@@ -91,6 +91,20 @@ for (const [where, connect] of Object.entries(stores))
         assert.isBelow(longest, 20)
       })
 
+    for (const pageMillis of [2, 20, 1000])
+      test(`readers of ${pageMillis} ms that begin with a hot key hold up its writers only briefly`, function* () {
+        const { office } = yield* setUp(connect)
+        const add = Tx.transact(Effect.andThen(Effect.tap(logins.get(0), Effect.sleep(1)), logins.set(0, 1)))
+        yield* office.run(Effect.all([add, add, add], { concurrency: "unbounded" }))
+        const page = Tx.transact(Effect.andThen(logins.get(0), Effect.delay(logins.get(1), pageMillis)))
+        yield* Effect.forkScoped(Effect.forever(Effect.delay(Effect.forkScoped(office.run(page)), 1)))
+        for (let round = 0; round < 3; round++) {
+          const start = yield* Effect.delay(Clock.currentTimeMillis, 200)
+          yield* office.run(add)
+          assert.isBelow((yield* Clock.currentTimeMillis) - start, 50)
+        }
+      })
+
     test("a report of a minute ends, beside far more commits than the store remembers", function* () {
       const { bank, office, transfer } = yield* setUp(connect)
       yield* Effect.forkScoped(bank.run(Effect.forever(Effect.delay(transfer, 50))))
@@ -208,6 +222,18 @@ for (const [where, connect] of Object.entries(stores))
         assert.deepInclude(reason, { _tag: "LimitExceeded", limit: "maxSnapshotBytes", max: 5000 })
       }
       assert.strictEqual(office.engine.past.log.bytes, 0)
+    })
+
+    test("an older snapshot for which nothing is kept outlives that limit", function* () {
+      const { bank, office } = yield* setUp(connect, { maxSnapshotBytes: 5000 })
+      yield* bank.run(logins.setMany(Array.makeBy(3000, (id) => [id, id])))
+      const counting = yield* Effect.forkChild(
+        office.run(Stream.runCount(Stream.tap(logins.stream(), () => Effect.sleep(1))))
+      )
+      yield* Effect.delay(bank.run(accounts.set(0, 1)), 100)
+      yield* Effect.forkChild(Effect.delay(bank.run(accounts.clear), 200))
+      yield* Effect.flip(office.run(report({ readOnly: true })))
+      assert.strictEqual(yield* Fiber.join(counting), 3000)
     })
 
     test("a report starts over in a new epoch, and with readOnly it ends by type", function* () {
