@@ -126,7 +126,7 @@ export interface StoreStatics<Id> {
   ) => Effect.Effect<Contents<C>, StoreError, Id | Needs<ReadableServices<C>, Id>>
   /**
    * Runs an effect as a transaction while all other writers wait, including those of other processes. They wait for at
-   * most about ten times `priorityLeaseMillis`. After that the transaction competes with them as usual. Use it for
+   * most `maxPriorityMillis`. If the transaction has a conflict after that, it fails with `LimitExceeded`. Use it for
    * maintenance only. Can't run inside another kind of transaction.
    *
    * - Errors: as `Tx.transact`.

@@ -5,9 +5,9 @@
  * By default, transactions retry without end. After a conflict within the process they queue, without a delay. After a
  * conflict with another process they back off with jitter.
  *
- * Your own schedule decides after every conflict, in this process or with another. If it gives a delay, the next attempt
- * begins after exactly that time: the transaction holds nothing meanwhile, and neither queues nor gets priority. If it
- * gives none, the transaction takes its turn as by default, without the backoff. It begins anew after each `Tx.retry`.
+ * Your own schedule decides after every conflict, in this process or with another. Its delay replaces the backoff, and the
+ * transaction holds nothing meanwhile. Afterwards the transaction takes its turn as by default, and gets priority if it
+ * keeps losing. The schedule begins anew after each `Tx.retry`.
  *
  * A body also runs again if Weft's own cache was outdated, or a Schema has changed. That is no conflict, and asks no policy.
  */

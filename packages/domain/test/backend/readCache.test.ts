@@ -35,6 +35,17 @@ it.each([10, 1000, maxBytes / 32, maxBytes])("values of %i bytes never take more
   expect(logged.at(-1)).toBe(keys.at(-1))
 })
 
+it("a key that is overwritten again and again counts once, and pushes out no other", () => {
+  const cache = new ReadCache(maxBytes)
+  const value = new Value(new Uint8Array(1000))
+  keys.forEach((_, since) => {
+    const key = since === 0 ? "quiet" : "busy"
+    const reply = { ...cacheUpdateOf([""], [[key]], since + 1), cells: [{ value, version: since + 1 }], ranges: [] }
+    cache.addRead({ keys: [key], ranges: [] }, reply, { since, channels: [""] })
+  })
+  expect(cache.cell("quiet")).toEqual({ value, version: 1 })
+})
+
 it("a range that is used again and again outlasts many that are read once", () => {
   const cache = new ReadCache()
   const add = (key: string) => {

@@ -2,6 +2,7 @@
 import { Effect, Fiber, Option, Schedule, Schema, type Scope } from "effect"
 import { expect, it } from "vitest"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import { IsYielding } from "../../src/transaction/client/Policy.ts"
 import { DMap, Store, Tx, View } from "../../src/index.ts"
 import type { Participant } from "../../src/transaction/kernel/Participant.ts"
 import { maxRestarts } from "../../src/transaction/kernel/RunLoop.ts"
@@ -130,7 +131,9 @@ it("restarts between conflicts don't add up to maxRestarts", () =>
     const body = Effect.flatMap(Tx.attempt, ({ reason }) => (reason === "restart" ? lose : restart))
     const retry = Schedule.max([Schedule.spaced(1), Schedule.recurs(maxRestarts)])
     yield* run(accounts.set("ada", 0))
-    expect(yield* Effect.flip(run(Tx.transactWith(body, { retry })))).toMatchObject({ _tag: "RetriesExhausted" })
+    // With priority, the body would wait for its own write outside.
+    const yielding = Effect.provideService(Tx.transactWith(body, { retry }), IsYielding, true)
+    expect(yield* Effect.flip(run(yielding))).toMatchObject({ _tag: "RetriesExhausted" })
   }))
 
 it("a participant hears of each step of each attempt, and of none of a branch", () =>

@@ -27,7 +27,7 @@ const outcomeOf = <R>(call: Effect.Effect<unknown, { readonly _tag: string }, R>
 const twice = Schedule.upTo(Schedule.spaced("10 seconds"), { times: 2 })
 const rows = [
   { name: "a schedule goes on", options: { retry: twice }, losses: 2, ends: ["committed", 3, 20] },
-  { name: "a schedule ends", options: { retry: twice }, losses: 9, ends: ["RetriesExhausted", 3, 20] },
+  { name: "a schedule ends", options: { retry: twice, escalate: false }, losses: 9, ends: ["RetriesExhausted", 3, 20] },
   {
     name: "time ends in a delay",
     options: { retry: twice, timeout: 15_000 },
@@ -86,7 +86,9 @@ describe.each(places)("options %s", (place) => {
   it("`escalate: false` holds for the whole transaction", () =>
     runOn(place, function* (elsewhere) {
       const stopsOthers = Effect.withFiber((fiber) =>
-        Effect.succeed((attemptOf(fiber)!.transaction.contender as Contender | undefined)?.sharedKey !== undefined)
+        Effect.succeed(
+          (attemptOf(fiber)!.transaction.contender as Contender | undefined)?.priority?.sharedKey !== undefined
+        )
       )
       for (const escalate of [false, true]) {
         const slow = Effect.delay(losing(elsewhere, 2).body, "200 millis")

@@ -109,11 +109,11 @@ test("a long transaction sees one state, although the store in memory drops its 
 })
 
 test("a transaction with priority that hangs loses it, and one that has left the queue for it gets none", function* () {
-  const { priorityHoldMillis } = (yield* Store).engine.options
+  const { maxPriorityMillis } = (yield* Store).engine.options
   const hang = Effect.forkChild(Store.runLocked(Effect.never), { startImmediately: true })
   const waiting = (yield* Effect.replicateEffect(hang, 5)).slice(1)
   yield* Fiber.interruptAll(waiting)
-  yield* Effect.timeout(Cells.set("a", 1), 3 * priorityHoldMillis)
+  yield* Effect.timeout(Cells.set("a", 1), 1.5 * maxPriorityMillis)
 })
 
 test("a defect in an effect of onCommit is logged, and neither fails the transaction nor skips the next effect", function* () {

@@ -5,21 +5,20 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Schedule from "effect/Schedule"
 import { expect, it } from "vitest"
-import { Store } from "../../src/store/Store.ts"
+import type { Store } from "../../src/store/Store.ts"
 import * as RetryPolicy from "../../src/transaction/RetryPolicy.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import { raw, type StoreSetup } from "./support.ts"
 
-const hours = Schedule.exponential("1 hour").pipe(Schedule.upTo({ times: 5 }))
+const hours = Schedule.exponential("1 hour").pipe(Schedule.upTo({ times: 2 }))
 
 /**
  * Makes a body that loses to another fiber of its process in each attempt, and a clock that skips sleeps of hours. `log`
- * gets these sleeps, and what the transaction holds in each attempt.
+ * gets these sleeps, and the attempts.
  */
 const loser = Effect.gen(function* () {
   const log: Array<string> = []
   const outside = yield* Effect.context<Store>()
-  const { engine } = yield* Store
   const real = yield* Clock.Clock
   const sleep = (duration: Duration.Duration) =>
     Duration.toHours(duration) < 1
@@ -27,25 +26,25 @@ const loser = Effect.gen(function* () {
       : Effect.sync(() => void log.push(`${Duration.toHours(duration)} h`))
   const body = Effect.gen(function* () {
     const n = yield* raw.get("k")
-    log.push(engine.localPriority.isInUse ? "priority" : "attempt")
+    log.push("attempt")
     yield* Effect.promise(() => Effect.runPromiseWith(outside)(raw.set("k", n + 10)))
     yield* raw.set("k", n + 1)
   })
   return { body, log, withClock: Effect.provideService(Clock.Clock, Object.create(real, { sleep: { value: sleep } })) }
 })
 
-const asWritten = ["attempt", ...[1, 2, 4, 8, 16].flatMap((delay) => [`${delay} h`, "attempt"])]
+const asWritten = ["attempt", ...[1, 2].flatMap((delay) => [`${delay} h`, "attempt"])]
 
 export const scheduleLaws = (setup: StoreSetup): void => {
   const run = <A, E>(effect: Effect.Effect<A, E, Store>, layer = setup.layer()): Promise<A> =>
     Effect.runPromise(Effect.provide(effect, layer))
 
-  it("follows a schedule as written after conflicts within the process, without priority", () =>
+  it("follows a schedule as written after conflicts within the process", () =>
     run(
       Effect.gen(function* () {
         const { body, log, withClock } = yield* loser
         const error = yield* Effect.flip(withClock(Tx.transactWith(body, { retry: hours })))
-        expect(error).toMatchObject({ _tag: "RetriesExhausted", conflict: { attempt: 6 } })
+        expect(error).toMatchObject({ _tag: "RetriesExhausted", conflict: { attempt: 3 } })
         expect(log).toEqual(asWritten)
       }),
       // The transaction's own policy comes first.
@@ -65,7 +64,7 @@ export const scheduleLaws = (setup: StoreSetup): void => {
           const error = yield* Effect.flip(withClock(Tx.transact(body)))
           expect(error.reason).toMatchObject({ _tag: "Unavailable", cause: { _tag: "RetriesExhausted" } })
           expect(log).toEqual(asWritten)
-          expect(yield* raw.get("k")).toBe(60)
+          expect(yield* raw.get("k")).toBe(30)
         }),
         layer()
       ))

@@ -124,7 +124,7 @@ for (const [name, backend] of Object.entries(backends)) {
       Effect.runPromise(
         Effect.gen(function* () {
           const scope = yield* Scope.make()
-          const options = { keyHoldMillis: 1e9, priorityHoldMillis: 1e9 }
+          const options = { keyHoldMillis: 1e9, maxPriorityMillis: 1e9 }
           const store = Context.get(yield* Layer.buildWithScope(Store.layer(backend(), options), scope), Store)
           const { keyQueues, localPriority } = store.engine
           const start = <A, E>(self: Effect.Effect<A, E, Store>) =>
@@ -135,7 +135,7 @@ for (const [name, backend] of Object.entries(backends)) {
           const queued = yield* start(Tx.transact(raw.get("a")))
           const everything = new Footprint()
           everything.coverAll()
-          localPriority.setForeignFootprints([everything])
+          localPriority.setForeign([{ reads: everything, sharedKey: "" }])
           const heldBack = yield* start(raw.set("b", 1))
           for (let i = 0; i < 10; i++) yield* Effect.yieldNow
           expect([queued.pollUnsafe(), heldBack.pollUnsafe()]).toEqual([undefined, undefined])

@@ -160,7 +160,7 @@ onPostgres("PostgresTx", (on) => {
       if ((yield* Tx.attempt).number < 3) return yield* elsewhere(t.place, names.set("hot", 0))
       return yield* Effect.andThen(Deferred.succeed(isSlow, undefined), Effect.never)
     })
-    const patient = storeLayer(t.place, { keyHoldMillis: 3_600_000, priorityHoldMillis: 3_600_000 })
+    const patient = storeLayer(t.place, { keyHoldMillis: 3_600_000, maxPriorityMillis: 3_600_000 })
     yield* Effect.gen(function* () {
       const slow = yield* Effect.forkChild(PostgresTx.transact(body))
       yield* Deferred.await(isSlow)
@@ -182,7 +182,7 @@ onPostgres("PostgresTx", (on) => {
         if (number < 3) return yield* Effect.andThen(elsewhere(t.place, names.set("hot", 0)), Effect.sleep(110))
         yield* Effect.andThen(Deferred.succeed(hasPriority, undefined), Deferred.await(mayEnd))
       })
-      const patient = storeLayer(t.place, { priorityHoldMillis: 3_600_000, priorityLeaseMillis: 3_600_000 })
+      const patient = storeLayer(t.place, { maxPriorityMillis: 3_600_000, priorityLeaseMillis: 3_600_000 })
       yield* Effect.gen(function* () {
         const first = yield* Effect.forkChild(PostgresTx.transact(starving, { escalate: true }))
         yield* Deferred.await(hasPriority)

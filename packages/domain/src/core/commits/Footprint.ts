@@ -5,18 +5,16 @@
  * so that the transaction gets through.
  */
 import type { Write } from "./Commit.ts"
+import { type Channel, channelOf, everything, prefixOf } from "../keys/Channels.ts"
 import { prefixEnd, type Key } from "../keys/Key.ts"
 import { encodePart } from "../keys/KeyCodec.ts"
 import { Value } from "../values/Value.ts"
 import { codecBytes, decodeString, encodeString } from "../values/ValueCodec.ts"
 import * as SystemKeys from "../SystemKeys.ts"
-import { rangesOfTake } from "./Writes.ts"
+import { rangesOf } from "./Writes.ts"
 
-/** Most keys and ranges that are listed. A larger read set covers all keys. */
-export const maxFootprintKeys = 4_096
-
-/** Most keys that a stored read set lists. A larger one covers all keys. */
-const maxStoredKeys = 512
+/** Most keys and ranges that a footprint lists. Beyond that, a whole collection stands for its keys. */
+export const maxFootprintKeys = 512
 
 /**
  * Prefix of the cells in which the processes of one user store their read sets. Processes of other users neither read
@@ -27,23 +25,63 @@ export const priorityPrefixOf = (user: string | undefined): Key => SystemKeys.sh
 /** The prefix of the read sets of administrators, and of processes that use the store without a server. */
 export const priorityPrefix: Key = priorityPrefixOf(undefined)
 
-/** A set of keys and ranges. */
+interface Span {
+  readonly start: Key
+  readonly end: Key
+}
+
+/** Weft's own cells serve transactions that have nothing else in common, so they never stand for their neighbours. */
+const canWiden = (channel: Channel): boolean => channel !== everything && !SystemKeys.isSystemKey(channel)
+
+/** A set of keys and ranges. It may cover more keys than were added, but only of the same collections. */
 export class Footprint {
-  readonly keys: Set<Key> = new Set()
-  private ranges: Array<{ readonly start: Key; readonly end: Key }> = []
+  private keys = new Set<Key>()
+  private ranges: Array<Span> = []
+  /** Whether no collection is left to widen. Further keys and ranges are then left out. */
+  private isFull = false
   /** Covers all keys. */
   coversAll = false
+  /** How many keys and ranges were added that it did not cover yet. */
+  added = 0
 
   addKey(key: Key): void {
-    if (this.coversAll) return
+    if (this.isFull || this.has(key)) return
     this.keys.add(key)
-    if (this.keys.size > maxFootprintKeys) this.coverAll()
+    this.afterAdding()
   }
 
   addRange(start: Key, end: Key): void {
-    if (this.coversAll || this.ranges.some((range) => range.start <= start && range.end >= end)) return
+    if (this.isFull || this.hasRange(start, end)) return
     this.ranges.push({ start, end })
-    if (this.ranges.length > maxFootprintKeys) this.coverAll()
+    this.afterAdding()
+  }
+
+  /** Leaves out appends, whose keys are not known yet. */
+  addWrites(writes: ReadonlyArray<Write>): void {
+    for (const write of writes) {
+      if ("key" in write) this.addKey(write.key)
+      else if (write._tag !== "Append") for (const { end, start } of rangesOf(write)) this.addRange(start, end)
+    }
+  }
+
+  /** If the list is too long, widens the collection that has most of it. */
+  private afterAdding(): void {
+    this.added++
+    if (this.keys.size + this.ranges.length <= maxFootprintKeys) return
+    const counts = new Map<Channel, number>()
+    for (const channel of [...[...this.keys].map(prefixOf), ...this.ranges.map(channelOf)].filter(canWiden))
+      counts.set(channel, (counts.get(channel) ?? 0) + 1)
+    const [largest] = [...counts].filter(([, count]) => count > 1).sort(([, a], [, b]) => b - a)
+    if (largest === undefined) this.isFull = true
+    else this.widen(largest[0])
+  }
+
+  /** Covers all keys of a channel: a collection, or a named part of one, such as the waiting jobs of a queue. */
+  widen(channel: Channel): void {
+    const [start, end] = [channel, prefixEnd(channel)]
+    if (!canWiden(channel) || this.hasRange(start, end)) return
+    for (const key of this.keys) if (key.startsWith(channel)) this.keys.delete(key)
+    this.ranges = [{ start, end }, ...this.ranges.filter((range) => range.start < start || range.end > end)]
   }
 
   coverAll(): void {
@@ -52,37 +90,50 @@ export class Footprint {
     this.ranges = []
   }
 
-  /** Whether any of the writes overlaps the read set. */
+  copy(): Footprint {
+    return Object.assign(new Footprint(), this, { keys: new Set(this.keys), ranges: [...this.ranges] })
+  }
+
+  has(key: Key): boolean {
+    return this.coversAll || this.keys.has(key) || this.ranges.some(({ end, start }) => start <= key && key < end)
+  }
+
+  /** Whether one range of the footprint has all keys of [start, end). */
+  hasRange(start: Key, end: Key): boolean {
+    return this.coversAll || this.ranges.some((range) => range.start <= start && range.end >= end)
+  }
+
+  /** Whether any of the writes overlaps the footprint. */
   overlapsWrites(writes: ReadonlyArray<Write>): boolean {
     if (this.coversAll) return writes.length > 0
     return writes.some((write) => {
-      if (write._tag === "DeleteRange") return this.overlaps(write.start, write.end)
-      if (write._tag === "Take") return rangesOfTake(write).some(({ end, start }) => this.overlaps(start, end))
-      if (write._tag === "Append") return this.overlaps(write.prefix, prefixEnd(write.prefix))
-      return this.keys.has(write.key) || this.ranges.some(({ end, start }) => write.key >= start && write.key < end)
+      if ("key" in write) return this.has(write.key)
+      // An append makes a new key. So it changes no single key that was read, such as the record of another lock.
+      if (write._tag === "Append") return this.overlapsRanges(write.prefix, prefixEnd(write.prefix))
+      return rangesOf(write).some(({ end, start }) => this.overlaps(start, end))
     })
   }
 
+  private overlapsRanges(start: Key, end: Key): boolean {
+    return this.ranges.some((range) => range.start < end && start < range.end)
+  }
+
   private overlaps(start: Key, end: Key): boolean {
-    if (this.ranges.some((range) => range.start < end && start < range.end)) return true
+    if (this.overlapsRanges(start, end)) return true
     for (const key of this.keys) if (key >= start && key < end) return true
     return false
   }
 
-  /** Whether two read sets overlap. */
+  /** Whether two footprints overlap. */
   overlapsFootprint(other: Footprint): boolean {
     if (this.coversAll || other.coversAll) return true
-    for (const key of this.keys) if (other.keys.has(key)) return true
-    return (
-      this.ranges.some(({ end, start }) => other.overlaps(start, end)) ||
-      other.ranges.some(({ end, start }) => this.overlaps(start, end))
-    )
+    for (const key of this.keys) if (other.has(key)) return true
+    return this.ranges.some(({ end, start }) => other.overlaps(start, end))
   }
 
   /** Encodes the read set and its client for a cell. */
   toValue(client: string): Value {
-    const isAll = this.coversAll || this.keys.size + this.ranges.length > maxStoredKeys
-    const stored = isAll
+    const stored = this.coversAll
       ? { client }
       : { client, keys: [...this.keys], ranges: this.ranges.map(({ end, start }) => [start, end]) }
     return new Value(encodeString(JSON.stringify(stored), 0, codecBytes.json))

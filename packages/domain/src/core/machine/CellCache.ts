@@ -10,6 +10,8 @@ import type { Key } from "../keys/Key.ts"
 /** Estimated memory of an entry besides its key and value, in bytes. */
 const entryBytes = 200
 
+const bytesOf = (key: Key, cell: Cell | undefined): number => entryBytes + key.length + (cell?.value.size ?? 0)
+
 export class CellCache<C extends Cell = Cell> {
   private young = new Map<Key, C | undefined>()
   private old = new Map<Key, C | undefined>()
@@ -38,8 +40,11 @@ export class CellCache<C extends Cell = Cell> {
       this.young = new Map()
       this.youngBytes = 0
     }
-    this.young.set(key, cell)
-    this.youngBytes += entryBytes + key.length + (cell === undefined ? 0 : cell.value.size)
+    const { young } = this
+    const { size } = young
+    const replaced = young.get(key)
+    young.set(key, cell)
+    this.youngBytes += bytesOf(key, cell) - (young.size === size ? bytesOf(key, replaced) : 0)
   }
 
   clear(): void {

@@ -37,8 +37,11 @@ export interface EngineOptions {
    * Closing the store waits as long. Default 5,000.
    */
   readonly commitGraceMillis: number
-  /** How long a transaction with priority may delay others without making progress. Default 1,000. */
-  readonly priorityHoldMillis: number
+  /**
+   * How long one transaction may have priority, in all its attempts together. Writers of what it has read wait meanwhile, in
+   * all processes. If it still has a conflict after that time, it fails with `LimitExceeded`. Default 10,000.
+   */
+  readonly maxPriorityMillis: number
   /** How long another process may have priority without renewing it, by this process's clock. Default 1,000. */
   readonly priorityLeaseMillis: number
   /** How many commits may wait for the batches in flight. Further ones fail with `Overloaded`. Default 65,536. */
@@ -53,7 +56,7 @@ export interface EngineOptions {
 const defaultOptions: EngineOptions = {
   keyHoldMillis: 5,
   commitGraceMillis: defaultGraceMillis,
-  priorityHoldMillis: 1_000,
+  maxPriorityMillis: 10_000,
   priorityLeaseMillis: 1_000,
   maxQueuedRequests: 65_536,
   reportMillis: undefined

@@ -42,6 +42,11 @@ interface CacheChecker {
   checkCached(attempt: Attempt): Effect.Effect<void, StoreError>
 }
 
+/** An attempt whose snapshot `AsyncReader` has opened. */
+interface TimedAttempt extends Attempt {
+  readonly snapshot: Attempt["snapshot"] & { readonly firstReadMillis?: number | undefined }
+}
+
 export class AsyncCommitter implements Committer {
   private readonly engine: Engine
   private readonly reader: CacheChecker
@@ -55,7 +60,7 @@ export class AsyncCommitter implements Committer {
    * A result without writes, and also a failure, may rest on cached or speculative reads. So it is returned only when the
    * store has confirmed these reads.
    */
-  commit(attempt: Attempt, exit: Exit.Exit<unknown, unknown>): Effect.Effect<boolean, StoreError> {
+  commit(attempt: TimedAttempt, exit: Exit.Exit<unknown, unknown>): Effect.Effect<boolean, StoreError> {
     const { engine } = this
     const { journal, snapshot, transaction } = attempt
     attempt.active = false
@@ -64,6 +69,8 @@ export class AsyncCommitter implements Committer {
     // A read is cheaper than a commit without writes.
     if (writes.length === 0 && snapshot.state === "cached" && engine.backend.readCache !== undefined)
       return Effect.map(this.reader.checkCached(attempt), () => attempt.ending === undefined && this.countReadOnly())
+    const refresh = writes.length > 0 ? engine.sharedPriority.refreshAfter(snapshot.firstReadMillis) : undefined
+    if (refresh !== undefined) return Effect.as(refresh, false)
     return Effect.flatMap(submit(engine, attempt, writes, exit), (resolution) => {
       switch (resolution._tag) {
         case "Committed":

@@ -3,8 +3,8 @@
  * conflict was with another process. Then it queues for the keys that had conflicts. After several conflicts it gets
  * priority instead.
  *
- * A retry policy of the caller replaces the backoff, and decides whether to go on. If the policy gives a delay, the
- * transaction neither queues nor gets priority after that conflict.
+ * A retry policy of the caller replaces the backoff, and decides whether to go on. During a delay of the policy, the
+ * transaction holds nothing. It queues or gets priority afterwards.
  *
  * After a wrong guess it only queues, and only if it may write. All writers of its process have the same outdated cache,
  * and would otherwise fetch the key together and then conflict.
@@ -17,20 +17,21 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { Range } from "../../core/commits/Commit.ts"
 import { Footprint } from "../../core/commits/Footprint.ts"
+import { channelOf, prefixOf } from "../../core/keys/Channels.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { IsYielding } from "../client/Policy.ts"
-import type { StoreClient } from "../client/StoreClient.ts"
 import { asAttempt, type Attempt } from "../kernel/Attempt.ts"
 import type { Loss } from "../kernel/Ending.ts"
 import type * as Kernel from "../kernel/EngineParts.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import type { Conflict } from "../kernel/TransactOptions.ts"
 import type { TxView } from "../kernel/TxView.ts"
-import type { KeyQueues } from "./KeyQueues.ts"
-import type { LocalPriority, PrioritizedTransaction } from "./LocalPriority.ts"
+import { HeldPriority, type PrioritizingEngine } from "./HeldPriority.ts"
+import type { KeyQueues, QueuedTransaction } from "./KeyQueues.ts"
 import { NestedLimits, type PolicyState } from "./NestedLimits.ts"
 import { askPolicies } from "./policies.ts"
-import type { SharedPriority } from "./SharedPriority.ts"
+import { slowMillisOf } from "./SharedPriority.ts"
+import { priorityUsedUp } from "./TxError.ts"
 
 /**
  * On a remote store, a transaction runs again at once after its first so many conflicts with other processes. The round
@@ -76,17 +77,15 @@ const manyKeys = 64
 const manyConflicts = 12
 
 /** The engine, as contenders use it. */
-export interface ContendedEngine extends StoreClient {
+export interface ContendedEngine extends PrioritizingEngine {
   readonly keyQueues: KeyQueues
-  readonly localPriority: LocalPriority
-  readonly sharedPriority: SharedPriority
   readonly groupCommit: { readonly batchMillis: number } | undefined
   contenderOf(transaction: RunningTransaction): Contender
   /** Called after each real conflict. */
   noteConflict(transaction: RunningTransaction, conflict: Loss): void
 }
 
-export class Contender implements Kernel.Contender, PrioritizedTransaction, PolicyState {
+export class Contender implements Kernel.Contender, QueuedTransaction, PolicyState {
   private readonly engine: ContendedEngine
   private readonly transaction: RunningTransaction
   /** The keys that the transaction queues for: each key on which it has lost, and the bounds of each such range. */
@@ -98,15 +97,18 @@ export class Contender implements Kernel.Contender, PrioritizedTransaction, Poli
   /** The times of the first conflict, and of the first with another process since the last wait. */
   private startMillis: number | undefined = undefined
   private foreignSinceMillis = 0
+  /** When the last retry began, and how long it took until its conflict. */
+  private retriedMillis: number | undefined = undefined
+  private attemptMillis = 0
   /** The option `escalate`. If the transaction and its nested ones disagree, `false` holds. */
   private escalate: boolean | undefined
   /** Whether another process has changed a read since the last wait, be it before the attempt. */
   hasLostToOtherProcess = false
   policyStep: PolicyState["policyStep"] = undefined
   isContended = false
-  isPrioritized = false
-  footprint: Footprint | undefined = undefined
-  sharedKey: Key | undefined = undefined
+  /** What the attempts since the last wait have read, and what they have written or lost on. */
+  private footprints: { readonly reads: Footprint; readonly contested: Footprint } | undefined = undefined
+  priority: HeldPriority | undefined = undefined
 
   constructor(engine: ContendedEngine, transaction: RunningTransaction) {
     this.engine = engine
@@ -118,9 +120,8 @@ export class Contender implements Kernel.Contender, PrioritizedTransaction, Poli
     return this.transaction.startNumber
   }
 
-  get reads(): number {
-    const journal = this.transaction.attempt?.journal
-    return journal === undefined ? 0 : journal.entries.length + (journal.ranges?.length ?? 0)
+  get isPrioritized(): boolean {
+    return this.priority?.isHeld === true
   }
 
   /** Called with the option of a nested transaction. */
@@ -130,17 +131,39 @@ export class Contender implements Kernel.Contender, PrioritizedTransaction, Poli
 
   afterLoss(attempt: Attempt, loss: Loss): Effect.Effect<void, unknown> {
     if (!loss.local) this.hasLostToOtherProcess = true
-    const compete = Effect.suspend(() => this.compete(attempt, loss))
+    const competed = Effect.suspend(() => this.compete(attempt, loss))
+    const compete = Effect.map(competed, () => void (this.retriedMillis = monotonicMillis(this.transaction.clock())))
     if (loss._tag === "WrongGuess") return attempt.hasBodyEnded && !attempt.journal.hasWrites ? Effect.void : compete
     const asked = askPolicies(this.engine, this.transaction, this, this.count(loss))
-    if (asked === undefined) return Effect.flatMapEager(this.backOff(loss), () => compete)
-    return Effect.flatMap(asked, (delay) => (Duration.isPositive(delay) ? this.sleep(delay, loss) : compete))
+    const refusal = this.refusalOfRetry()
+    if (asked === undefined) return refusal ?? Effect.flatMapEager(this.backOff(loss), () => compete)
+    return Effect.flatMap(asked, (delay) => {
+      if (refusal !== undefined || !Duration.isPositive(delay)) return refusal ?? compete
+      this.releaseAll()
+      return Effect.andThen(Effect.sleep(delay), compete)
+    })
+  }
+
+  /**
+   * Fails a transaction that has lost although it has used up its priority. It would otherwise delay other writers again and
+   * again. Weft's own bodies are short, so only a pause or an outage can have used up theirs, and they get it anew.
+   */
+  private refusalOfRetry(): Effect.Effect<never, StoreError> | undefined {
+    const { priority, transaction } = this
+    const max = this.engine.options.maxPriorityMillis
+    priority?.stopTimer()
+    if (priority === undefined || priority.usedMillis < max) return undefined
+    if (!transaction.isOneOperation && transaction.options.isOwn !== true)
+      return Effect.fail(priorityUsedUp(transaction.label, max, Math.ceil(priority.usedMillis)))
+    priority.usedMillis = 0
+    return undefined
   }
 
   /** Counts a conflict, and returns it as a policy sees it. */
   private count(loss: Loss): Conflict {
     const now = monotonicMillis(this.transaction.clock())
     this.startMillis ??= now
+    this.attemptMillis = now - (this.retriedMillis ?? now)
     if (loss.local) this.local++
     else if (this.foreign++ === 0) this.foreignSinceMillis = now
     this.engine.noteConflict(this.transaction, loss)
@@ -159,17 +182,6 @@ export class Contender implements Kernel.Contender, PrioritizedTransaction, Poli
   }
 
   /**
-   * Other transactions must not wait while this one sleeps, so it releases its keys and priorities. The delay replaces the
-   * queue, so its next attempt does not queue either.
-   */
-  private sleep(delay: Duration.Duration, { keys }: Loss): Effect.Effect<void> {
-    this.releaseAll()
-    this.transaction.hasQueued = true
-    for (const { key } of keys) (this.lostKeys ??= new Set()).add(key)
-    return Effect.sleep(delay)
-  }
-
-  /**
    * Makes the transaction queue for its keys. After several conflicts gives it local priority instead, and shared
    * priority if it starves because of other processes.
    */
@@ -179,20 +191,26 @@ export class Contender implements Kernel.Contender, PrioritizedTransaction, Poli
     // A transaction with priority makes other writers wait. The body of an external transaction may be slow, so it gets
     // priority only if its caller asks for it with `escalate`.
     if (options.external !== undefined && this.escalate !== true) return Effect.void
-    const footprint = this.addToFootprint(attempt)
+    const { contested, reads } = (this.footprints ??= { reads: new Footprint(), contested: new Footprint() })
+    // A priority cell must cover all that the next attempt reads. That is not known if the body was cut short, or has lost
+    // on a key that no earlier attempt has read. The cell then covers the collections of the conflict.
+    const unsure = [
+      ...loss.keys.filter(({ key }) => !attempt.hasBodyEnded || !reads.has(key)).map(({ key }) => prefixOf(key)),
+      ...loss.ranges.filter(({ end, start }) => !attempt.hasBodyEnded || !reads.hasRange(start, end)).map(channelOf)
+    ]
+    addAttempt(reads, contested, attempt, loss)
     if (loss._tag === "WrongGuess") return this.isPrioritized ? Effect.void : this.queueForKeys(loss)
     const hasManyKeys = (this.lostKeys?.size ?? 0) > maxQueuedKeys
-    const needsSharedPriority =
-      this.foreign >= sharedPriorityAfter && this.escalate !== false && this.starves(footprint)
-    if (!needsSharedPriority && this.local < (hasManyKeys ? priorityAfterManyKeys : priorityAfter))
-      return this.queueForKeys(loss)
-    const acquired = this.acquireLocalPriority()
-    if (!needsSharedPriority) return acquired
-    // A priority cell must cover all that the next attempt reads. That is not known if the body was cut short, or if the
-    // transaction has lost although it had a cell. The new cell then covers all keys.
-    if (!attempt.hasBodyEnded || this.sharedKey !== undefined) footprint.coverAll()
-    this.releaseSharedPriority()
-    return Effect.andThen(acquired, this.acquireSharedPriority(footprint))
+    const needsLocal = this.isPrioritized || this.local >= (hasManyKeys ? priorityAfterManyKeys : priorityAfter)
+    // A slow transaction has time for few attempts with priority, and must not lose one of them to another process.
+    const needsShared =
+      (this.foreign >= sharedPriorityAfter && this.starves(reads)) ||
+      (needsLocal && this.attemptMillis >= slowMillisOf(this.engine))
+    if (needsShared && this.escalate !== false) {
+      for (const channel of unsure) reads.widen(channel)
+      return this.leaveQueues().acquireShared(reads, contested, this.attemptMillis)
+    }
+    return needsLocal ? this.leaveQueues().acquireLocal(reads, contested) : this.queueForKeys(loss)
   }
 
   // Queues -----------------------------------------------------------------------------------------------------------
@@ -228,17 +246,13 @@ export class Contender implements Kernel.Contender, PrioritizedTransaction, Poli
 
   // Priority ---------------------------------------------------------------------------------------------------------
 
-  private addToFootprint({ journal }: Attempt): Footprint {
-    const footprint = (this.footprint ??= new Footprint())
-    for (const entry of journal.entries) if (entry.read) footprint.addKey(entry.key)
-    for (const { end, start } of journal.ranges ?? []) footprint.addRange(start, end)
-    return footprint
-  }
-
   willRead(read: Key | Range): void {
-    if (!this.isPrioritized) return
-    if (typeof read === "string") this.footprint?.addKey(read)
-    else this.footprint?.addRange(read.start, read.end)
+    const { priority } = this
+    if (priority?.isHeld !== true) return
+    // The timer is stopped if this attempt follows a commit that had to wait.
+    priority.startTimer()
+    if (typeof read === "string") priority.reads.addKey(read)
+    else priority.reads.addRange(read.start, read.end)
   }
 
   private starves(read: Footprint): boolean {
@@ -249,7 +263,7 @@ export class Contender implements Kernel.Contender, PrioritizedTransaction, Poli
     if (backend.hasTurn !== undefined) return lostMillis >= sharedPriorityMillis
     const patienceMillis = this.canWait ? sharedPriorityBatches * (groupCommit?.batchMillis ?? 0) : 0
     if (lostMillis >= Math.max(sharedPriorityMillis, Math.min(patienceMillis, maxSharedPriorityMillis))) return true
-    return sync !== undefined || this.foreign >= manyConflicts || read.coversAll || read.keys.size > manyKeys
+    return sync !== undefined || this.foreign >= manyConflicts || read.coversAll || read.added > manyKeys
   }
 
   /**
@@ -264,44 +278,39 @@ export class Contender implements Kernel.Contender, PrioritizedTransaction, Poli
 
   /** Makes all other writers of the store wait, in this process and in others. */
   blockAllWriters(): Effect.Effect<void, StoreError> {
-    const footprint = (this.footprint = new Footprint())
-    footprint.coverAll()
-    this.transaction.hasQueued = true
-    return Effect.andThen(this.acquireLocalPriority(), this.acquireSharedPriority(footprint))
+    const all = new Footprint()
+    all.coverAll()
+    this.footprints = { reads: all, contested: all }
+    return this.leaveQueues().acquireShared(all, all, 0)
   }
 
-  private acquireLocalPriority(): Effect.Effect<void> {
+  /** A transaction with priority must not wait for a key whose holder waits for that priority. */
+  private leaveQueues(): HeldPriority {
     this.releaseKeys()
-    this.isPrioritized = true
-    return this.engine.localPriority.acquire(this)
-  }
-
-  private acquireSharedPriority(footprint: Footprint): Effect.Effect<void, StoreError> {
-    return Effect.map(this.engine.sharedPriority.acquire(footprint), (key) => void (this.sharedKey = key))
-  }
-
-  private releaseSharedPriority(): void {
-    if (this.sharedKey === undefined) return
-    this.engine.sharedPriority.release(this.sharedKey)
-    this.sharedKey = undefined
+    this.transaction.hasQueued = true
+    return (this.priority ??= new HeldPriority(this.engine))
   }
 
   releaseAll(): void {
     this.releaseKeys()
-    if (this.isPrioritized) {
-      this.isPrioritized = false
-      this.engine.localPriority.release(this)
-    }
-    this.releaseSharedPriority()
+    this.priority?.release()
   }
 
   reset(): void {
     this.releaseAll()
     this.local = this.foreign = 0
     this.hasLostToOtherProcess = false
-    this.policyStep = this.footprint = undefined
+    this.policyStep = this.footprints = this.priority = this.retriedMillis = undefined
     this.transaction.find(NestedLimits.is)?.resetPolicies()
   }
+}
+
+const addAttempt = (reads: Footprint, contested: Footprint, { journal }: Attempt, { keys, ranges }: Loss): void => {
+  for (const entry of journal.entries) if (entry.read) reads.addKey(entry.key)
+  for (const { end, start } of journal.ranges ?? []) reads.addRange(start, end)
+  for (const { key } of keys) contested.addKey(key)
+  for (const { end, start } of ranges) contested.addRange(start, end)
+  contested.addWrites(journal.writes())
 }
 
 /**
@@ -319,8 +328,14 @@ export const takeFirstKey = (
 }
 
 /** Whether the commit of an attempt must wait, because a transaction with priority has read what it writes. */
-export const isHeldBack = (engine: ContendedEngine, { journal, transaction }: Attempt): boolean =>
-  engine.localPriority.isInUse && engine.localPriority.blocks(engine.contenderOf(transaction), journal.writes())
+export const isHeldBack = (engine: ContendedEngine, { journal, transaction }: Attempt): boolean => {
+  if (!engine.localPriority.isInUse) return false
+  const { priority } = engine.contenderOf(transaction)
+  const isBlocked = engine.localPriority.blocks(priority?.isHeld === true ? priority : undefined, journal.writes())
+  if (isBlocked) priority?.stopTimer()
+  else priority?.startTimer()
+  return isBlocked
+}
 
 /** Whether an earlier attempt has lost to another process since the last wait. */
 export const hasLostToOtherProcess = (tx: TxView): boolean =>

@@ -2,11 +2,9 @@
  * Prevents starvation within one process. A transaction that has lost several times gets priority: commits that would
  * invalidate its reads wait until it ends. This affects fairness, never correctness.
  *
- * One transaction of the engine has local priority at a time, the oldest first. Its priority protects what it has read
- * in failed attempts, and all that it reads now.
- *
- * A holder that hangs must not block the others. So while they wait, a holder that reads nothing new for
- * `priorityHoldMillis` loses its priority. After `maxRenewals` times as long, every holder loses it.
+ * Several transactions can have priority at once, so a slow one does not delay those that compete for other keys. They have
+ * an order, and a transaction waits only for those before it. So they can't deadlock. First come those with a cell of
+ * `SharedPriority`, in the order of their cells, which is the same in all processes. The others follow as they have asked.
  *
  * Measured in simulated time, with a store that is 1 ms away: a long transaction beside a busy writer commits after 96
  * ms. Without local priority, it does not commit within 3 s.
@@ -17,38 +15,32 @@ import type { Footprint } from "../../core/commits/Footprint.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { isHeartbeat } from "../../core/sessions/upkeep.ts"
 import type { StoreClient } from "../client/StoreClient.ts"
-import type { QueuedTransaction } from "./KeyQueues.ts"
 
-/** A transaction that can have priority. */
-export interface PrioritizedTransaction extends QueuedTransaction {
+/** The priority of one transaction. */
+export interface Priority {
   /** The keys and ranges that the transaction reads, or has read in earlier attempts. */
-  readonly footprint: Footprint | undefined
-  /** Number of reads in the running attempt. While it grows, the transaction makes progress. */
-  readonly reads: number
+  readonly reads: Footprint
   /** Key of the transaction's cell in `SharedPriority`, if it also has priority over other processes. */
   readonly sharedKey: Key | undefined
 }
 
-/** How many times a holder that makes progress keeps its priority for another `priorityHoldMillis`. */
-const maxRenewals = 30
-
-interface Queued {
-  readonly transaction: PrioritizedTransaction
-  readonly granted: () => void
+interface Request {
+  readonly priority: Priority
+  /** What the transaction writes, or has lost on. */
+  readonly contested: Footprint
+  /** Set while the transaction waits. */
+  grant: (() => void) | undefined
 }
 
+const hasEarlierCell = ({ sharedKey }: Priority, other: Priority | undefined): boolean =>
+  sharedKey !== undefined && (other?.sharedKey === undefined || sharedKey < other.sharedKey)
+
 export class LocalPriority {
-  private holder: PrioritizedTransaction | undefined = undefined
-  /** Whether `expireHolder` has seen this holder. `checkedReads` is the holder's number of reads at that time. */
-  private wasChecked = false
-  private checkedReads = 0
-  private renewals = 0
-  private readonly queue: Array<Queued> = []
+  /** The transactions of this engine that have priority or wait for it, in the order in which they have asked. */
+  private readonly requests: Array<Request> = []
   /** Wakes the transactions whose commits wait for a change of priorities. */
   private readonly blocked: Set<() => void> = new Set()
-  /** The read sets of the transactions in other processes that have priority. */
-  private foreignFootprints: ReadonlyArray<Footprint> = []
-  private isCheckingHolder = false
+  private foreign: ReadonlyArray<Priority> = []
   private readonly engine: StoreClient
 
   constructor(engine: StoreClient) {
@@ -57,27 +49,29 @@ export class LocalPriority {
 
   /** Whether any transaction has priority. Always `false` once the store is closed, so that no commit waits. */
   get isInUse(): boolean {
-    return (this.holder !== undefined || this.foreignFootprints.length > 0) && !this.engine.isClosed
+    return (this.requests.length > 0 || this.foreign.length > 0) && !this.engine.isClosed
   }
 
   /** Whether a transaction of another process has priority. */
   get isInUseElsewhere(): boolean {
-    return this.foreignFootprints.length > 0
+    return this.foreign.length > 0
   }
 
   /**
-   * Whether the commit of `by` must wait, because a transaction with priority has read what `by` writes.
+   * Whether a commit must wait, because a transaction with priority has read what it writes. `own` is the priority of the
+   * transaction that commits.
    *
-   * If `by` has a priority cell itself, the read sets of other processes don't count. `by` has already waited for the
-   * cells before its own, and the later cells wait for `by`.
-   *
-   * A priority may cover all keys, and on a slow store it may last longer than a lease. So a heartbeat never waits.
+   * The priority of `runLocked` covers all keys, and may last longer than a lease. So a heartbeat never waits.
    */
-  blocks(by: PrioritizedTransaction, writes: ReadonlyArray<Write>): boolean {
+  blocks(own: Priority | undefined, writes: ReadonlyArray<Write>): boolean {
     if (isHeartbeat(writes)) return false
-    if (this.holder !== undefined && this.holder !== by && this.holder.footprint?.overlapsWrites(writes) === true)
-      return true
-    return by.sharedKey === undefined && this.foreignFootprints.some((footprint) => footprint.overlapsWrites(writes))
+    let hasAskedEarlier = true
+    for (const { grant, priority } of this.requests) {
+      if (priority === own) hasAskedEarlier = false
+      const isBefore = hasEarlierCell(priority, own) || (hasAskedEarlier && own?.sharedKey === undefined)
+      if (isBefore && grant === undefined && priority.reads.overlapsWrites(writes)) return true
+    }
+    return this.foreign.some((priority) => hasEarlierCell(priority, own) && priority.reads.overlapsWrites(writes))
   }
 
   /** Waits until a transaction loses or changes its priority. Ends at once if none has priority any more. */
@@ -87,85 +81,61 @@ export class LocalPriority {
     if (!this.isInUse) return resume(Effect.void)
     const wake = (): void => resume(Effect.void)
     this.blocked.add(wake)
-    this.startCheckingHolder()
     return Effect.sync(() => {
       this.blocked.delete(wake)
     })
   })
 
-  /** Waits for local priority and takes it. */
-  acquire(transaction: PrioritizedTransaction): Effect.Effect<void> {
+  /**
+   * Takes a priority, unless the transaction has it already. Its next attempt would be in vain while an earlier one with
+   * priority has read a `contested` key, so it waits for those. The caller must call `release`, also after an interruption.
+   */
+  acquire(priority: Priority, contested: Footprint): Effect.Effect<void> {
     return Effect.callback<void>((resume) => {
-      if (this.holder === undefined || this.holder === transaction || this.engine.isClosed) {
-        this.holder = transaction
-        this.wasChecked = false
-        this.renewals = 0
-        resume(Effect.void)
-        return undefined
-      }
-      const queued: Queued = { transaction, granted: () => resume(Effect.void) }
-      let at = this.queue.length
-      while (at > 0 && this.queue[at - 1]!.transaction.startNumber > transaction.startNumber) at--
-      this.queue.splice(at, 0, queued)
-      this.startCheckingHolder()
-      return Effect.sync(() => {
-        const index = this.queue.indexOf(queued)
-        if (index >= 0) this.queue.splice(index, 1)
-      })
+      if (this.engine.isClosed || this.requests.some((each) => each.priority === priority)) return resume(Effect.void)
+      const request: Request = { priority, contested, grant: () => resume(Effect.void) }
+      this.requests.push(request)
+      this.grantIfFree(request)
     })
   }
 
-  release(transaction: PrioritizedTransaction): void {
-    if (this.holder === transaction) this.grantNext()
+  release(priority: Priority): void {
+    const index = this.requests.findIndex((each) => each.priority === priority)
+    if (index < 0) return
+    this.requests.splice(index, 1)
+    for (const request of this.requests.slice(index)) this.grantIfFree(request)
+    this.wakeBlocked()
   }
 
-  /** Sets the read sets that have priority in other processes. */
-  setForeignFootprints(footprints: ReadonlyArray<Footprint>): void {
-    if (this.foreignFootprints.length === 0 && footprints.length === 0) return
-    this.foreignFootprints = footprints
+  /** Sets the priorities of other processes. */
+  setForeign(priorities: ReadonlyArray<Priority>): void {
+    if (this.foreign.length === 0 && priorities.length === 0) return
+    this.foreign = priorities
     this.wakeBlocked()
   }
 
   /** Called when the store was closed. Resumes all waiting transactions, whose next operation then fails. */
   close(): void {
-    for (const { granted } of this.queue.splice(0)) granted()
+    for (const { grant } of this.requests.splice(0)) grant?.()
     this.wakeBlocked()
   }
 
-  /**
-   * Takes priority from a holder that has read nothing new since the previous call. Returns whether transactions still
-   * wait.
-   */
-  private expireHolder(): boolean {
-    const { holder } = this
-    const hasProgressed = holder !== undefined && holder.reads !== this.checkedReads && this.renewals++ < maxRenewals
-    if (holder !== undefined && this.wasChecked && !hasProgressed) this.grantNext()
-    else {
-      this.wasChecked = true
-      this.checkedReads = holder?.reads ?? 0
+  private grantIfFree(request: Request): void {
+    const { contested, grant } = request
+    if (grant === undefined) return
+    for (const earlier of this.requests) {
+      if (earlier === request) {
+        request.grant = undefined
+        return grant()
+      }
+      if (earlier.grant === undefined && contested.overlapsFootprint(earlier.priority.reads)) return
     }
-    this.isCheckingHolder = this.queue.length > 0 || (this.holder !== undefined && this.blocked.size > 0)
-    return this.isCheckingHolder
   }
 
-  private grantNext(): void {
-    const next = this.queue.shift()
-    this.holder = next?.transaction
-    this.wasChecked = false
-    this.renewals = 0
-    next?.granted()
-    this.wakeBlocked()
-  }
-
-  private wakeBlocked(): void {
+  /** Lets the commits that wait look again. */
+  wakeBlocked(): void {
     const blocked = [...this.blocked]
     this.blocked.clear()
     for (const wake of blocked) wake()
-  }
-
-  private startCheckingHolder(): void {
-    if (this.isCheckingHolder || this.holder === undefined) return
-    this.isCheckingHolder = true
-    this.engine.repeat(this.engine.options.priorityHoldMillis, () => this.expireHolder())
   }
 }

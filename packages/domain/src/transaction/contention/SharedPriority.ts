@@ -17,6 +17,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import { closedError } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { Cell, Entry } from "../../core/commits/Commit.ts"
 import { fromValue, priorityPrefixOf, type Footprint } from "../../core/commits/Footprint.ts"
 import { Journal } from "../../core/commits/Journal.ts"
@@ -36,20 +37,21 @@ interface SeenCell {
   readonly sinceNanos: bigint
 }
 
+interface Engine extends StoreClient {
+  readonly groupCommit: { noticeVersion(version: Version): void } | undefined
+}
+
+/** An attempt is slow from this time on: only a few of them fit into `maxPriorityMillis`. */
+export const slowMillisOf = ({ options }: StoreClient): number => options.maxPriorityMillis / 10
+
 /** Interval between two reads of the cells while there are any, in milliseconds. */
 const pollMillis = 5
-
-/**
- * After so many renewals a transaction loses its priority. There are four in each `priorityLeaseMillis`, so priority
- * lasts ten times `priorityLeaseMillis` at most.
- */
-const maxRenewals = 40
 
 /** How often the engine tries to remove its own cell. A removal conflicts if a last renewal was still in flight. */
 const maxRemovals = 4
 
 export class SharedPriority {
-  private readonly engine: StoreClient
+  private readonly engine: Engine
   private readonly localPriority: LocalPriority
   /** Commits a journal. Returns the version of the commit, or `undefined` after a conflict. */
   private readonly commit: (journal: Journal) => Effect.Effect<Version | undefined, StoreError>
@@ -58,12 +60,14 @@ export class SharedPriority {
   /** The store's version when the cells were last read. */
   private lastReadVersion: Version = -1
   private watching = false
+  /** When `refreshAfter` has last read the cells, by the monotonic clock. */
+  private refreshedMillis = -Infinity
   /** Cells of this engine that are in use. */
   private readonly own = new Set<Key>()
   /** Cells of this engine that are being removed. */
   private readonly beingRemoved = new Set<Key>()
 
-  constructor(engine: StoreClient, localPriority: LocalPriority, commit: SharedPriority["commit"]) {
+  constructor(engine: Engine, localPriority: LocalPriority, commit: SharedPriority["commit"]) {
     this.engine = engine
     this.localPriority = localPriority
     this.commit = commit
@@ -92,6 +96,18 @@ export class SharedPriority {
     this.engine.fork(this.watch)
   }
 
+  /**
+   * The commit of a slow attempt may be the first one of its process for long, and defeat a priority that it does not know.
+   * So this returns a read of the cells, if an attempt has made its first read long ago.
+   */
+  refreshAfter(firstReadMillis: number | undefined): Effect.Effect<void, StoreError> | undefined {
+    const { engine } = this
+    if (firstReadMillis === undefined || this.watching) return undefined
+    if (monotonicMillis(engine.clock) - Math.max(firstReadMillis, this.refreshedMillis) <= slowMillisOf(engine))
+      return undefined
+    return Effect.map(this.readCells, () => void (this.refreshedMillis = monotonicMillis(engine.clock)))
+  }
+
   /** Reads the cells again and again while there are any, and removes those that are overdue. */
   private readonly watch: Effect.Effect<void> = Effect.suspend(() =>
     Effect.matchEffect(this.readCells, {
@@ -111,6 +127,8 @@ export class SharedPriority {
 
   private readonly readCells: Effect.Effect<void, StoreError> = Effect.suspend(() =>
     Effect.flatMap(this.engine.backend.read({ keys: [], ranges: [this.cells] }), (reply) => {
+      // A transaction that has waited for another process must not begin with what its own process wrote before.
+      this.engine.groupCommit?.noticeVersion(reply.version)
       const now = this.engine.clock.monotonicTimeNanosUnsafe()
       this.updateSeen(reply.ranges[0]!, now)
       const overdue = [...this.seen.values()].filter(
@@ -137,17 +155,17 @@ export class SharedPriority {
 
   private publishFootprints(): void {
     const foreign = [...this.seen.values()].filter(({ client }) => client !== this.engine.clientId)
-    this.localPriority.setForeignFootprints(foreign.map(({ footprint }) => footprint))
+    this.localPriority.setForeign(foreign.map(({ footprint, key }) => ({ reads: footprint, sharedKey: key })))
   }
 
   /**
-   * Writes a priority cell, and waits until no earlier cell overlaps it. Returns the cell's key, for `release`. A user
-   * who may only read can't write the cell, and gets `undefined` and no priority.
+   * Writes a priority cell, and waits until no earlier cell has a `contested` key. Returns the cell's key, for `release`.
+   * A user who may only read can't write the cell, and gets `undefined` and no priority.
    */
-  acquire(footprint: Footprint): Effect.Effect<Key | undefined, StoreError> {
+  acquire(footprint: Footprint, contested: Footprint = footprint): Effect.Effect<Key | undefined, StoreError> {
     return Effect.matchEffect(this.write(footprint.toValue(this.engine.clientId)), {
       onSuccess: (key) =>
-        Effect.onError(this.waitForEarlier(key, footprint), () => Effect.sync(() => this.release(key))),
+        Effect.onError(this.waitForEarlier(key, contested), () => Effect.sync(() => this.release(key))),
       onFailure: (error) => (error.reason._tag === "Denied" ? Effect.undefined : Effect.fail(error))
     })
   }
@@ -170,7 +188,7 @@ export class SharedPriority {
         const version = (yield* this.commit(journal)) ?? (yield* this.commit(journal)) ?? 0
         const key = (written = prefix + stampBytes(version, 0))
         this.own.add(key)
-        this.engine.fork(this.renew(key, { value, version }, maxRenewals))
+        this.engine.fork(this.renew(key, { value, version }))
         if (isAbandoned) this.release(key)
         return key
       })
@@ -186,12 +204,12 @@ export class SharedPriority {
     })
   }
 
-  private waitForEarlier(key: Key, footprint: Footprint): Effect.Effect<Key, StoreError> {
+  private waitForEarlier(key: Key, contested: Footprint): Effect.Effect<Key, StoreError> {
     return Effect.gen({ self: this }, function* () {
       while (true) {
         yield* this.readCells
         const earlier = [...this.seen.values()].some(
-          (other) => other.key < key && other.footprint.overlapsFootprint(footprint)
+          (other) => other.key < key && contested.overlapsFootprint(other.footprint)
         )
         if (!earlier || !this.own.has(key)) return key
         yield* Effect.sleep(pollMillis)
@@ -200,15 +218,14 @@ export class SharedPriority {
   }
 
   /** Renews a cell, which shows other processes that its owner is alive. */
-  private renew(key: Key, cell: Cell, left: number): Effect.Effect<void, StoreError> {
+  private renew(key: Key, cell: Cell): Effect.Effect<void, StoreError> {
     return Effect.flatMap(Effect.sleep(this.engine.options.priorityLeaseMillis / 4), () => {
       if (!this.own.has(key)) return Effect.void
-      if (left === 0) return Effect.sync(() => this.release(key))
       const journal = new Journal()
       journal.addRead(key, cell)
       journal.set(key, cell.value)
       return Effect.flatMap(this.commit(journal), (version) => {
-        if (version !== undefined) return this.renew(key, { value: cell.value, version }, left - 1)
+        if (version !== undefined) return this.renew(key, { value: cell.value, version })
         this.own.delete(key)
         return Effect.void
       })

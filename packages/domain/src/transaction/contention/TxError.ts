@@ -1,5 +1,7 @@
-/** The errors that a transaction can have only with the option `retry` or `timeout`. Nothing was written. */
+/** The errors of a transaction that gives up, mostly by its option `retry` or `timeout`. Nothing was written. */
 import * as Schema from "effect/Schema"
+import { limitExceeded } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import { format } from "../../core/keys/KeyDecode.ts"
 import type { Conflict } from "../kernel/TransactOptions.ts"
 
@@ -45,6 +47,13 @@ export class TransactionTimeout extends Schema.TaggedError<TransactionTimeout>()
     return `${nameOf(this.label)} did not commit within its timeout, in ${this.attempts} attempts. Nothing was written. Run it again later, or raise the timeout`
   }
 }
+
+export const priorityUsedUp = (label: string | undefined, max: number, actual: number): StoreError =>
+  limitExceeded(
+    `${nameOf(label)} still has conflicts, although other writers have waited ${max} ms for it (maxPriorityMillis). ` +
+      "Nothing was written. Move slow work out of its body, split it, or raise maxPriorityMillis in Store.layer.",
+    { limit: "maxPriorityMillis", max, actual }
+  )
 
 const nameOf = (label: string | undefined): string =>
   label === undefined ? "The transaction" : `The transaction "${label}"`

@@ -136,6 +136,7 @@ export class RunLoop<A, E, R> {
     transaction.result = exit
     if (attempt.hooks === undefined || Exit.isFailure(exit)) return exit
     transaction.endAttempt()
+    transaction.contender?.releaseAll()
     return Effect.andThen(transaction.runHooks(), exit)
   }
 

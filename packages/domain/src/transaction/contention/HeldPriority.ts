@@ -1,0 +1,105 @@
+/**
+ * The priority of one transaction, in its process and perhaps in all others, from the request until its release.
+ *
+ * Other writers wait meanwhile, so a timer releases the priority when the transaction has used up `maxPriorityMillis`.
+ * The time that it waits for an earlier priority does not count.
+ */
+import * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { monotonicMillis } from "../../backend/time/StoreClock.ts"
+import { Footprint } from "../../core/commits/Footprint.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import type { StoreClient } from "../client/StoreClient.ts"
+import type { LocalPriority, Priority } from "./LocalPriority.ts"
+import { type SharedPriority, slowMillisOf } from "./SharedPriority.ts"
+
+export interface PrioritizingEngine extends StoreClient {
+  readonly localPriority: LocalPriority
+  readonly sharedPriority: SharedPriority
+}
+
+export class HeldPriority implements Priority {
+  private readonly engine: PrioritizingEngine
+  reads: Footprint = new Footprint()
+  sharedKey: Key | undefined = undefined
+  isHeld = false
+  private hadCell = false
+  /** How long the transaction has had priority, up to the last `stopTimer`. */
+  usedMillis = 0
+  private timer: { readonly fiber: Fiber.Fiber<unknown>; readonly startMillis: number } | undefined = undefined
+
+  constructor(engine: PrioritizingEngine) {
+    this.engine = engine
+  }
+
+  /** Waits for priority in this process. A transaction that has it already keeps its position. */
+  acquireLocal(reads: Footprint, contested: Footprint): Effect.Effect<void> {
+    return Effect.map(this.queueLocally(reads, contested), () => this.startTimer())
+  }
+
+  /**
+   * Waits for priority in all processes. `attemptMillis` is how long the last attempt took.
+   *
+   * Another process learns of a new cell only with the response to its next commit, which may defeat the attempt. If that
+   * attempt is slow, or this has happened before, the transaction first waits for these commits. They have come within the
+   * time of an attempt so far.
+   */
+  acquireShared(reads: Footprint, contested: Footprint, attemptMillis: number): Effect.Effect<void, StoreError> {
+    const { localPriority, sharedPriority } = this.engine
+    const isKnown = this.releaseCell()
+    const slowMillis = slowMillisOf(this.engine)
+    const givesNotice = !isKnown && (this.hadCell || attemptMillis >= slowMillis)
+    if (isKnown) localPriority.wakeBlocked()
+    const acquired = Effect.andThen(this.queueLocally(reads, contested), sharedPriority.acquire(reads, contested))
+    return Effect.flatMap(acquired, (key) => {
+      this.sharedKey = key
+      this.hadCell = key !== undefined
+      this.startTimer()
+      return givesNotice ? Effect.sleep(Math.min(attemptMillis, slowMillis)) : Effect.void
+    })
+  }
+
+  private queueLocally(reads: Footprint, contested: Footprint): Effect.Effect<void> {
+    this.reads = reads.copy()
+    this.isHeld = true
+    return this.engine.localPriority.acquire(this, contested)
+  }
+
+  startTimer(): void {
+    const { engine } = this
+    if (!this.isHeld || this.timer !== undefined) return
+    const left = Effect.sleep(engine.options.maxPriorityMillis - this.usedMillis)
+    const expire = Effect.map(left, () => {
+      this.timer = undefined
+      this.usedMillis = engine.options.maxPriorityMillis
+      this.release()
+    })
+    const startMillis = monotonicMillis(engine.clock)
+    this.timer = { fiber: engine.forkWith(engine.context, expire), startMillis }
+  }
+
+  stopTimer(): void {
+    const { timer } = this
+    if (timer === undefined) return
+    this.timer = undefined
+    this.usedMillis += monotonicMillis(this.engine.clock) - timer.startMillis
+    timer.fiber.interruptUnsafe()
+  }
+
+  /** Returns whether there was a cell. */
+  private releaseCell(): boolean {
+    if (this.sharedKey === undefined) return false
+    this.engine.sharedPriority.release(this.sharedKey)
+    this.sharedKey = undefined
+    return true
+  }
+
+  release(): void {
+    if (!this.isHeld) return
+    this.isHeld = false
+    this.stopTimer()
+    this.releaseCell()
+    this.engine.localPriority.release(this)
+  }
+}
