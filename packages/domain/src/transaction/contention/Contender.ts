@@ -30,6 +30,7 @@ import { HeldPriority, type PrioritizingEngine } from "./HeldPriority.ts"
 import type { KeyQueues, QueuedTransaction } from "./KeyQueues.ts"
 import { NestedLimits, type PolicyState } from "./NestedLimits.ts"
 import { askPolicies } from "./policies.ts"
+import { needsSnapshot } from "./readers.ts"
 import { slowMillisOf } from "./SharedPriority.ts"
 import { priorityUsedUp } from "./TxError.ts"
 
@@ -131,6 +132,12 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
 
   afterLoss(attempt: Attempt, loss: Loss): Effect.Effect<void, unknown> {
     if (!loss.local) this.hasLostToOtherProcess = true
+    if (needsSnapshot(this.engine, attempt, loss)) {
+      if (loss._tag === "Conflict") this.count(loss)
+      this.transaction.keepsSnapshot = true
+      this.releaseAll()
+      return Effect.void
+    }
     const competed = Effect.suspend(() => this.compete(attempt, loss))
     const compete = Effect.map(competed, () => void (this.retriedMillis = monotonicMillis(this.transaction.clock())))
     if (loss._tag === "WrongGuess") return attempt.hasBodyEnded && !attempt.journal.hasWrites ? Effect.void : compete
