@@ -35,6 +35,7 @@ import { indexLaws } from "./collections/indexLaws.ts"
 import { interruptionLaws } from "./collections/interruptionLaws.ts"
 import { listenLaws } from "./collections/listenLaws.ts"
 import { liveLaws, liveTimeLaws } from "./collections/liveLaws.ts"
+import { longCallLaws } from "./collections/longCallLaws.ts"
 import { lossLaws } from "./collections/lossLaws.ts"
 import { migrationLaws } from "./collections/migrationLaws.ts"
 import { newFieldLaws } from "./collections/newFieldLaws.ts"
@@ -43,6 +44,7 @@ import { overlapLaw } from "./collections/overlapLaw.ts"
 import { docLaws } from "./collections/subjects/docSubject.ts"
 import { check, type Subject } from "./collections/subjects/Subject.ts"
 import { subjects } from "./collections/subjects/subjects.ts"
+import { streamLaws } from "./collections/streamLaws.ts"
 import { timeLaws } from "./collections/timeLaws.ts"
 import { topicLaws, topicTimeLaws } from "./collections/topicLaws.ts"
 import { unreadableLaws } from "./collections/unreadableLaws.ts"
@@ -99,6 +101,8 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...interruptionLaws,
       ...topicLaws,
       ...followLaws,
+      ...streamLaws,
+      ...longCallLaws,
       ...indexLaws,
       ...listenLaws,
       ...liveLaws,

@@ -95,6 +95,7 @@ it("a large collection is streamed, exported, imported and cleared from a store 
     const entries = Array.from({ length: 1_200 }, (_, i) => [i, i] as const)
     yield* map.setMany(entries)
     expect(yield* Stream.runCollect(map.stream())).toEqual(entries)
+    expect(yield* Tx.transact(Stream.runCollect(map.stream()))).toEqual(entries)
     const lines = yield* Stream.runCollect(Archive.export([map]))
     yield* Stream.runDrain(Archive.import([map], Stream.fromArray(lines), { replace: true }))
     expect(yield* map.size).toBe(entries.length)
@@ -122,7 +123,7 @@ it("a stream fails if the store has forgotten changes since its first page, alth
     )
     const failure = yield* Effect.match(reading, { onFailure: ({ message }) => message, onSuccess: () => "" })
     expect([...seen]).toEqual([0])
-    expect(failure).toContain("has forgotten what this range contained")
+    expect(failure).toContain("has lost its snapshot")
   }).pipe(Effect.provide(Store.layer(late({ limits: { recentCommits: 4 } }))), Effect.runPromise))
 
 it("a snapshot that takes longer than the store remembers is read once, and a slow consumer misses no change", () =>

@@ -19,7 +19,6 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import type * as Schema from "effect/Schema"
-import * as Stream from "effect/Stream"
 import { invalidInput } from "../../backend/errors.ts"
 import { wholeNumber } from "../../backend/input/numbers.ts"
 import { boundFields, unlessUndefined } from "../../backend/selections.ts"
@@ -35,7 +34,6 @@ import type { Migration } from "../../schema/SchemaRegistry.ts"
 import type { Store } from "../../store/Store.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
-import * as Changes from "../base/Changes.ts"
 import {
   type Collection as CollectionOf,
   codecOf,
@@ -45,6 +43,7 @@ import {
 } from "../base/Collection.ts"
 import * as Description from "../base/Description.ts"
 import { checkFeatures } from "../base/features.ts"
+import { forPages, rangeOperation } from "../base/inPages.ts"
 import * as Items from "../base/Items.ts"
 import { KeyedCollection } from "../base/KeyedCollection.ts"
 import { formatEntry } from "./IndexCells.ts"
@@ -63,6 +62,7 @@ import type {
   Versioned
 } from "./MapTypes.ts"
 import { planPage } from "./pages.ts"
+import { streamEntries } from "./streamEntries.ts"
 import { totalHandle } from "./totalReads.ts"
 
 export type {
@@ -315,14 +315,12 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
       () => ({ keys: [this.cellKey(key)], ranges: [] })
     )
 
-  readonly getMany = (keys: Iterable<K>) => {
-    const given = Array.from(keys)
-    return this.base.operation("getMany", (tx) => {
+  readonly getMany = (keys: Iterable<K>) =>
+    forPages(this.base, "getMany", Array.from(keys), (tx, given) => {
       const cellKeys = given.map((key) => this.cellKey(key))
       tx.prefetch(cellKeys, [])
       return this.base.values.convertAll(cellKeys, (cellKey) => this.base.read(tx, cellKey))
     })
-  }
 
   readonly getVersioned = (key: K) =>
     this.base.operation("getVersioned", (tx): Option.Option<Versioned<V>> => {
@@ -338,14 +336,14 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
     })
 
   readonly setMany = (entries: Iterable<readonly [K, V]>, options?: SetOptions) => {
-    const given = Array.from(entries)
-    return this.base.operation("setMany", (tx) => {
+    const written = forPages(this.base, "setMany", Array.from(entries), (tx, given) => {
       const writes = this.base.values.convertAll(given, ([key, value]) => {
         const cellKey = this.cellKey(key)
         return makePair(cellKey, this.base.values.encode(tx, value, cellKey))
       })
       this.#setAll(tx, writes, options)
     })
+    return Effect.asVoid(written)
   }
 
   /**
@@ -459,7 +457,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
   }
 
   readonly entries = (range?: Range<K>) =>
-    this.base.operation("entries", (tx) => this.#entriesOf(tx, this.range(tx, range)))
+    rangeOperation(this.base, "entries", (tx, page) => this.#entriesOf(tx, this.range(tx, range, page)))
 
   readonly page = (options: PageOptions<K>) => {
     const { base } = this
@@ -472,19 +470,18 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
   }
 
   readonly results = (range?: Range<K>) =>
-    this.base.operation("results", (tx) => {
-      const items = this.range(tx, range)
+    rangeOperation(this.base, "results", (tx, page) => {
+      const items = this.range(tx, range, page)
       const read = this.base.values.convertAll(items, ({ key, value }) =>
         tryRead(() => this.base.values.decode(tx, value, key))
       )
       return items.map((item, i) => [this.keyOf(item), read[i]!] as const)
     })
 
-  readonly keys = (range?: Range<K>) =>
-    this.base.checkedOperation("keys", (tx) => this.range(tx, range).map((item) => this.keyOf(item)))
+  readonly keys = (range?: Range<K>) => this.keysWithin("keys", range)
 
   readonly values = (range?: Range<K>) =>
-    this.base.operation("values", (tx) => this.#valuesOf(tx, this.range(tx, range)))
+    rangeOperation(this.base, "values", (tx, page) => this.#valuesOf(tx, this.range(tx, range, page)))
 
   #first(tx: TxView, range: Range<K> | undefined, take: boolean): Option.Option<readonly [K, V]> {
     const item = this.firstItem(tx, range)
@@ -508,11 +505,5 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
     return Items.clear(this.base, (tx) => this.#indexes.clear(tx))
   }
 
-  readonly stream = (range?: Bounds<K>) =>
-    Changes.pages(this.base, this.key, range).pipe(
-      Stream.mapEffect(({ entries, unreadable: [first] }) =>
-        first === undefined ? Effect.succeed(entries) : Effect.fail(first.error)
-      ),
-      Stream.flattenIterable
-    )
+  readonly stream = (range?: Bounds<K>) => streamEntries(this.base, this.key, range)
 }

@@ -19,6 +19,7 @@ import { DueWork } from "../../due/DueWork.ts"
 import { checkInterruptions } from "../../interop/fibers.ts"
 import { StreamStarts } from "../../live/StreamStarts.ts"
 import { countConflict } from "../../observe/CountedCall.ts"
+import { countSnapshot } from "../../observe/countSnapshot.ts"
 import type { Reporter } from "../../observe/Reporter.ts"
 import { SessionNames } from "../client/SessionNames.ts"
 import { type EngineOptions, StoreClient } from "../client/StoreClient.ts"
@@ -34,6 +35,7 @@ import type { Loss } from "../kernel/Ending.ts"
 import type { Committer, EngineParts } from "../kernel/EngineParts.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import type { TxView } from "../kernel/TxView.ts"
+import { WorkBudget } from "../kernel/WorkBudget.ts"
 import { commitJournalSync, SyncCommitter } from "../memory/commitSync.ts"
 import { SyncReader } from "../memory/SyncReader.ts"
 import { Past } from "../past/Past.ts"
@@ -54,11 +56,13 @@ export class Engine extends StoreClient implements EngineParts {
   readonly waitQueues: WaitQueues = new WaitQueues()
   readonly streamStarts: StreamStarts = new StreamStarts()
   readonly dueWork: DueWork = new DueWork(this)
+  readonly workBudget: WorkBudget = new WorkBudget()
   readonly past: Past = new Past({
     backend: this.backend,
     changes: this.patient.changes,
     fork: (effect) => this.forkWith(this.context, effect),
-    maxBytes: this.options.maxSnapshotBytes
+    maxBytes: this.options.maxSnapshotBytes,
+    onOpen: (name) => countSnapshot(this, name)
   })
   readonly reader: SyncReader | AsyncReader
   readonly committer: Committer

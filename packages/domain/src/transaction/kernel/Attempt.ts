@@ -463,6 +463,7 @@ export class Attempt implements TxView, TransactionHandle {
       this.addRangeToReadSet(rest, merged.entries, this.mayBeOvertaken(merged.last, rest) ? undefined : merged.last)
       items = merged.items
     }
+    this.engine.workBudget.spend(items.length)
     journal.addEmptyRange(rest, items[0]?.key)
     return items
   }
@@ -480,6 +481,14 @@ export class Attempt implements TxView, TransactionHandle {
   peek(range: Range): ReadonlyArray<Item> {
     this.check()
     return this.parent === undefined ? itemsOf(this.source.range(this, range)) : this.parent.peek(range)
+  }
+
+  /** Returns stored entries without own writes, and adds them to the read set. Only for the root. */
+  storedRange(range: Range): ReadonlyArray<Entry> {
+    this.transaction.contender?.willRead(range)
+    const entries = this.source.range(this, range)
+    this.addRangeToReadSet(range, entries, entries.length === range.limit ? entries.at(-1)!.key : undefined)
+    return entries
   }
 
   private ownValue(entry: JournalEntry): Value {
