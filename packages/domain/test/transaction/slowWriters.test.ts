@@ -101,6 +101,21 @@ for (const processes of [1, 2]) {
       yield* Effect.all(writers, { concurrency: "unbounded" })
     })
 
+    test("a short writer whose commits had to wait does not count as slow", function* ({ mine, theirs }) {
+      const change = Store.runLocked(Effect.delay(stock.set(0, 0), 1_000))
+      const starts: Array<number> = []
+      const body = Effect.gen(function* () {
+        starts.push(yield* Clock.currentTimeMillis)
+        yield* add(stock, 0, 0)
+        if (starts.length > 2) return
+        yield* Effect.forkScoped(Tx.outside(theirs.run(change)))
+        // This commit shows the process that there is a priority.
+        yield* Effect.all([Effect.sleep(20), Tx.outside(Effect.forkScoped(log.set(1, 1))), Effect.sleep(20)])
+      })
+      yield* mine.run(Tx.transact(body))
+      expect(starts.at(-1)! - starts.at(-2)!).toBeLessThan(1_200)
+    })
+
     test("a schedule with delays gets priority, and holds nothing while it sleeps", function* ({ mine, repeat }) {
       const sales = yield* repeat(add(stock, 0, 0))
       const starts: Array<number> = []

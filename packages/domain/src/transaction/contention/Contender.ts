@@ -98,9 +98,9 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   /** The times of the first conflict, and of the first with another process since the last wait. */
   private startMillis: number | undefined = undefined
   private foreignSinceMillis = 0
-  /** When the last retry began, and how long it took until its conflict. */
-  private retriedMillis: number | undefined = undefined
-  private attemptMillis = 0
+  /** When the last body began, and how long it took. A wait for its commit says nothing about the next attempt. */
+  private bodyStartMillis: number | undefined = undefined
+  private bodyMillis = 0
   /** The option `escalate`. If the transaction and its nested ones disagree, `false` holds. */
   private escalate: boolean | undefined
   /** Whether another process has changed a read since the last wait, be it before the attempt. */
@@ -130,6 +130,16 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     if (this.escalate !== false) this.escalate = escalate
   }
 
+  beforeBody(): void {
+    this.bodyStartMillis = monotonicMillis(this.transaction.clock())
+  }
+
+  afterBody(): void {
+    if (this.bodyStartMillis === undefined) return
+    this.bodyMillis = monotonicMillis(this.transaction.clock()) - this.bodyStartMillis
+    this.bodyStartMillis = undefined
+  }
+
   afterLoss(attempt: Attempt, loss: Loss): Effect.Effect<void, unknown> {
     if (!loss.local) this.hasLostToOtherProcess = true
     if (needsSnapshot(this.engine, attempt, loss)) {
@@ -138,8 +148,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
       this.releaseAll()
       return Effect.void
     }
-    const competed = Effect.suspend(() => this.compete(attempt, loss))
-    const compete = Effect.map(competed, () => void (this.retriedMillis = monotonicMillis(this.transaction.clock())))
+    const compete = Effect.suspend(() => this.compete(attempt, loss))
     if (loss._tag === "WrongGuess") return attempt.hasBodyEnded && !attempt.journal.hasWrites ? Effect.void : compete
     const asked = askPolicies(this.engine, this.transaction, this, this.count(loss))
     const refusal = this.refusalOfRetry()
@@ -170,7 +179,6 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   private count(loss: Loss): Conflict {
     const now = monotonicMillis(this.transaction.clock())
     this.startMillis ??= now
-    this.attemptMillis = now - (this.retriedMillis ?? now)
     if (loss.local) this.local++
     else if (this.foreign++ === 0) this.foreignSinceMillis = now
     this.engine.noteConflict(this.transaction, loss)
@@ -212,10 +220,10 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     // A slow transaction has time for few attempts with priority, and must not lose one of them to another process.
     const needsShared =
       (this.foreign >= sharedPriorityAfter && this.starves(reads)) ||
-      (needsLocal && this.attemptMillis >= slowMillisOf(this.engine))
+      (needsLocal && this.bodyMillis >= slowMillisOf(this.engine))
     if (needsShared && this.escalate !== false) {
       for (const channel of unsure) reads.widen(channel)
-      return this.leaveQueues().acquireShared(reads, contested, this.attemptMillis)
+      return this.leaveQueues().acquireShared(reads, contested, this.bodyMillis)
     }
     return needsLocal ? this.leaveQueues().acquireLocal(reads, contested) : this.queueForKeys(loss)
   }
@@ -307,7 +315,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     this.releaseAll()
     this.local = this.foreign = 0
     this.hasLostToOtherProcess = false
-    this.policyStep = this.footprints = this.priority = this.retriedMillis = undefined
+    this.policyStep = this.footprints = this.priority = undefined
     this.transaction.find(NestedLimits.is)?.resetPolicies()
   }
 }

@@ -39,24 +39,24 @@ export class HeldPriority implements Priority {
   }
 
   /**
-   * Waits for priority in all processes. `attemptMillis` is how long the last attempt took.
+   * Waits for priority in all processes. `bodyMillis` is how long the last body took.
    *
    * Another process learns of a new cell only with the response to its next commit, which may defeat the attempt. If that
    * attempt is slow, or this has happened before, the transaction first waits for these commits. They have come within the
    * time of an attempt so far.
    */
-  acquireShared(reads: Footprint, contested: Footprint, attemptMillis: number): Effect.Effect<void, StoreError> {
+  acquireShared(reads: Footprint, contested: Footprint, bodyMillis: number): Effect.Effect<void, StoreError> {
     const { localPriority, sharedPriority } = this.engine
     const isKnown = this.releaseCell()
     const slowMillis = slowMillisOf(this.engine)
-    const givesNotice = !isKnown && (this.hadCell || attemptMillis >= slowMillis)
+    const givesNotice = !isKnown && (this.hadCell || bodyMillis >= slowMillis)
     if (isKnown) localPriority.wakeBlocked()
     const acquired = Effect.andThen(this.queueLocally(reads, contested), sharedPriority.acquire(reads, contested))
     return Effect.flatMap(acquired, (key) => {
       this.sharedKey = key
       this.hadCell = key !== undefined
       this.startTimer()
-      return givesNotice ? Effect.sleep(Math.min(attemptMillis, slowMillis)) : Effect.void
+      return givesNotice ? Effect.sleep(Math.min(bodyMillis, slowMillis)) : Effect.void
     })
   }
 

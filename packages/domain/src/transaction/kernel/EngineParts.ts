@@ -85,6 +85,9 @@ export interface Contender {
   readonly isPrioritized: boolean
   /** Whether it has queued for a key on which this process has recently lost to another one. */
   readonly isContended: boolean
+  /** Called around each run of the body, to measure it. */
+  beforeBody(): void
+  afterBody(): void
   /**
    * Waits until the next attempt should begin. Only after a `Conflict` does it ask the caller's Schedule, count the loss,
    * or get priority. Fails if the Schedule has ended. For a transaction that has not written, it may set `keepsSnapshot` instead.

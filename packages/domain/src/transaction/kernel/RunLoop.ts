@@ -85,6 +85,7 @@ export class RunLoop<A, E, R> {
     const { transaction } = this
     const attempt = transaction.beginAttempt()
     transaction.engine.stats.attempts++
+    transaction.contender?.beforeBody()
     if (transaction.directOperation === undefined) transaction.guard.enter(attempt)
     const work = workBeforeBody(attempt)
     const body = work === undefined ? this.runBody(attempt) : Effect.flatMap(work, () => this.runBody(attempt))
@@ -113,6 +114,7 @@ export class RunLoop<A, E, R> {
         onFailure: (cause) => this.afterBody(attempt, Exit.failCause(cause))
       })
     transaction.restoreContext()
+    transaction.contender?.afterBody()
     transaction.engine.reader.closeSnapshot(attempt.snapshot)
     if (attempt.isDecided === true) return this.finish(attempt, exit)
     if (transaction.patience === "wanted") return this.outliveOutages(attempt, exit)
