@@ -96,7 +96,7 @@ describe("a user of typed RPCs", () => {
       })
     ))
 
-  it("who only reads takes no priority in the server, however often it loses", () =>
+  it("takes no priority in the server by a query, whatever its rights", () =>
     run(
       Effect.gen(function* () {
         const store = MemoryBackend.make()
@@ -132,7 +132,7 @@ describe("a user of typed RPCs", () => {
           yield* (yield* typed(who))["both.call"]({ args: {} })
           return marks
         })
-        expect([yield* marksOf("ada"), yield* marksOf("admin")]).toEqual([0, 1])
+        expect([yield* marksOf("ada"), yield* marksOf("admin")]).toEqual([0, 0])
       })
     ))
 

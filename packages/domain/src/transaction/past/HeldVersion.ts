@@ -25,6 +25,8 @@ export interface Interest {
   /** Default: all keys. */
   readonly ranges?: ReadonlyArray<Range> | undefined
   readonly mayRead?: OpenSnapshot["mayRead"]
+  /** Starts the stream of changes without waiting whether the snapshot needs it. */
+  readonly followsAtOnce?: boolean | undefined
 }
 
 /** `Past`, as its snapshots use it. */

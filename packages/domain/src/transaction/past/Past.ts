@@ -84,7 +84,7 @@ export class Past implements Owner {
   open(version: Version, interest: Interest): HeldVersion {
     const snapshot = new HeldVersion(this, version, interest)
     snapshot.onEnd = this.options.onOpen?.(interest.name)
-    if (this.sync === undefined) this.openFollowing(snapshot)
+    if (this.sync === undefined) this.openFollowing(snapshot, interest)
     else this.openInMemory(snapshot, this.sync)
     return snapshot
   }
@@ -157,7 +157,7 @@ export class Past implements Owner {
 
   // The stream of changes --------------------------------------------------------------------------------------------
 
-  private openFollowing(snapshot: HeldVersion): void {
+  private openFollowing(snapshot: HeldVersion, { followsAtOnce }: Interest): void {
     this.log.open(snapshot)
     const missed = this.followed?.missedBy(snapshot)
     if (missed !== undefined) {
@@ -165,6 +165,7 @@ export class Past implements Owner {
       for (const record of missed) this.add(record)
       return
     }
+    if (followsAtOnce === true) return this.follow()
     this.unfollowed.set(snapshot, false)
     if (this.isChecking) return
     this.isChecking = true
@@ -189,7 +190,7 @@ export class Past implements Owner {
     const changes = this.options.changes({ from, ranges, values: true, progress: true, onlyReadable: true })
     const run = Stream.runForEachArray(changes, (all) => Effect.sync(() => this.receive(followed, all)))
     const end = (cause: Cause.Cause<StoreError>) =>
-      Effect.sync(() => this.followed === followed && this.closeAll({ error: errorOf(cause), isOtherStore: false }))
+      Effect.sync(() => this.followed === followed && this.closeAll({ error: errorOf(cause) }))
     // A server limits the streams of its clients, so the last one ends first.
     const steps = [Effect.yieldNow, last === undefined ? Effect.void : Fiber.await(last), run]
     const untilEnded = Effect.andThen(Effect.all(steps), Effect.failCause(Cause.empty))
@@ -219,7 +220,6 @@ export class Past implements Owner {
 }
 
 const hasEnded: SnapshotLoss = {
-  isOtherStore: false,
   get error() {
     return unavailable("This read belongs to a snapshot that has ended. Nothing was written.", { code: "SnapshotLost" })
   }

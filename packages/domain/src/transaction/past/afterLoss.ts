@@ -2,6 +2,7 @@
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { StoreClient } from "../client/StoreClient.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
+import type { Restart } from "../kernel/Ending.ts"
 import { restart, type TransactionSignal } from "../kernel/signals.ts"
 import type { Past } from "./Past.ts"
 import type { SnapshotLoss } from "./snapshotErrors.ts"
@@ -10,17 +11,24 @@ export interface EngineWithPast extends StoreClient {
   readonly past: Past
 }
 
+const lostSnapshot: Restart = { _tag: "Restart", reason: "it had lost its snapshot" }
+
+/** Whether the previous attempt has lost its version. This one then follows the changes from its start. */
+export const followsLoss = ({ transaction }: Attempt): boolean => transaction.lastEnding === lostSnapshot
+
 /**
  * Aborts the attempt if the next one has a better chance, and returns what its operation must throw. That is so if the
  * attempt has begun to hold its version only after a while, when the store may have forgotten it already.
  *
- * A transaction also outlives a move or a new epoch, unless its caller has asked for one snapshot by `readOnly`.
+ * A transaction also outlives a move or a new epoch, and one gap, because a very busy store may forget a version before the
+ * stream of changes has begun. That is not so if its caller has asked for one snapshot by `readOnly`.
  */
 export const endAfterLoss = (attempt: Attempt, loss: SnapshotLoss): StoreError | TransactionSignal => {
   const { transaction } = attempt
-  const startsOver = !transaction.keepsSnapshot || (loss.isOtherStore && transaction.options.readOnly !== true)
+  const mayOutlive = loss.cause === "other store" || (loss.cause === "gap" && !followsLoss(attempt))
+  const startsOver = !transaction.keepsSnapshot || (mayOutlive && transaction.options.readOnly !== true)
   if (!startsOver) return loss.error
   transaction.keepsSnapshot = !transaction.isWriter
-  attempt.abort({ _tag: "Restart", reason: "it had lost its snapshot" })
+  attempt.abort(lostSnapshot)
   return restart
 }

@@ -5,33 +5,33 @@ import type { StoreError } from "../../backend/StoreError.ts"
 /** Why a version can't be read any more. */
 export interface SnapshotLoss {
   readonly error: StoreError
-  /** Whether the store itself has changed, and not only its cells. A new snapshot then has the same chance as the first. */
-  readonly isOtherStore: boolean
+  /** Set if a new snapshot has a better chance. `other store`: the store itself has changed, and not only its cells. */
+  readonly cause?: "gap" | "other store" | undefined
 }
 
 export const lostInGap = (): SnapshotLoss => ({
-  isOtherStore: false,
+  cause: "gap",
   error: unavailable(
     "This read has lost its snapshot, because the store has forgotten commits before this process could follow them. " +
-      "Others have written very much at once, or the process was paused or cut off. Nothing was written. Try again, or read less at once.",
+      "Others have written very much at once, or the process was paused or cut off. Nothing was written. Try again, or read less at once. " +
+      "If the transaction writes later, let it write first. It then needs no snapshot.",
     { code: "SnapshotLost" }
   )
 })
 
 export const lostInEpoch = (): SnapshotLoss => ({
-  isOtherStore: true,
+  cause: "other store",
   error: unavailable(
-    "This read has lost its snapshot, because the store has moved, was restored or has begun a new epoch, " +
+    "This read has lost its snapshot, because the store has moved, was restored or emptied, or has begun a new epoch, " +
       "or the rights of this user have changed. Nothing was written. Run the read again.",
     { code: "SnapshotLost" }
   )
 })
 
 export const lostAtLimit = (actual: number, max: number): SnapshotLoss => ({
-  isOtherStore: false,
   error: limitExceeded(
     `This read has lost its snapshot, because others have replaced ${actual} bytes of cells since it began (maxSnapshotBytes is ${max}). ` +
-      "Nothing was written. Read less or faster in one transaction or stream, or raise maxSnapshotBytes in Store.layer.",
+      "Nothing was written. Read less or faster in one transaction or stream, or raise maxSnapshotBytes in the Store.layer of the process that reads.",
     { limit: "maxSnapshotBytes", max, actual }
   )
 })

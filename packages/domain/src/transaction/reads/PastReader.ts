@@ -14,7 +14,7 @@ import type { Key } from "../../core/keys/Key.ts"
 import { isOfVersion } from "../../core/machine/UndoLog.ts"
 import type { GroupCommit } from "../commits/GroupCommit.ts"
 import { isBatchRefused } from "../commits/PendingCommit.ts"
-import { endAfterLoss, type EngineWithPast } from "../past/afterLoss.ts"
+import { endAfterLoss, type EngineWithPast, followsLoss } from "../past/afterLoss.ts"
 import type { HeldVersion, Source } from "../past/HeldVersion.ts"
 import { lostInEpoch } from "../past/snapshotErrors.ts"
 import type { AsyncAttempt, HeldReads } from "./AsyncSnapshot.ts"
@@ -52,7 +52,7 @@ export class PastReader implements HeldReads {
 
   private hold(): void {
     const { label, snapshot } = this.attempt
-    this.held = this.engine.past.open(snapshot.version, { name: label })
+    this.held = this.engine.past.open(snapshot.version, { name: label, followsAtOnce: followsLoss(this.attempt) })
     snapshot.hold(snapshot.version, snapshot.currentMillis)
     // If the attempt writes, its reads must be compared with each commit of this process that the version lacks.
     const position = this.groupCommit.speculativeReads.positionAt(snapshot.version)

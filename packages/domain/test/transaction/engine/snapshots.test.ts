@@ -1,6 +1,6 @@
 /** When a transaction holds its version, what that costs, and how it ends. The exported suite has the law of its results. */
 import { assert, describe, it } from "@effect/vitest"
-import { Array, Clock, Effect, Exit, Fiber, Option, Schedule, Schema, type Scope, Stream } from "effect"
+import { Array, Clock, Effect, Exit, Fiber, Number, Option, Schedule, Schema, type Scope, Stream } from "effect"
 import type { Backend } from "../../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import type { StoreError } from "../../../src/backend/StoreError.ts"
@@ -32,9 +32,9 @@ const far = (server: Service): Service =>
 
 const stores = { "in memory": (server: Service) => server, "far away": far }
 
-/** An office that reads, and a bank that writes. The store remembers 64 commits. */
+/** An office that reads, and a bank that writes. The store remembers at most 256 commits. */
 const setUp = Effect.fnUntraced(function* (connect: typeof far, options?: StoreOptions) {
-  const server = MemoryBackend.make({ limits: { recentCommits: 64 } })
+  const server = MemoryBackend.make({ limits: { recentCommits: 64, batchRequests: 128 } })
   const streams = { begun: 0, open: 0, areBroken: false }
   const changes: Service["changes"] = (request) =>
     Stream.suspend(() => {
@@ -104,6 +104,16 @@ for (const [where, connect] of Object.entries(stores))
           assert.isBelow((yield* Clock.currentTimeMillis) - start, 50)
         }
       })
+
+    test("a report ends although the store forgets its version before the stream has begun", function* () {
+      const { bank, office } = yield* setUp(connect)
+      const add = (id: number) => Effect.delay(accounts.update(id, Number.increment), 1)
+      for (const id of ids.slice(0, 24)) yield* Effect.forkScoped(bank.run(Effect.forever(add(id))))
+      // A retry would fetch the same key ahead, and need no stream.
+      const late = Effect.flatMap(Tx.attempt, ({ number }) => logins.get(number))
+      const body = Effect.andThen(accounts.getMany(ids), Effect.delay(late, 300))
+      assert.deepStrictEqual(yield* office.run(Tx.transact(body)), Option.none())
+    })
 
     test("a report of a minute ends, beside far more commits than the store remembers", function* () {
       const { bank, office, transfer } = yield* setUp(connect)

@@ -39,21 +39,26 @@ const writer = (prng: Prng): Effect.Effect<never, StoreError, Store> =>
     )
   )
 
-/** One long transaction that reads all of them and writes what it saw. Its attempts. */
-const reader: Effect.Effect<number, StoreError, Store> = Tx.transact(
-  Effect.gen(function* () {
-    const { number } = yield* Tx.attempt
-    // It starves: say so rather than go on for ever.
-    if (number > 4 * maxAttempts) return number
-    let sum = 0
-    for (let i = 0; i < cells; i++) {
-      sum += (yield* Cells.get(name(i))) as number
-      if (i % 10 === 0) yield* Effect.yieldNow
-    }
-    yield* Cells.set("sum", sum)
-    return number
-  })
-)
+/**
+ * One long transaction that reads all of them and writes what it saw. Its attempts. If the stream of changes is slower than
+ * the writers, no snapshot lasts until that write. The body must then write first, as the error of a lost snapshot says.
+ */
+const reader = (writesFirst: boolean): Effect.Effect<number, StoreError, Store> =>
+  Tx.transact(
+    Effect.gen(function* () {
+      const { number } = yield* Tx.attempt
+      // It starves: say so rather than go on for ever.
+      if (number > 4 * maxAttempts) return number
+      if (writesFirst) yield* Cells.set("sum", 0)
+      let sum = 0
+      for (let i = 0; i < cells; i++) {
+        sum += (yield* Cells.get(name(i))) as number
+        if (i % 10 === 0) yield* Effect.yieldNow
+      }
+      yield* Cells.set("sum", sum)
+      return number
+    })
+  )
 
 const fill = Tx.transact(
   Effect.forEach(
@@ -75,7 +80,10 @@ const race = (setup: Setups.StoreSetup, seed: number, engines: 1 | 2) =>
       const before = shared.sync!.version
       const crowd = Array.from({ length: writers }, () => Effect.provideContext(writer(prng.fork()), theirs))
       // The reader comes when the writers are in full swing.
-      const late = Effect.andThen(Effect.sleep("20 millis"), Effect.provideContext(reader, mine))
+      const late = Effect.andThen(
+        Effect.sleep("20 millis"),
+        Effect.provideContext(reader(setup === Setups.delayed), mine)
+      )
       const attempts = yield* Effect.raceFirst(late, Effect.all(crowd, { concurrency: "unbounded" }))
       return { attempts: attempts as number, commits: shared.sync!.version - before }
     })
