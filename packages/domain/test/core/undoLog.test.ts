@@ -1,6 +1,6 @@
 /** The undo log, compared with copies of a store. */
 import { strict as assert } from "node:assert"
-import { describe, it, vi } from "vitest"
+import { describe, it } from "vitest"
 import type { Entry, Range, Write } from "../../src/core/commits/Commit.ts"
 import { Machine } from "../../src/core/machine/Machine.ts"
 import { type OpenSnapshot, UndoLog } from "../../src/core/machine/UndoLog.ts"
@@ -119,8 +119,14 @@ describe("UndoLog", () => {
     commit(set("z"))
     const { version } = machine
     commit(...Array.from({ length: 5000 }, (_, i) => set(`k${i}`)))
-    const counted = { range: vi.fn((range: Range) => machine.range(range)) }
+    let reads = 0
+    const counted = {
+      range: (range: Range) => {
+        reads++
+        return machine.range(range)
+      }
+    }
     assert.equal(log.rangeIn(counted, { ...everything, limit: 1 }, version)[0]?.key, "z")
-    assert.ok(counted.range.mock.calls.length <= 15)
+    assert.ok(reads <= 15)
   })
 })
