@@ -88,9 +88,14 @@ const readerOf = (store: ModelStore): Reader => ({
   closeSnapshot: () => {}
 })
 
-// An attempt uses only the reader, the limits and the capabilities of its engine.
+// An attempt uses only the reader, the limits, the work budget and the capabilities of its engine.
 const engineOf = (store: ModelStore): Engine =>
-  ({ reader: readerOf(store), limits, backend: { capabilities: {} } }) as unknown as Engine
+  ({
+    reader: readerOf(store),
+    limits,
+    workBudget: { spend: () => {} },
+    backend: { capabilities: {} }
+  }) as unknown as Engine
 
 const transactionAt = (store: ModelStore, nowMillis: number): RunningTransaction => {
   const clock = () => ({ currentTimeMillisUnsafe: () => nowMillis })
