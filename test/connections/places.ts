@@ -111,7 +111,8 @@ export const stores: ReadonlyArray<Place<Store>> = [
     name: "PostgreSQL",
     lacking: withoutPostgres(),
     purposes: ["calls", "pushes"],
-    push: /^A/,
+    // A notification that comes during a ping is sent in the middle of its response. Its type and length mark it.
+    push: /A\0\0\0/,
     start: Effect.map(Postgres.serverOf(), alone)
   },
   {
