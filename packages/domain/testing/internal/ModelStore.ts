@@ -88,14 +88,11 @@ const readerOf = (store: ModelStore): Reader => ({
   closeSnapshot: () => {}
 })
 
+const workBudget = { spend: () => {} }
+
 // An attempt uses only the reader, the limits, the work budget and the capabilities of its engine.
 const engineOf = (store: ModelStore): Engine =>
-  ({
-    reader: readerOf(store),
-    limits,
-    workBudget: { spend: () => {} },
-    backend: { capabilities: {} }
-  }) as unknown as Engine
+  ({ reader: readerOf(store), limits, workBudget, backend: { capabilities: {} } }) as unknown as Engine
 
 const transactionAt = (store: ModelStore, nowMillis: number): RunningTransaction => {
   const clock = () => ({ currentTimeMillisUnsafe: () => nowMillis })
