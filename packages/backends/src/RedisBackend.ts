@@ -35,6 +35,7 @@ import { readScriptText } from "./internal/redis/lua/luaRead.ts"
 import { readCacheUpdate, readReply, writeRead } from "./internal/redis/lua/readCodec.ts"
 import { toStoreError, failureOf, isTransient } from "./internal/redis/redisError.ts"
 import { type Call, CallFailed, type ScriptResponse, Server } from "./internal/redis/Server.ts"
+import { Turns } from "./internal/redis/Turns.ts"
 import { discover } from "./internal/redis/topology/topology.ts"
 import * as ChangeReader from "./internal/shared/ChangeReader.ts"
 import { MayCreate, noStore } from "./internal/shared/creation.ts"
@@ -135,9 +136,10 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
   const changes = yield* ChangeReader.make(changeSource(connection, server, storeLabel))
   const commit = (requests: ReadonlyArray<CommitRequest>) =>
     commitBatch({ server, cache, limits, script, storeLabel }, requests)
+  const turns = new Turns({ connection, server, read: (given, asked) => read(server, given, asked), toError: asStoreError })
   const batchedRead = yield* ReadBatcher.make({
     cache,
-    send: (given, asked) => read(server, given, asked),
+    send: (given, asked) => (given.turn === undefined ? read(server, given, asked) : turns.read(given, given.turn, asked)),
     maxCalls: maxReadCalls
   })
   server.log = yield* makeBackendLog(batchedRead({ keys: [], ranges: [] }), logs)
@@ -150,6 +152,7 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
         return connection.health.isDurable ? ("disk" as const) : ("memory" as const)
       },
       reach: "network",
+      hasKeyTurns: connection.hasChannels,
       rules,
       limits,
       clock

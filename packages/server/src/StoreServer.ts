@@ -21,7 +21,7 @@ import * as RpcServer from "effect/rpc/RpcServer"
 import * as SocketServer from "effect/socket/SocketServer"
 import { Backend } from "@weft/domain/Backend"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
-import { rollUpReports } from "@weft/domain/internal"
+import { rollUpReports, withTurns } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -279,7 +279,7 @@ const accept = Effect.fnUntraced(function* (options: AllOptions, webSockets?: We
 /** Returns the store that each client sees. */
 const storesOf = Effect.fnUntraced(function* ({ admin, audit, login, users }: AllOptions) {
   const backend = yield* Backend
-  const served = withMetrics(yield* withJoinedCommits(backend))
+  const served = yield* withTurns(withMetrics(yield* withJoinedCommits(backend)))
   if (admin === undefined && users === undefined && audit !== true) return () => served
   // The cleanup after users changes their collections, so the audit log has that, too.
   const own = audit === true ? yield* audited : backend

@@ -58,6 +58,8 @@ export interface Capabilities {
   readonly isEphemeral?: boolean | undefined
   /** Whether SQL can add jobs to the store. Unlike `Backend.inbox`, this also reaches the clients of a server. */
   readonly hasInbox?: boolean | undefined
+  /** Whether clients can take turns on keys (`ReadRequest.turn`). Such a store must have a `readCache`. */
+  readonly hasKeyTurns?: boolean | undefined
   /** What is unsafe in the settings of the store's server, in whole sentences. It is listed among the problems. */
   readonly warning?: string | undefined
   /** How long a failover may take, in milliseconds, if that was set. Sessions derive their default lease from it. */

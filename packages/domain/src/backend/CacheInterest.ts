@@ -5,10 +5,13 @@
  * queue would each get all keys of all others, and hardly read one of them: with 16 workers, a job cost 13 times the bytes.
  * So a channel has a credit. Each key costs 1, and a lookup that needs the keys earns about what a miss would cost. A channel
  * without credit is not heard. The store searches its log for a quiet channel, too, so the heard channels share that cost.
+ *
+ * The new values of these keys have a second credit. A commit earns some if it has read a cell that another process had changed,
+ * because that value has saved, or would have saved, a round trip. A reader earns none: it has to ask the store anyway.
  */
-import type { CommitKeys } from "../core/commits/Commit.ts"
+import type { CommitKeys, Entry } from "../core/commits/Commit.ts"
 import type { Version } from "../core/commits/Version.ts"
-import { type Channel, everything, prefixesOf } from "../core/keys/Channels.ts"
+import { type Channel, everything, prefixesOf, prefixOf } from "../core/keys/Channels.ts"
 
 /** What a channel begins with, and the most that it saves up, in keys. */
 const firstCredit = 128
@@ -20,6 +23,12 @@ const cellCredit = 4
 
 /** What it costs that the store searches the commits of others for one call, in keys. */
 const searchCost = 2
+
+/** A value that was missing earns only enough to try values out. They must then pay for themselves. */
+const trialCredit = Number(process.env.TRIAL ?? 8)
+
+/** A value costs as much as one key, and as one more for each so many bytes. */
+const bytesPerKey = 128
 
 /** Further channels, and longer ones, count as `everything`. */
 const maxChannels = 128
@@ -40,6 +49,7 @@ interface Used {
   /** The cache has heard of each change after this version. */
   since: Version
   credit: number
+  valueCredit: number
   /** The numbers of the calls after which it was last used, and has last earned credit. */
   usedAt: number
   earnedAt: number
@@ -52,6 +62,8 @@ interface Selection {
   /** How a call asks for them, and the channels of which it then learns nothing. */
   readonly named: ReadonlyArray<Channel>
   readonly unheard: ReadonlyArray<Used>
+  /** The heard channels that have credit for values, if there are any. */
+  readonly withValues: ReadonlyArray<Channel> | undefined
 }
 
 export class CacheInterest {
@@ -73,6 +85,11 @@ export class CacheInterest {
     return this.calls > this.filtersUntil ? allKeys : (this.selection ??= this.select()).named
   }
 
+  /** Returns the channels whose values the next call asks for. */
+  askValues(): ReadonlyArray<Channel> | undefined {
+    return (this.selection ??= this.select()).withValues
+  }
+
   private forgetUnused(): void {
     for (const [channel, { usedAt }] of this.used) if (usedAt < this.calls - patienceCalls) this.used.delete(channel)
     this.selection = undefined
@@ -81,7 +98,8 @@ export class CacheInterest {
   private select(): Selection {
     const heard = [...this.used.values()].filter(({ credit }) => credit > 0)
     const named = heard.filter((used) => !this.isPartOfHeard(used)).map(({ channel }) => channel)
-    return { heard, named, unheard: this.outside(named) }
+    const paying = heard.filter(({ valueCredit }) => valueCredit > 0).map(({ channel }) => channel)
+    return { heard, named, unheard: this.outside(named), withValues: paying.length > 0 ? paying : undefined }
   }
 
   /** A call need not name a part of a collection that it names as a whole. */
@@ -101,7 +119,7 @@ export class CacheInterest {
       const fits = this.used.size < maxChannels && channel.length <= maxChannelBytes
       if (!fits && channel !== everything) return this.use(everything)
       const within = prefixesOf(channel)
-      used = { channel, within, since: this.filteredVersion, credit: firstCredit, usedAt: 0, earnedAt: -1 }
+      used = { channel, within, since: this.filteredVersion, credit: firstCredit, valueCredit: 0, usedAt: 0, earnedAt: -1 }
       this.used.set(channel, used)
       this.selection = undefined
     }
@@ -133,6 +151,25 @@ export class CacheInterest {
     const wasHeard = used.credit > 0
     used.credit = Math.min(used.credit + amount, maxCredit)
     if (used.credit > 0 !== wasHeard) this.selection = undefined
+  }
+
+  /** Notes that a commit has read a cell of a channel that another process had changed. Its value needs its key, too. */
+  earnForValue(channel: Channel, wasSent: boolean): void {
+    const used = this.use(channel)
+    const amount = wasSent ? roundTripCredit : trialCredit
+    this.addCredit(used, amount)
+    this.addValueCredit(used, amount)
+  }
+
+  chargeValues(values: ReadonlyArray<Entry>): void {
+    for (const { cell, key } of values)
+      this.addValueCredit(this.use(prefixOf(key)), -1 - cell.value.size / bytesPerKey)
+  }
+
+  private addValueCredit(used: Used, amount: number): void {
+    const wasAsked = used.valueCredit > 0
+    used.valueCredit = Math.min(used.valueCredit + amount, maxCredit)
+    if (used.valueCredit > 0 !== wasAsked) this.selection = undefined
   }
 
   /** Whether the cache has heard of each change of any key after a version. */

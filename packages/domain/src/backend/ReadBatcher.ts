@@ -3,9 +3,6 @@
  * responses. A read without company is sent at once (`Calls.ts`).
  *
  * A read never joins a call that was sent already. So it sees every commit that was acknowledged before it.
- *
- * Contended transactions mostly wait for each other, so a call of their own would not end them sooner. Their reads wait
- * until no call is in flight, or until another read takes them along. That halves the read calls of TPC-C's orders.
  */
 import type * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
@@ -71,8 +68,6 @@ class Batcher {
   private readonly queue = new Set<QueuedRead>()
   private callsInFlight = 0
   private readsInFlight = 0
-  /** Those of them that are contended. No other read must wait for these. */
-  private contendedInFlight = 0
   /** Runs while reads wait to share a call. */
   private timer: Fiber.Fiber<void> | undefined = undefined
   private isScheduled = false
@@ -88,6 +83,7 @@ class Batcher {
   }
 
   read(request: ReadRequest): Effect.Effect<ReadReply, StoreError> {
+    if (request.turn !== undefined) return this.readInTurn(request)
     return Effect.callback((resume) => {
       const { queue, throttle } = this
       const result = this.isClosed ? Exit.fail(closedError()) : resultWithoutCall(this.options.cache, request)
@@ -106,6 +102,20 @@ class Batcher {
     })
   }
 
+  /** The call may wait for long, so it has no other reads, and none waits for it. */
+  private readInTurn(request: ReadRequest): Effect.Effect<ReadReply, StoreError> {
+    return Effect.suspend(() => {
+      if (this.isClosed) return Effect.fail(closedError())
+      const { cache, send } = this.options
+      const asked = cache.ask(request)
+      return Effect.map(send(request, asked), (response) => {
+        cache.addRead(request, response, asked)
+        const { cells, hasTurn, ranges, version } = response
+        return { version, cells, ranges, hasTurn }
+      })
+    })
+  }
+
   close(): Effect.Effect<void> {
     this.isClosed = true
     for (const read of this.queue) finish(read, Exit.fail(closedError()))
@@ -116,9 +126,7 @@ class Batcher {
     const { calls, callsInFlight, queue } = this
     const { maxCalls } = this.options
     if (this.isScheduled || this.isClosed || queue.size === 0 || callsInFlight >= maxCalls) return
-    const isDue =
-      deservesCall(queue.size, this.readsInFlight - this.contendedInFlight, maxCalls) &&
-      (callsInFlight === 0 || !areAllContended(queue))
+    const isDue = deservesCall(queue.size, this.readsInFlight, maxCalls)
     if (!isOverdue && !isDue) return void (this.timer ??= calls.start(this.scheduleLater))
     this.timer?.interruptUnsafe()
     this.timer = undefined
@@ -145,10 +153,8 @@ class Batcher {
     const { cache, send } = this.options
     const sentMillis = this.throttle?.now() ?? 0
     const { indexes, joined } = reads.length === 1 ? alone(reads[0]!.request) : join(reads)
-    const contended = reads.reduce(countContended, 0)
     this.callsInFlight++
     this.readsInFlight += reads.length
-    this.contendedInFlight += contended
     let asked: CacheRequest
     const call = orDefect(() => send(joined, (asked = cache.ask(joined))))
     this.calls.start(call).addObserver((response) => {
@@ -162,7 +168,6 @@ class Batcher {
       this.calls.observe(this.readsInFlight + this.queue.size)
       this.callsInFlight--
       this.readsInFlight -= reads.length
-      this.contendedInFlight -= contended
       if (Exit.isFailure(exit)) this.fail(reads, exit.cause, sentMillis)
       else {
         this.throttle?.answered(reads.length, sentMillis, this.oldestSince)
@@ -198,14 +203,6 @@ const orDefect = <A>(make: () => A): A | Exit.Exit<never> => {
   } catch (defect) {
     return Exit.die(defect)
   }
-}
-
-const countContended = (count: number, { request }: QueuedRead): number =>
-  request.isContended === true ? count + 1 : count
-
-const areAllContended = (queue: ReadonlySet<QueuedRead>): boolean => {
-  for (const { request } of queue) if (request.isContended !== true) return false
-  return true
 }
 
 const resultWithoutCall = (cache: ReadCache, request: ReadRequest): Exit.Exit<ReadReply, StoreError> | undefined => {

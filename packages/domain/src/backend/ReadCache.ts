@@ -3,7 +3,7 @@
  * without a round trip.
  *
  * Each call to the store names the version of the cache, and some channels (`CacheInterest.ts`). Its response has their keys
- * of the commits since then, so a commit of another process removes only the cells that it has changed. What the cache has
+ * of the commits since then, so a commit of another process removes only the cells that it has changed, or replaces them. What the cache has
  * of other channels is unusable after any such commit. Responses may arrive in any order.
  *
  * The cache sends nothing by itself: it falls behind while the process is idle, and the engine validates what it reads here.
@@ -52,6 +52,8 @@ const absent = new Value(new Uint8Array(3))
 interface CachedCell extends Cell {
   readonly cell: Cell
   readonly knownAt: Version
+  /** Set if another process has changed it since a commit of this one has last read it: whether its value came with that news. */
+  wasSent: boolean | undefined
 }
 
 /** The entries of a range at `version`. They depend only on the keys from `start` to `end`. */
@@ -100,6 +102,8 @@ export class ReadCache implements Backend.ReadCache {
   private readonly log: KeyLog
   private readonly maxValueBytes: number
   private readonly maxRangeBytes: number
+  /** Whether any cell may have `wasSent`. A process that has the store to itself need not look for these. */
+  private hasForeignCells = false
 
   /** `maxBytes`: memory for everything, 40 MiB by default. Three quarters of it are for cells. */
   constructor(maxBytes = defaultBytes) {
@@ -128,7 +132,7 @@ export class ReadCache implements Backend.ReadCache {
       const channel = channelOf(range)
       if (channel !== everything) this.interest.use(channel)
     })
-    return { since: this.log.version, channels: this.interest.ask() }
+    return { since: this.log.version, channels: this.interest.ask(), valueChannels: this.interest.askValues() }
   }
 
   recentKeys(from: Version, to: Version, channels?: ReadonlyArray<Channel>): RecentKeys {
@@ -178,7 +182,7 @@ export class ReadCache implements Backend.ReadCache {
     const changed = this.log.changedKeys(version, this.log.version)
     if (changed === "unknown") return
     keys.forEach((key, i) => {
-      if (!changed.has(key)) this.put(key, reply.cells[i] ?? { version, value: absent }, version)
+      if (!changed.has(key)) this.putRead(key, reply.cells[i] ?? { version, value: absent }, version)
     })
     if (changed.size > 0) return
     for (let i = Math.max(0, ranges.length - maxRanges); i < ranges.length; i++) {
@@ -210,6 +214,7 @@ export class ReadCache implements Backend.ReadCache {
     update: CacheUpdate,
     asked: CacheRequest
   ): void {
+    if (this.hasForeignCells) this.earnForValues(requests)
     if (update.version <= this.log.version) return
     const own: Array<ReadonlyArray<Write> | undefined> = []
     const first = (update.recent?.missedUpTo ?? update.version) + 1
@@ -223,6 +228,17 @@ export class ReadCache implements Backend.ReadCache {
     this.advance(update, asked, own)
   }
 
+  private earnForValues(requests: ReadonlyArray<CommitRequest>): void {
+    for (const { reads, writes } of requests) {
+      for (const { key } of writes.length > 0 ? reads : []) {
+        const cached = this.cells.get(key)
+        if (cached?.wasSent === undefined) continue
+        this.interest.earnForValue(this.channelOfKey(key), cached.wasSent)
+        cached.wasSent = undefined
+      }
+    }
+  }
+
   /** Drops everything. Call it when the next response may come from another store. */
   clear(): void {
     this.restart(-1)
@@ -233,11 +249,12 @@ export class ReadCache implements Backend.ReadCache {
     this.ranges.clear()
     this.log.restart(version)
     this.interest.restart()
+    this.hasForeignCells = false
   }
 
   /** Moves the cache to a newer version. `own` has the writes of each version after `missedUpTo`, if known. */
   private advance(
-    { recent, version }: CacheUpdate,
+    { recent, values, version }: CacheUpdate,
     asked: CacheRequest,
     own?: ReadonlyArray<ReadonlyArray<Write> | undefined>
   ): void {
@@ -250,12 +267,25 @@ export class ReadCache implements Backend.ReadCache {
       // A cache without a version has missed nothing.
       this.interest.answered(asked.channels, before < 0 ? from : before, missedUpTo, missed)
     }
+    if (values !== undefined) this.interest.chargeValues(values)
+    const cells = values && new Map(values.map(({ cell, key }) => [key, cell]))
     for (let i = 0; i < commits.length; i++) {
       const commit = commits[i]!
       if (commit.version <= log.version) continue
-      this.apply(commit, commit.version > missedUpTo ? own?.[commit.version - missedUpTo - 1] : undefined)
+      if (commit.version <= missedUpTo) this.applyMissed(commit, cells)
+      else this.apply(commit, own?.[commit.version - missedUpTo - 1])
     }
     log.skipTo(version)
+  }
+
+  private applyMissed({ keys, version }: CommitKeys, cells: ReadonlyMap<Key, Cell> | undefined): void {
+    this.log.skipTo(version - 1)
+    for (const key of keys) {
+      const cell = cells?.get(key)
+      const isSent = cell?.version === version
+      this.put(key, isSent ? cell : outdated, version, isSent)
+    }
+    this.log.push(keys)
   }
 
   private apply({ keys, version }: CommitKeys, writes: ReadonlyArray<Write> | undefined): void {
@@ -338,10 +368,15 @@ export class ReadCache implements Backend.ReadCache {
     return cell.value === absent ? undefined : cell
   }
 
-  private put(key: Key, given: Cell, knownAt: Version): void {
+  private putRead(key: Key, cell: Cell, knownAt: Version): void {
+    this.put(key, cell, knownAt, this.hasForeignCells ? this.cells.get(key)?.wasSent : undefined)
+  }
+
+  private put(key: Key, given: Cell, knownAt: Version, wasSent?: boolean): void {
     const cell = given.value.size <= this.maxValueBytes ? given : outdated
     if (cell !== outdated) this.interest.use(this.channelOfKey(key))
     else if (!this.cells.has(key)) return
-    this.cells.set(key, { version: cell.version, value: cell.value, cell, knownAt })
+    this.hasForeignCells ||= wasSent !== undefined
+    this.cells.set(key, { version: cell.version, value: cell.value, cell, knownAt, wasSent })
   }
 }

@@ -1,7 +1,12 @@
 /** What a `ReadCache` asks for with each call to its store, and what the response tells it. Pure. */
-import type { CommitKeys, RecentKeys } from "../core/commits/Commit.ts"
+import type { Cell, CommitKeys, Entry, RecentKeys } from "../core/commits/Commit.ts"
 import type { Version } from "../core/commits/Version.ts"
 import { type Channel, everything, prefixesOf } from "../core/keys/Channels.ts"
+import type { Key } from "../core/keys/Key.ts"
+
+/** A response brings at most so many changed values, each of at most so many bytes. */
+export const maxSentValues = 512
+export const maxSentValueBytes = 2048
 
 /** What a call to the store says about the cache. */
 export interface CacheRequest {
@@ -9,6 +14,8 @@ export interface CacheRequest {
   readonly since: Version
   /** The cache needs the changed keys that begin with one of these. A store may send more. */
   readonly channels: ReadonlyArray<Channel>
+  /** For those of the changed keys that begin with one of these, the cache also wants the cells. A store may leave out any. */
+  readonly valueChannels?: ReadonlyArray<Channel> | undefined
 }
 
 /** What a response of the store says about its commits. */
@@ -24,6 +31,8 @@ export interface CacheUpdate {
   readonly recent?:
     | { readonly from: Version; readonly missedUpTo: Version; readonly commits: ReadonlyArray<CommitKeys> }
     | undefined
+  /** Cells that the commits up to `missedUpTo` have written. The cache ignores one whose commit is not in `recent`. */
+  readonly values?: ReadonlyArray<Entry> | undefined
 }
 
 /** Makes the update for a cache from `all`, the keys of the last commits up to `version`. */
@@ -42,4 +51,25 @@ export const cacheUpdateOf = (
     return keys.length === 0 ? [] : { version: from + i + 1, keys }
   })
   return { version, recent: { from, missedUpTo, commits } }
+}
+
+/** Adds the values that a cache has asked for to an update. `cellOf` returns a cell of any version, if it has one at hand. */
+export const withValues = (
+  update: CacheUpdate,
+  { valueChannels = [] }: CacheRequest,
+  cellOf: (key: Key) => Cell | "unknown" | undefined
+): CacheUpdate => {
+  if (valueChannels.length === 0 || update.recent === undefined) return update
+  const { commits, missedUpTo } = update.recent
+  const asked = new Set(valueChannels)
+  const values: Array<Entry> = []
+  for (const { keys, version } of commits.toReversed()) {
+    for (const key of version <= missedUpTo ? keys : []) {
+      if (values.length === maxSentValues) return { ...update, values }
+      const cell = prefixesOf(key).some((channel) => asked.has(channel)) ? cellOf(key) : undefined
+      if (typeof cell === "object" && cell.version === version && cell.value.size <= maxSentValueBytes)
+        values.push({ key, cell })
+    }
+  }
+  return { ...update, values }
 }

@@ -16,7 +16,7 @@
  * When a session ends, another process may run its cleanup. So no action of a user may change a cell that others trust,
  * such as another action: it could move a value there that the server has never checked.
  */
-import type { CommitRequest, ReadRequest, Write } from "@weft/domain/core/commits/Commit"
+import type { CommitRequest, ReadRequest, TurnRequest, Write } from "@weft/domain/core/commits/Commit"
 import { priorityPrefixOf } from "@weft/domain/core/commits/Footprint"
 import { rangesOfTake } from "@weft/domain/core/commits/Writes"
 import { type Key, type Part, successor } from "@weft/domain/core/keys/Key"
@@ -115,6 +115,11 @@ export class Access {
 
   mayRead(key: Key): boolean {
     return this.readable.some(({ end, start }) => start <= key && key < end)
+  }
+
+  /** Weft's own cells have no turns, so no turn delays a heartbeat or a lock. */
+  mayTakeTurn({ keys }: TurnRequest): boolean {
+    return keys.every((key) => !SystemKeys.isSystemKey(key) && isCovered(this.#writable, only(key)))
   }
 
   /** The first key of a request that the user may not read, or `undefined`. */

@@ -14,14 +14,14 @@ import { recentKeysOf, type ServedStore } from "./ServedStore.ts"
 export const withOwnIds = (backend: Backend["Service"], user: string): ServedStore => {
   // All servers of a store must use the same, because a client may retry a commit at another one.
   const prefix = createHash("sha256").update(user).digest().toString("latin1", 0, 16)
-  const toStored = <Id extends CommitId>(id: Id): Id => ({ ...id, client: prefix + id.client })
+  const toStored = <Id extends Pick<CommitId, "client">>(id: Id): Id => ({ ...id, client: prefix + id.client })
   const toGiven = (change: Change): Change =>
     change._tag === "Commit" && change.id.client.startsWith(prefix)
       ? { ...change, id: { ...change.id, client: change.id.client.slice(prefix.length) } }
       : change
   return {
     capabilities: backend.capabilities,
-    read: (request) => backend.read(request),
+    read: (request) => backend.read(request.turn ? { ...request, turn: toStored(request.turn) } : request),
     commit: (requests) => backend.commit(requests.map((each) => ({ ...each, id: each.id && toStored(each.id) }))),
     changes: (request) => Stream.map(backend.changes(request), toGiven),
     recentKeys: recentKeysOf(backend),

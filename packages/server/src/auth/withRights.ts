@@ -4,6 +4,7 @@
  * - **A commit** also checks that the user's rights are unchanged since the server looked. So a right that was taken
  *   away ends with the next commit, whatever runs at the same time.
  * - **A read** is answered only if the user had the right at the version that it shows.
+ * - **A turn** is only for a user who may write all its keys.
  * - **The keys of recent commits** are only those that the user may read, and none if the rights have changed. The client
  *   then drops its read cache.
  * - **A stream of changes** has only what the user may read. It begins anew when the rights change.
@@ -64,7 +65,9 @@ export const withRights = (backend: Backend["Service"], store: Store.Shape, user
       const deniedKey =
         known.access.unreadableKey(request) === undefined ? undefined : (yield* latest).access.unreadableKey(request)
       if (deniedKey !== undefined) return yield* Effect.fail(StoreError.make(denied(user, deniedKey)))
-      const reply = yield* backend.read({ ...request, keys: [...request.keys, rightsKey] })
+      // Others wait for a turn, so it needs the present rights. A user without them still gets its read.
+      const turn = request.turn && ((yield* latest).access.mayTakeTurn(request.turn) ? request.turn : undefined)
+      const reply = yield* backend.read({ ...request, turn, keys: [...request.keys, rightsKey] })
       const cells = reply.cells.slice(0, -1)
       // A reply for an older version has older rights.
       const isSame = request.at === undefined && (reply.cells.at(-1)?.version ?? 0) === known.version

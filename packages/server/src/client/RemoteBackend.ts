@@ -23,7 +23,7 @@ import * as RpcClient from "effect/rpc/RpcClient"
 import { RpcClientDefect, RpcClientError } from "effect/rpc/RpcClientError"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { Backend, type ChangesRequest } from "@weft/domain/Backend"
-import { type CacheRequest, checkFormat, ReadBatcher, ReadCache, StoreClock } from "@weft/domain/BackendKit"
+import { type CacheRequest, type CacheUpdate, checkFormat, ReadBatcher, ReadCache, StoreClock } from "@weft/domain/BackendKit"
 import {
   type Change,
   type CommitRequest,
@@ -40,7 +40,7 @@ import { protocols } from "../protocol/connection/protocols.ts"
 import { bytesOfCommit, maxFrameBytes } from "../protocol/messageSize.ts"
 import { joinChunks, maxReadCalls, type ReadChunk, type ReadResponse } from "../protocol/store/readChunks.ts"
 import { StoreRpcs } from "../protocol/store/StoreRpcs.ts"
-import { changeCodec, readCodec, replyCodec, requestCodec } from "../protocol/store/wireValues.ts"
+import { changeCodec, readCodec, replyCodec, requestCodec, updateCodec } from "../protocol/store/wireValues.ts"
 import { type Call, connect, type Connected, type Sent } from "./calls/connection.ts"
 import { notAnswered } from "./calls/retry.ts"
 import { SeenStore } from "./SeenStore.ts"
@@ -230,7 +230,7 @@ const callsOf = (client: Connection["client"], cache: ReadCache, clock: StoreClo
       const replies = response.replies.map(replyCodec.decode<Reply>)
       // The response does not tell whether an id was known. So the writes of others' requests may never have been stored.
       const isRelayed = requests.some((request) => request.isRelayed)
-      cache.addCommits(requests, isRelayed ? [] : replies, response, payload.cache)
+      cache.addCommits(requests, isRelayed ? [] : replies, updateCodec.decode<CacheUpdate>(response), payload.cache)
       return replies
     })
   }

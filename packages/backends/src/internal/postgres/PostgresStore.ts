@@ -2,6 +2,7 @@
 import * as Effect from "effect/Effect"
 import * as FiberHandle from "effect/FiberHandle"
 import { memoize } from "effect/Function"
+import * as Option from "effect/Option"
 import * as Semaphore from "effect/Semaphore"
 import {
   type CacheRequest,
@@ -12,6 +13,7 @@ import {
 } from "@weft/domain/BackendKit"
 import type * as Commit from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
+import { turnUseOf } from "@weft/domain/core/commits/Turns"
 import { epochOf, type Version } from "@weft/domain/core/commits/Version"
 import { type Channel, channelsOf } from "@weft/domain/core/keys/Channels"
 import { closedError, commitUnknown } from "@weft/domain/internal/errors"
@@ -70,6 +72,7 @@ const routines = {
   commit_with_sql: (name: string, args: string) => `select * from ${name}(${args})`,
   open_store: reading,
   read_cells: reading,
+  read_in_turn: reading,
   read_log: reading
 }
 
@@ -88,6 +91,9 @@ interface Stamp {
 interface Update extends Stamp {
   readonly missed_keys: Column<Uint8Array>
   readonly missed_versions: Column<Version>
+  readonly value_keys: Column<Uint8Array>
+  readonly value_versions: ReadonlyArray<Version>
+  readonly missed_values: ReadonlyArray<Uint8Array>
 }
 
 /** The result of each function that commits. */
@@ -97,8 +103,9 @@ export interface CommitRow extends RepliesRow, Update {
   readonly has_listeners: boolean
 }
 
-/** The result of `read_cells`. */
+/** The result of `read_cells` and `read_in_turn`. */
 interface CellsRow extends Update {
+  readonly has_turn?: boolean
   readonly found_positions: Column<number>
   readonly found_keys: ReadonlyArray<Uint8Array>
   readonly found_versions: ReadonlyArray<Version>
@@ -140,6 +147,8 @@ export class PostgresStore {
   private readonly fastPath: CircuitBreaker
   /** The last client of each kind of commit. The fast path would fail for one that the server does not know. */
   private readonly knownClient: { ofBatches?: string | undefined; withSql?: string | undefined } = {}
+  /** The clients that may have a turn, as far as this process knows. */
+  private readonly holders = new Set<string>()
   readonly known: KnownStore
   private readonly openLock = Semaphore.makeUnsafe(1)
 
@@ -286,9 +295,12 @@ export class PostgresStore {
     const refused = changes === undefined ? requests.map((request, i) => Limits.check(limits, request, i)) : []
     const batch = changes ?? encodeBatch(requests, refused, this.fronts.of, large)
     const asked = this.cache.ask()
+    const use = turnUseOf(requests)
+    const turnParams = use === undefined ? noTurn : [bytesOf(use.client), use.endsTurn]
     return {
-      params: [...this.seenParams, ...cacheParams(asked), this.settings, ...large.params, ...batch],
+      params: [...this.seenParams, ...cacheParams(asked), ...turnParams, this.settings, ...large.params, ...batch],
       accept: (row) => {
+        if (use?.endsTurn === true) this.holders.delete(use.client)
         const replies = decodeReplies(row, requests, refused, limits)
         this.learn(requests, replies, row, asked)
         return replies
@@ -364,7 +376,7 @@ export class PostgresStore {
   ): void {
     const { store_version: version } = row
     const own = commitKeysOf(row.change_keys, row.change_versions)
-    this.cache.addCommits(requests, replies, { version, recent: recentOf(row, asked, own) }, asked)
+    this.cache.addCommits(requests, replies, { version, recent: recentOf(row, asked, own), values: valuesOf(row) }, asked)
     replies.forEach((reply, i) => {
       // A request with a known id is answered with the version of its first copy, which may have had other writes.
       if (reply._tag === "Committed" && reply.version > version - own.length) this.fronts.addCommit(requests[i]!, reply)
@@ -375,14 +387,14 @@ export class PostgresStore {
 
   /** For `ReadBatcher`. */
   readonly read = (
-    { keys, ranges }: Commit.ReadRequest,
+    { keys, ranges, turn }: Commit.ReadRequest,
     asked: CacheRequest
   ): Effect.Effect<Commit.ReadReply & CacheUpdate, StoreError> => {
     // A retry asks for all its reads again. The values that have not changed are neither sent nor decoded twice.
     const known = keys.map((key) => this.cache.cell(key)).map((cell) => (cell === "unknown" ? undefined : cell))
     const knownVersions = arrayText(known.map((cell) => cell?.version ?? 0))
     const params = [...cacheParams(asked), keys.map(bytesOf), knownVersions, ...this.rangeParams(ranges)]
-    return this.call("read_cells", params, (rows: ReadonlyArray<CellsRow>) => {
+    const decode = (rows: ReadonlyArray<CellsRow>) => {
       const row = rows[0]!
       const cells: Array<Commit.Cell | undefined> = keys.map(() => undefined)
       const found = ranges.map((): Array<Commit.Entry> => [])
@@ -392,9 +404,33 @@ export class PostgresStore {
         else found[-position - 1]!.push({ key: keyOf(row.found_keys[i]!), cell })
       })
       this.see(row, [])
-      const reply = { version: row.store_version, recent: recentOf(row, asked, []), cells, ranges: found }
+      const { has_turn: hasTurn, store_version: version } = row
+      const reply = { version, recent: recentOf(row, asked, []), values: valuesOf(row), cells, ranges: found, hasTurn }
       this.fronts.addRead(ranges, reply)
       return reply
+    }
+    return turn === undefined ? this.call("read_cells", params, decode) : this.readInTurn(turn, params, decode)
+  }
+
+  /** Reads without the turn if too many calls wait already. An ordinary read also follows if the store must be opened. */
+  private readInTurn<A extends Commit.ReadReply>(
+    { client, keys }: Commit.TurnRequest,
+    params: ReadonlyArray<unknown>,
+    decode: (rows: ReadonlyArray<CellsRow>) => A
+  ): Effect.Effect<A, StoreError> {
+    return Effect.gen({ self: this }, function* () {
+      const { server } = this.options
+      if (this.holders.delete(client)) {
+        const end = server.query(`select ${this.schema}.end_turn($1, $2)::text`, [this.namespace, bytesOf(client)])
+        yield* Effect.mapError(end, this.toError)
+      }
+      if (keys.length === 0) return yield* this.call("read_cells", params, decode)
+      this.holders.add(client)
+      const statement = this.statement("read_in_turn", [...this.seenParams, ...params, bytesOf(client), keys.map(bytesOf)])
+      const response = yield* Effect.mapError(server.wait<CellsRow>(...statement), this.toError)
+      const row = Option.getOrUndefined(response)?.rows[0]
+      if (row !== undefined && row.store_version !== null) return decode([row])
+      return { ...(yield* this.call("read_cells", params, decode)), hasTurn: row?.has_turn }
     })
   }
 
@@ -476,7 +512,13 @@ const openedOf = (row: OpenedRow): Opened => ({
 /** The cache names the same list until its channels change. */
 const boundsOf = /* @__PURE__ */ memoize((channels: ReadonlyArray<Channel>) => channelParams(channels)[0])
 
-const cacheParams = ({ channels, since }: CacheRequest) => [String(since), boundsOf(channels)]
+const cacheParams = ({ channels, since, valueChannels }: CacheRequest) => [
+  String(since),
+  boundsOf(channels),
+  valueChannels === undefined ? null : boundsOf(valueChannels)
+]
+
+const noTurn = [null, null]
 
 /** Neither the driver nor the server spends time on a null, as both do on an empty array. */
 const noRanges = [null, null, null, null, null]
@@ -497,6 +539,9 @@ const recentOf = (
   if (row.missed_keys === null) return { from: missedUpTo, missedUpTo, commits: own }
   return { from: since, missedUpTo, commits: [...commitKeysOf(row.missed_keys, row.missed_versions), ...own] }
 }
+
+const valuesOf = (row: Update): CacheUpdate["values"] =>
+  row.value_keys?.map((key, i) => ({ key: keyOf(key), cell: cellOf(row.missed_values[i]!, row.value_versions[i]!)! }))
 
 const firstId = (requests: ReadonlyArray<Commit.CommitRequest>) => requests.find(({ id }) => id !== undefined)?.id
 

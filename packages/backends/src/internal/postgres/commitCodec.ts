@@ -25,7 +25,7 @@ import { arrayText, bytesOf, keyOf, valueOf } from "./columns.ts"
 import type { Front } from "./Fronts.ts"
 import type { LargeValues } from "./largeValues.ts"
 
-type Columns = ReadonlyArray<readonly [name: string, type: string]>
+export type Columns = ReadonlyArray<readonly [name: string, type: string]>
 
 /** The first arguments of each function that commits. */
 export const commitParameters: Columns = Object.entries({
@@ -34,6 +34,9 @@ export const commitParameters: Columns = Object.entries({
   seen_place: "text",
   cached: "bigint",
   cached_channels: "bytea[]",
+  value_channels: "bytea[]",
+  turn_client: "bytea",
+  ends_turn: "boolean",
   settings: "bigint[]",
   large_references: "bytea[]",
   large_values: "bytea[]"
@@ -55,6 +58,9 @@ export const commitResults: Columns = Object.entries({
   sums: "float8[]",
   missed_keys: "bytea[]",
   missed_versions: "float8[]",
+  value_keys: "bytea[]",
+  value_versions: "float8[]",
+  missed_values: "bytea[]",
   change_keys: "bytea[]",
   change_versions: "float8[]",
   taken_requests: "int[]",
@@ -89,6 +95,7 @@ export const requestFields = [
   "resolvedBelow",
   "base",
   "isSeal",
+  "obeysTurns",
   "reads",
   "ranges",
   "writes"
@@ -124,7 +131,8 @@ export const replyKinds = {
   tooManyKeys: 5,
   duplicateAppend: 6,
   longKey: 7,
-  repeated: 8
+  repeated: 8,
+  takenKey: 9
 } as const
 
 /** Returns the SQL for each field of a record that begins at `array[start]`. A comment in it names the field. */
@@ -156,14 +164,14 @@ class BatchWriter {
     this.frontOf = frontOf
   }
 
-  request({ base, id, ranges, reads, resolvedBelow, seal, writes }: CommitRequest): void {
+  request({ base, id, ranges, reads, resolvedBelow, seal, turn, writes }: CommitRequest): void {
     const { program } = this
     const start = program.length
     program.push(0, id === undefined ? 0 : this.text(id.client), id?.sequence ?? 0)
     program.push(whole(resolvedBelow), whole(base))
-    if (seal === true) program.push(1, 0, 0, 0)
+    if (seal === true) program.push(1, 0, 0, 0, 0)
     else {
-      program.push(0, reads.length, ranges.length, writes.length)
+      program.push(0, turn === undefined ? 0 : 1, reads.length, ranges.length, writes.length)
       for (const { after, key, version } of reads) {
         if (after === undefined) program.push(this.slot(key), whole(version), 0)
         else program.push(this.slot(key), existsAfter(this.batch[after]!, key), after + 1)
@@ -336,6 +344,9 @@ const readRefusal = (kind: number, write: Write, next: () => number, row: Replie
       return duplicateAppend(write.prefix, write.index)
     case "Take":
       return Limits.exceeded("keyBytes", limits, amount, keyOf(row.taken_keys![next() - 1]!))
+    case "Set":
+    case "Delete":
+      return { _tag: "Conflict", keys: [], ranges: [], version: row.store_version, takenKey: write.key }
     default: {
       const [value, delta] = kind === replyKinds.noCounter ? [noCounter, 0] : [fromCounter(amount), next()]
       // The server has found that this addition fails.

@@ -64,11 +64,14 @@ export interface Call {
 const noCache: CacheRequest = { since: -1, channels: [] }
 
 /** Encodes the parts of a call that seldom differ from those of the last one. */
-const encodeUsual = (id: string, history: string, channels: CacheRequest["channels"]) => {
-  const list = new Writer()
-  beginList(list, channels.length)
-  for (const channel of channels) list.text(channel)
-  return { id, history, channels, nameBytes: new Writer().text(id).text(history).finish(), channelBytes: list.finish() }
+const encodeUsual = (id: string, history: string, { channels, valueChannels }: CacheRequest) => {
+  const lists = new Writer()
+  for (const list of [channels, valueChannels ?? []]) {
+    beginList(lists, list.length)
+    for (const channel of list) lists.text(channel)
+  }
+  const nameBytes = new Writer().text(id).text(history).finish()
+  return { id, history, channels, valueChannels, nameBytes, channelBytes: lists.finish() }
 }
 
 /** A call, from its start to its result. Only one that has to wait gets an `AbortController`. */
@@ -137,7 +140,7 @@ export class Server {
   private opened: Promise<number> | undefined
   /** Learns of each failed attempt, once the store is open. */
   log: OutageLog | undefined
-  private usual = encodeUsual("", "", noCache.channels)
+  private usual = encodeUsual("", "", noCache)
 
   constructor(connection: Connection, options: Options, openCall: Call, statusCall: Call) {
     this.connection = connection
@@ -310,14 +313,14 @@ export class Server {
   }
 
   private encode(call: Call, deadline: number, isFull: boolean): Buffer {
-    const { channels, since } = call.asked ?? noCache
-    const { history, id } = this
-    if (id !== this.usual.id || history !== this.usual.history || channels !== this.usual.channels)
-      this.usual = encodeUsual(id, history, channels)
+    const { asked = noCache } = call
+    const { history, id, usual } = this
+    const hasSameChannels = asked.channels === usual.channels && asked.valueChannels === usual.valueChannels
+    if (id !== usual.id || history !== usual.history || !hasSameChannels) this.usual = encodeUsual(id, history, asked)
     const to = new Writer().number(deadline).encoded(this.usual.nameBytes)
     if (call.opening === undefined) to.number(this.known.version).boolean(false)
     else to.number(call.opening.above).text(call.opening.place)
-    to.boolean(isFull).number(since).encoded(this.usual.channelBytes)
+    to.boolean(isFull).number(asked.since).encoded(this.usual.channelBytes)
     call.write(to)
     return to.finish()
   }
@@ -335,6 +338,16 @@ export class Server {
       this.connection.notice(id)
     }
     return code
+  }
+
+  /** Reads a response that the server has pushed. Returns `undefined` if it is missing, or of another server or history. */
+  readPushed(rest: Reader): ScriptResponse | undefined {
+    if (rest.isAtEnd) return undefined
+    rest.array()
+    const [, , id, history, version, kept] = [rest.number(), rest.number(), rest.text(), rest.text(), rest.number(), rest.number()]
+    if (id !== this.id || history !== this.history) return undefined
+    this.known.note(version, this.clockMillis)
+    return { history, version, kept, isResent: false, rest }
   }
 
   private readResponse(rest: Reader, isResent: boolean): ScriptResponse {

@@ -35,8 +35,18 @@ export interface ReadRequest {
   readonly ranges: ReadonlyArray<Range>
   /** The version to read at. If the store no longer has that version, the store answers at a newer version. */
   readonly at?: Version | undefined
-  /** A hint that the reader competes with other processes for a key. The read may wait to share a call with others. */
-  readonly isContended?: true | undefined
+  /** Only for a store with `hasKeyTurns`: the read first waits for this turn, for at most `maxTurnWaitMillis`. */
+  readonly turn?: TurnRequest | undefined
+}
+
+/**
+ * Asks for the turn on some keys (`Turns.ts`). A client has one turn at most, so the request first ends an earlier one. Without
+ * keys, it does only that.
+ */
+export interface TurnRequest {
+  /** As in the ids of the client's commits. */
+  readonly client: string
+  readonly keys: ReadonlyArray<Key>
 }
 
 export interface ReadReply {
@@ -48,6 +58,8 @@ export interface ReadReply {
   readonly ranges: ReadonlyArray<ReadonlyArray<Entry>>
   /** Set if `version` differs from the requested `at`: the keys changed in between, or `"unknown"`. */
   readonly changed?: ReadonlyArray<Key> | "unknown" | undefined
+  /** Whether the `turn` of the request has begun. The reply then has all commits of the turns before it. */
+  readonly hasTurn?: boolean | undefined
 }
 
 /** The keys that each of some consecutive commits has changed, the oldest commit first. */
@@ -213,6 +225,11 @@ export interface CommitRequest {
   readonly durability?: Durability | undefined
   /** A server passes the request on for a client, which may have used its id before with other writes. It is not stored. */
   readonly isRelayed?: true | undefined
+  /**
+   * Only for a store with `hasKeyTurns`, and for one client in a batch. The request is rejected if it sets or deletes a key on
+   * which another client has the turn. `ends`: the client's own turn also ends, when readers can see this batch.
+   */
+  readonly turn?: "obeys" | "ends" | undefined
 }
 
 /** A weaker durability than the store's usual one. */
@@ -246,6 +263,8 @@ export interface Conflict {
   readonly ranges: ReadonlyArray<{ readonly start: Key; readonly end: Key; readonly expected: Version }>
   /** Index in the batch of a failed request that this one depends on. */
   readonly dependsOn?: number | undefined
+  /** A key that the request writes, and on which another client has the turn. Its reads may still be valid then. */
+  readonly takenKey?: Key | undefined
   /** The store's version at the time. The next attempt can read at it. */
   readonly version: Version
 }

@@ -56,7 +56,7 @@ export const make = (given: Partial<Limits> = {}): Limits => {
 }
 
 /** Longest client id, in latin1 characters. */
-const maxClientIdBytes = 255
+export const maxClientIdBytes = 255
 
 /** Highest `index` of an append. */
 export const maxAppendIndex = 0xffff

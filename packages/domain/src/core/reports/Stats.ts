@@ -11,6 +11,7 @@ import * as Histogram from "./Histogram.ts"
  * | `transaction` | its label | a transaction that has ended |
  * | `unnamed` | its only operation, if any | a transaction without a label that has ended, if it had a conflict or a fault |
  * | `snapshot` | a transaction, stream or export | a snapshot that was held for a second or more, or was lost |
+ * | `turn` | the transaction, or its only operation | a wait for a turn on hot keys |
  * | `queue` | the job queue | a run of a handler |
  * | `crash` | the job queue | a process that has died during runs |
  * | `unreadable` | the job queue or queue | a warning of a process that can't decode what it has taken |
@@ -25,7 +26,7 @@ import * as Histogram from "./Histogram.ts"
 export type Kind = (typeof kinds)[number]
 
 const collectionKinds = ["queue", "crash", "unreadable", "signal", "offer", "take", "handler"] as const
-const kinds = [...collectionKinds, "transaction", "unnamed", "snapshot", "lock", "skip", "refusal", "clock"] as const
+const kinds = [...collectionKinds, "transaction", "unnamed", "snapshot", "turn", "lock", "skip", "refusal", "clock"] as const
 
 /** Whether the names of a kind are those of collections. */
 export const isOfCollection = (kind: Kind): boolean => collectionKinds.some((each) => each === kind)

@@ -64,8 +64,8 @@ const withCheck = (request: CommitRequest, check: ReadCheck): CommitRequest => {
     if (isFence(reads[i]!)) return request
   }
   reads[length] = check
-  const { atMillis, base, durability, id, isRelayed, ranges, resolvedBelow, seal, writes } = request
-  const checked = { id, resolvedBelow, base, atMillis, reads, ranges, writes, durability, isRelayed, seal }
+  const { atMillis, base, durability, id, isRelayed, ranges, resolvedBelow, seal, turn, writes } = request
+  const checked = { id, resolvedBelow, base, atMillis, reads, ranges, writes, durability, isRelayed, seal, turn }
   return checked satisfies Record<keyof CommitRequest, unknown>
 }
 

@@ -63,6 +63,8 @@ export interface EngineStats {
   foreignConflicts: number
   /** Transactions that waited in `Tx.retry`. */
   waits: number
+  /** Turns on hot keys that this process has had. */
+  turns: number
   batches: number
   batchedRequests: number
 }
@@ -74,6 +76,7 @@ export const makeStats = (): EngineStats => ({
   localConflicts: 0,
   foreignConflicts: 0,
   waits: 0,
+  turns: 0,
   batches: 0,
   batchedRequests: 0
 })

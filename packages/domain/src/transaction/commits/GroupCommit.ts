@@ -22,13 +22,12 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { CommitRequest, Write } from "../../core/commits/Commit.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
-import { readsAmong } from "../../core/commits/sameReads.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { invariant } from "../../core/invariant.ts"
 import { removeFirst } from "../../core/removeFirst.ts"
 import type { StoreClient } from "../client/StoreClient.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
-import { type Abort, conflictOn, newEpoch, tooOld } from "../kernel/Ending.ts"
+import { type Abort, conflictOn, newEpoch, type Restart, tooOld } from "../kernel/Ending.ts"
 import { type Answer, Batch, unknownOutcome } from "./Batch.ts"
 import { BatchFootprint } from "./BatchFootprint.ts"
 import { CommitThrottle } from "./CommitThrottle.ts"
@@ -53,6 +52,8 @@ const minHalfLength = 4
 /** If a batch has depended on one in flight, the next so many batches are not halved. */
 const wholeBatches = 256
 
+const turnTaken: Restart = { _tag: "Restart", reason: "another process had the turn on one of its keys" }
+
 const hasId = ({ sequence }: PendingCommit): boolean => sequence >= 0
 
 const hasMisledReaders = ({ status, wasRead }: PendingCommit): boolean => status === "failed" && wasRead
@@ -69,6 +70,8 @@ export class GroupCommit {
   private noticedVersion: Version = -1
   private isRecording = false
   private mustBackOff = false
+  /** Whether further commits are about to join the queue, because the members of a turn still run. */
+  isGathering = false
   /** No batch is halved until `stats.batches` has reached this. */
   private halvesFrom = 0
   /** Whether the running code is inside `flush`, in the middle of a transaction's step. */
@@ -109,11 +112,6 @@ export class GroupCommit {
     const overwritten =
       reached === "impossible" ? speculativeReads.findOverwritten(attempt.journal, attempt.snapshot) : reached
     if (typeof overwritten === "object") return overwrittenBy(overwritten)
-    const known =
-      attempt.transaction.contender?.isContended === true && writes.length > 0
-        ? this.conflictInCache(attempt)
-        : undefined
-    if (known !== undefined) return known
     const pending = new PendingCommit(++speculativeReads.position, attempt.version, attempt.journal, writes)
     pending.atMillis = atMillis
     pending.opened = attempt.opened
@@ -121,20 +119,6 @@ export class GroupCommit {
     pending.lineage = reached === "moved" ? speculativeReads.lineage : undefined
     pending.isChained = attempt.snapshot.state === "speculative"
     return this.push(pending)
-  }
-
-  /**
-   * The response to another call may have told the read cache that a read of the attempt has changed. Returns that
-   * conflict, which the store would report a round trip later. A speculative attempt may have read those very changes.
-   */
-  private conflictInCache(attempt: Attempt): Abort | undefined {
-    const { readCache } = this.engine.backend
-    const { state, version } = attempt.snapshot
-    const newest = readCache?.version() ?? -1
-    if (state === "empty" || state === "speculative" || newest <= version) return undefined
-    const commits = readCache?.recentKeys?.(version, newest, [...attempt.journal.readChannels()]) ?? []
-    const changed = readsAmong(attempt.journal, [...new Set(commits.flat())])
-    return changed && conflictOn(changed, this.isLocalSince(version, newest))
   }
 
   /**
@@ -301,6 +285,7 @@ export class GroupCommit {
    * and no other process keeps the store busy.
    */
   private get isComplete(): boolean {
+    if (this.isGathering) return false
     const { company } = this.calls
     if (company === 1) return this.openCount === 1
     const { length } = this.queue
@@ -495,7 +480,7 @@ export class GroupCommit {
     if (pending.opened !== undefined && pending.opened !== engine.opened) return newEpoch
     const checks = checksOf(pending, earlier)
     if (!("reads" in checks)) return checks
-    const { atMillis, base, durability, writes } = pending
+    const { atMillis, base, durability, turn, writes } = pending
     if (writes.length > 0 && pending.sequence < 0) pending.sequence = ++engine.sequence
     invariant(!hasId(pending) || pending.sequence >= resolvedBelow, "the store keeps the outcome of a commit in flight")
     pending.status = "sent"
@@ -508,7 +493,8 @@ export class GroupCommit {
       reads: checks.reads,
       ranges: checks.ranges,
       writes,
-      durability
+      durability,
+      turn
     }
   }
 
@@ -581,6 +567,7 @@ export class GroupCommit {
         if (reply.error.reason._tag === "CommitUnknown") this.unknownSequences.add(pending.sequence)
         return reply
       case "Conflict":
+        if (reply.takenKey !== undefined) return { _tag: "Stale", stale: turnTaken, takenKey: reply.takenKey }
         return {
           _tag: "Stale",
           stale: conflictOn(reply, reply.dependsOn !== undefined || this.isLocalSince(pending.base, reply.version, 0))

@@ -38,7 +38,7 @@ export interface Lineage {
 /** The outcome of a commit, as its transaction receives it. */
 export type Resolution =
   | Committed
-  | { readonly _tag: "Stale"; readonly stale: Abort }
+  | { readonly _tag: "Stale"; readonly stale: Abort; readonly takenKey?: Key }
   | { readonly _tag: "Failed"; readonly error: StoreError }
 
 type Observer = (resolution: Resolution) => void
@@ -75,6 +75,7 @@ export class PendingCommit {
   /** Monotonic time at which its batch was sent, in milliseconds. */
   sentMillis: number | undefined = undefined
   durability: Durability | undefined = undefined
+  turn: CommitRequest["turn"] = undefined
   /** What `Attempt.opened` was. If the engine's differs when the batch is built, the store is in a new epoch. */
   opened: object | undefined = undefined
   /**

@@ -12,7 +12,7 @@ import { itemsTakenBy, type TakenItems } from "../../core/commits/TakenItems.ts"
 import { prefixes } from "../../core/sessions/SessionCells.ts"
 import { type ContendedEngine, isHeldBack } from "../contention/Contender.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
-import { tooOld } from "../kernel/Ending.ts"
+import { type Abort, tooOld } from "../kernel/Ending.ts"
 import type { Committer } from "../kernel/EngineParts.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import type { GroupCommit } from "./GroupCommit.ts"
@@ -65,6 +65,11 @@ export class AsyncCommitter implements Committer {
     const { journal, snapshot, transaction } = attempt
     attempt.active = false
     const writes = Exit.isSuccess(exit) && journal.hasWrites ? journal.writes() : []
+    const restart = engine.turnPolicy.afterBody(attempt, writes.length > 0)
+    if (restart !== undefined) {
+      attempt.abort(restart)
+      return Exit.succeed(false)
+    }
     if (writes.length === 0 && !snapshot.needsCheck) return Exit.succeed(this.countReadOnly())
     // A read is cheaper than a commit without writes.
     if (writes.length === 0 && snapshot.state === "cached" && engine.backend.readCache !== undefined)
@@ -80,15 +85,19 @@ export class AsyncCommitter implements Committer {
           return Exit.succeed(true)
         case "HeldBack":
           return Effect.as(engine.localPriority.changed, false)
-        case "Stale": {
-          const backsOff = resolution.stale === tooOld && transaction.number > attemptsWithoutBackoff
-          attempt.abort(backsOff ? { ...tooOld, first: Effect.sleep(tooOldBackoffMillis) } : resolution.stale)
+        case "Stale":
+          attempt.abort(this.endingAfter(attempt, resolution))
           return Exit.succeed(false)
-        }
         case "Failed":
           return Exit.fail(resolution.error)
       }
     })
+  }
+
+  private endingAfter(attempt: Attempt, { stale, takenKey }: Extract<Resolution, { _tag: "Stale" }>): Abort {
+    if (takenKey !== undefined) return this.engine.turnPolicy.afterRejection(attempt, takenKey) ?? stale
+    const backsOff = stale === tooOld && attempt.transaction.number > attemptsWithoutBackoff
+    return backsOff ? { ...tooOld, first: Effect.sleep(tooOldBackoffMillis) } : stale
   }
 
   private countReadOnly(): true {
@@ -133,6 +142,7 @@ const submit = (
     // this commit would overwrite its reads.
     if (writes.length > 0 && isHeldBack(engine, attempt)) {
       transaction.contender?.releaseKeys()
+      engine.turnPolicy.turns.leave(transaction)
       resume(Effect.succeed({ _tag: "HeldBack" }))
       return undefined
     }
@@ -144,6 +154,7 @@ const submit = (
     const clock = transaction.clock()
     const atMillis = isSameClock(clock, engine.clock) ? -1 : engine.nowMillis(clock)
     const pending = groupCommit.enqueue(attempt, writes, atMillis)
+    if (PendingCommit.is(pending)) engine.turnPolicy.noteQueued(attempt, pending)
     // From here on, other transactions can read this commit's writes speculatively. So those that queue for its keys
     // need not wait for its outcome.
     transaction.contender?.releaseKeys()

@@ -32,6 +32,7 @@ import { NestedLimits, type PolicyState } from "./NestedLimits.ts"
 import { askPolicies } from "./policies.ts"
 import { needsSnapshot } from "./readers.ts"
 import { slowMillisOf } from "./SharedPriority.ts"
+import type { TurnPolicy } from "./TurnPolicy.ts"
 import { priorityUsedUp } from "./TxError.ts"
 
 /**
@@ -80,6 +81,7 @@ const manyConflicts = 12
 /** The engine, as contenders use it. */
 export interface ContendedEngine extends PrioritizingEngine {
   readonly keyQueues: KeyQueues
+  readonly turnPolicy: TurnPolicy
   readonly groupCommit: { readonly batchMillis: number } | undefined
   contenderOf(transaction: RunningTransaction): Contender
   /** Called after each real conflict. */
@@ -106,7 +108,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   /** Whether another process has changed a read since the last wait, be it before the attempt. */
   hasLostToOtherProcess = false
   policyStep: PolicyState["policyStep"] = undefined
-  isContended = false
+  turns = 0
   /** What the attempts since the last wait have read, and what they have written or lost on. */
   private footprints: { readonly reads: Footprint; readonly contested: Footprint } | undefined = undefined
   priority: HeldPriority | undefined = undefined
@@ -146,21 +148,24 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
 
   afterLoss(attempt: Attempt, loss: Loss): Effect.Effect<void, unknown> {
     if (!loss.local) this.hasLostToOtherProcess = true
+    if (!loss.local && loss._tag === "Conflict") this.engine.turnPolicy.noteConflict(attempt, loss)
     if (needsSnapshot(this.engine, attempt, loss)) {
       if (loss._tag === "Conflict") this.count(loss)
       this.transaction.keepsSnapshot = true
       this.releaseAll()
       return Effect.void
     }
+    const takeTurn = () => this.engine.turnPolicy.afterLoss(attempt)
     const compete = Effect.suspend(() => this.compete(attempt, loss))
-    if (loss._tag === "WrongGuess") return attempt.hasBodyEnded && !attempt.journal.hasWrites ? Effect.void : compete
+    if (loss._tag === "WrongGuess")
+      return attempt.hasBodyEnded && !attempt.journal.hasWrites ? Effect.void : (takeTurn() ?? compete)
     const asked = askPolicies(this.engine, this.transaction, this, this.count(loss))
     const refusal = this.refusalOfRetry()
-    if (asked === undefined) return refusal ?? Effect.flatMapEager(this.backOff(loss), () => compete)
+    if (asked === undefined) return refusal ?? takeTurn() ?? Effect.flatMapEager(this.backOff(loss), () => compete)
     return Effect.flatMap(asked, (delay) => {
-      if (refusal !== undefined || !Duration.isPositive(delay)) return refusal ?? compete
+      if (refusal !== undefined || !Duration.isPositive(delay)) return refusal ?? takeTurn() ?? compete
       this.releaseAll()
-      return Effect.andThen(Effect.sleep(delay), compete)
+      return Effect.flatMap(Effect.sleep(delay), () => takeTurn() ?? compete)
     })
   }
 
@@ -190,10 +195,10 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     return { ...changed, attempt: this.local + this.foreign, elapsedMillis: now - this.startMillis }
   }
 
-  /** The default policy. There is no delay after a local conflict, or while it is this process's turn to write. */
+  /** The default policy. There is no delay after a local conflict, or while this process has a turn. */
   private backOff({ local }: Loss): Effect.Effect<void> {
-    const { backend, sync } = this.engine
-    if (local || backend.hasTurn?.() === true) return Effect.void
+    const { backend, sync, turnPolicy } = this.engine
+    if (local || backend.hasTurn?.() === true || turnPolicy.turns.has(this.transaction)) return Effect.void
     const lost = this.foreign - (sync === undefined && backend.hasTurn === undefined ? freeRetries : 0)
     if (lost <= 0) return Effect.void
     const millis = Math.min(backOffFirstMillis * 2 ** (lost - 1), backOffMaxMillis)
@@ -235,7 +240,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   // Queues -----------------------------------------------------------------------------------------------------------
 
   /** Queues for all keys on which the transaction has lost. All take their keys in sorted order, so they can't deadlock. */
-  private queueForKeys({ keys, local, ranges }: Loss): Effect.Effect<void> {
+  private queueForKeys({ keys, ranges }: Loss): Effect.Effect<void> {
     const lost = (this.lostKeys ??= new Set())
     const before = lost.size
     for (const { key } of keys) lost.add(key)
@@ -245,7 +250,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
       return Effect.void
     }
     this.transaction.hasQueued = true
-    for (const key of lost) this.engine.keyQueues.startQueue(key, !local)
+    for (const key of lost) this.engine.keyQueues.startQueue(key)
     if (lost.size === before && this.heldKeys.length === before) return Effect.void
     this.releaseKeys()
     return this.takeKeys([...lost].sort(), 0)
@@ -306,18 +311,20 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   /** A transaction with priority must not wait for a key whose holder waits for that priority. */
   private leaveQueues(): HeldPriority {
     this.releaseKeys()
+    this.engine.turnPolicy.turns.leave(this.transaction)
     this.transaction.hasQueued = true
     return (this.priority ??= new HeldPriority(this.engine))
   }
 
   releaseAll(): void {
     this.releaseKeys()
+    this.engine.turnPolicy.turns.leave(this.transaction)
     this.priority?.release()
   }
 
   reset(): void {
     this.releaseAll()
-    this.local = this.foreign = 0
+    this.local = this.foreign = this.turns = 0
     this.hasLostToOtherProcess = false
     this.policyStep = this.footprints = this.priority = undefined
     this.transaction.find(NestedLimits.is)?.resetPolicies()

@@ -24,8 +24,6 @@ export interface QueuedTransaction {
   readonly startNumber: number
   /** Whether any of its attempts has written. */
   readonly isWriter: boolean
-  /** Whether it has queued for a key on which this process has recently lost to another one. */
-  isContended: boolean
   /** The keys that the transaction holds. */
   readonly heldKeys: Array<Key>
 }
@@ -47,14 +45,10 @@ interface KeyQueue {
   waiters: Array<Waiter>
   /** How many times in a row the key was released while nobody waited. */
   idleReleases: number
-  /** So many more transactions that queue here count as contended. */
-  contendedTakes: number
 }
 
 /** A queue is removed when its key was released more than so many times in a row while no transaction waited. */
 const maxIdleReleases = 64
-/** After a conflict with another process, so many transactions on the key count as contended. */
-const maxContendedTakes = 16
 /** A writer that has to fetch its key looks like a slow reader. So it takes several checks to give up on a queue. */
 const maxReaderChecks = 3
 /** Idle queues are removed when there are this many queues, or twice as many as the last removal has left. */
@@ -86,13 +80,11 @@ export class KeyQueues {
     return this.queues.size
   }
 
-  /** Makes transactions queue for `key` from now on. `isForeign`: its conflict was with another process. */
-  startQueue(key: Key, isForeign = false): void {
-    const contendedTakes = isForeign ? maxContendedTakes : 0
+  /** Makes transactions queue for `key` from now on. */
+  startQueue(key: Key): void {
     const queue = this.queues.get(key)
     if (queue !== undefined) {
       queue.idleReleases = 0
-      if (isForeign) queue.contendedTakes = contendedTakes
       return
     }
     if (this.queues.size >= this.maxQueues) this.removeIdleQueues()
@@ -102,8 +94,7 @@ export class KeyQueues {
       wasChecked: false,
       hadReader: false,
       waiters: [],
-      idleReleases: 0,
-      contendedTakes
+      idleReleases: 0
     })
   }
 
@@ -124,10 +115,6 @@ export class KeyQueues {
   take(key: Key, transaction: QueuedTransaction): Effect.Effect<void> | undefined {
     const queue = this.queues.get(key)
     if (queue === undefined || queue.holder === transaction) return undefined
-    if (queue.contendedTakes > 0) {
-      queue.contendedTakes--
-      transaction.isContended = true
-    }
     if (queue.holder !== undefined || queue.waiters.length > 0) return this.wait(key, transaction)
     queue.holder = transaction
     queue.wasChecked = false

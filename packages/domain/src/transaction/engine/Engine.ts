@@ -30,6 +30,7 @@ import { Contender } from "../contention/Contender.ts"
 import { KeyQueues } from "../contention/KeyQueues.ts"
 import { LocalPriority } from "../contention/LocalPriority.ts"
 import { SharedPriority } from "../contention/SharedPriority.ts"
+import { type TrialRun, TurnPolicy } from "../contention/TurnPolicy.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
 import type { Loss } from "../kernel/Ending.ts"
 import type { Committer, EngineParts } from "../kernel/EngineParts.ts"
@@ -40,6 +41,7 @@ import { commitJournalSync, SyncCommitter } from "../memory/commitSync.ts"
 import { SyncReader } from "../memory/SyncReader.ts"
 import { Past } from "../past/Past.ts"
 import { AsyncReader } from "../reads/AsyncReader.ts"
+import type { AsyncAttempt } from "../reads/AsyncSnapshot.ts"
 import { ChangeFeeds } from "../waiting/ChangeFeed.ts"
 import { OnWait } from "../waiting/OnWait.ts"
 import { Waiters } from "../waiting/Waiters.ts"
@@ -50,6 +52,7 @@ export class Engine extends StoreClient implements EngineParts {
   /** Number of transactions so far. */
   private transactionCount = 0
   readonly keyQueues: KeyQueues
+  readonly turnPolicy: TurnPolicy = new TurnPolicy(this)
   readonly localPriority: LocalPriority
   readonly sharedPriority: SharedPriority
   readonly waiters: Waiters = new Waiters()
@@ -128,6 +131,17 @@ export class Engine extends StoreClient implements EngineParts {
     countConflict(this, transaction, conflict)
   }
 
+  noteTurnWait({ label = "(no name)" }: RunningTransaction, millis: number): void {
+    const tally = this.reporter?.tally("turn", label)
+    tally?.call()
+    tally?.time(millis)
+  }
+
+  trialRunOf(attempt: Attempt): TrialRun {
+    // The casts are right, because only stores that answer asynchronously have turns.
+    return (this.reader as AsyncReader).trialRunOf(attempt as AsyncAttempt)
+  }
+
   noteFailure(label: string, cause: Cause.Cause<unknown>): void {
     this.reporter?.failed(label, cause)
   }
@@ -194,6 +208,7 @@ export class Engine extends StoreClient implements EngineParts {
   /** Wakes all transactions that wait, so that they find the store closed. */
   private endWaits(): void {
     this.keyQueues.close()
+    this.turnPolicy.turns.dismissWaiters()
     this.localPriority.close()
     this.waiters.wakeAll()
     Deferred.doneUnsafe(this.closed, Effect.fail(this.closedError()))
@@ -246,6 +261,7 @@ export const make = (backend: Backend["Service"], options: EngineOptions): Effec
     if (stopWatching !== undefined) yield* Effect.addFinalizer(() => Effect.sync(stopWatching))
     if (engine.groupCommit !== undefined) engine.fork(engine.groupCommit.run)
     yield* Effect.addFinalizer(() => engine.sharedPriority.close)
+    yield* Effect.addFinalizer(() => engine.turnPolicy.turns.close)
     return engine
   })
 

@@ -83,8 +83,8 @@ export interface Committer {
 export interface Contender {
   /** Whether commits that would change the transaction's reads wait for it. */
   readonly isPrioritized: boolean
-  /** Whether it has queued for a key on which this process has recently lost to another one. */
-  readonly isContended: boolean
+  /** How often it has had a turn on hot keys since its last wait for a change. */
+  readonly turns: number
   /** Called around each run of the body, to measure it. */
   beforeBody(): void
   afterBody(): void
@@ -97,7 +97,7 @@ export interface Contender {
   willRead(read: Key | Range): void
   /** Lets the transactions go on that queue for the same keys. */
   releaseKeys(): void
-  /** Also gives up its priority. */
+  /** Also gives up its priority and its turn. */
   releaseAll(): void
   /** Also forgets its losses, so that they neither earn priority nor use up the Schedule. */
   reset(): void

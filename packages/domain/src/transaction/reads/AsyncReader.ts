@@ -14,7 +14,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { Cell, Entry, Range } from "../../core/commits/Commit.ts"
 import type { JournalEntry } from "../../core/commits/Journal.ts"
-import { rangeOf, readPartOf, type Reads } from "../../core/commits/Reads.ts"
+import { noReads, rangeOf, readPartOf, type Reads } from "../../core/commits/Reads.ts"
 import { epochOf, type Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { typeId } from "../../core/typeId.ts"
@@ -24,6 +24,7 @@ import type { SpeculativeReads } from "../commits/SpeculativeReads.ts"
 import { openObstacleOf } from "../commits/UnacknowledgedWrites.ts"
 import { type ContendedEngine, takeFirstKey } from "../contention/Contender.ts"
 import { holdsFromStart } from "../contention/readers.ts"
+import type { TrialRun } from "../contention/TurnPolicy.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
 import type { Abort, Loss } from "../kernel/Ending.ts"
 import type { Reader } from "../kernel/EngineParts.ts"
@@ -69,15 +70,32 @@ export class AsyncReader implements Reader {
     snapshot.queuedBefore = this.speculativeReads.position
     if (last === undefined) return snapshot
     snapshot.fetched.expected = expectedAfter(last)
-    snapshot.distrustsCache = last.ending !== undefined && this.distrustsCacheAfter(last.ending)
+    snapshot.distrustsCache = last.ending !== undefined && this.distrustsCacheAfter(last, last.ending)
     return snapshot
   }
 
-  private distrustsCacheAfter(ending: Abort): boolean {
+  private distrustsCacheAfter({ journal, transaction }: Attempt, ending: Abort): boolean {
+    if (this.engine.turnPolicy.turns.has(transaction)) return false
     if (ending._tag === "Restart" || ending._tag === "Refused") return true
+    // A reader would need a round trip to check the cache anyway.
+    if (journal.hasWrites && this.hasValuesAfter(ending)) return false
     // The last attempt lost to another process, so the read cache probably has outdated values of the same keys. A store on
     // this host is an exception, because its cache has caught up by now.
     return ending.local ? ending._tag === "WrongGuess" : this.engine.backend.capabilities.reach !== "host"
+  }
+
+  /** Whether the response that has shown a loss has also brought the new values. The cache is then as new as that response. */
+  private hasValuesAfter({ keys, local, ranges }: Loss): boolean {
+    const hasValue = ({ actual = 0, key }: Loss["keys"][number]) => {
+      const cell = this.readCache?.cell(key)
+      return actual > 0 && typeof cell === "object" && cell.version >= actual
+    }
+    return !local && keys.length > 0 && ranges.length === 0 && keys.every(hasValue)
+  }
+
+  trialRunOf(attempt: AsyncAttempt): TrialRun {
+    const { fetchedIfAny, firstReadMillis } = attempt.snapshot
+    return { reads: expectedAfter(attempt), fetched: fetchedIfAny?.all ?? noReads, firstReadMillis }
   }
 
   closeSnapshot(snapshot: AsyncSnapshot): void {
@@ -118,12 +136,12 @@ export class AsyncReader implements Reader {
    * The read cache answers best at its own version. If commits of this process have moved the cache past the attempt's
    * snapshot, this moves the snapshot there, too.
    */
-  private beginRead(attempt: AsyncAttempt, key: Key): void {
+  private beginRead(attempt: AsyncAttempt, key: Key, reads?: Reads): void {
     const { snapshot } = attempt
     const { fetch } = snapshot
     if (fetch?.isSent === true) attempt.suspend(fetch.ended)
     if (snapshot.state === "empty") {
-      const queued = takeFirstKey(this.engine, attempt.transaction, key)
+      const queued = this.waitBeforeFirstRead(attempt, key, reads)
       if (queued !== undefined) attempt.suspend(queued)
       snapshot.firstReadMillis ??= monotonicMillis(this.engine.clock)
       return
@@ -134,6 +152,15 @@ export class AsyncReader implements Reader {
     if (snapshot.version > this.speculativeReads.version) this.groupCommit.noticeVersion(snapshot.version)
     const { version } = this.speculativeReads
     if (version > snapshot.version && this.readCache?.version() === version) this.moveToNewest(attempt)
+  }
+
+  /** `reads` are all that the operation is about to read, if that is more than `key`. */
+  private waitBeforeFirstRead({ transaction }: AsyncAttempt, key: Key, reads: Reads | undefined) {
+    const { turnPolicy } = this.engine
+    const turn = turnPolicy.turns.hotKeys.isEmpty
+      ? undefined
+      : turnPolicy.beforeFirstRead(transaction, reads ?? { keys: [key], ranges: [] })
+    return turn ?? takeFirstKey(this.engine, transaction, key)
   }
 
   // Keys -------------------------------------------------------------------------------------------------------------
@@ -486,7 +513,7 @@ export class AsyncReader implements Reader {
     const { unacknowledged } = this.speculativeReads
     if (keys.some((key) => (unacknowledged.get(key) ?? unacknowledged.deletesRangeWith(key)) !== undefined))
       return next()
-    const queued = takeFirstKey(this.engine, attempt.transaction, first)
+    const queued = this.waitBeforeFirstRead(attempt, first, reads)
     if (queued !== undefined) return Effect.flatMap(queued, next)
     const version = this.cacheVersion(attempt)
     const isCached =
@@ -506,7 +533,7 @@ export class AsyncReader implements Reader {
     if (past !== undefined) return past.prefetch(unread, ranges)
     const first = unread[0] ?? ranges[0]?.start
     if (first === undefined) return
-    this.beginRead(attempt, first)
+    this.beginRead(attempt, first, { keys: unread, ranges })
     const missing =
       snapshot.state === "speculative" && this.speculate(attempt)
         ? this.missingRows(attempt, unread, ranges)

@@ -129,9 +129,7 @@ export class Fetcher {
   private request({ snapshot, transaction }: AsyncAttempt, request: ReadRequest): Effect.Effect<ReadReply, StoreError> {
     transaction.roundTrips++
     snapshot.requestMillis = monotonicMillis(this.engine.clock)
-    // Others wait for a transaction with priority, so its reads must not wait.
-    const isContended = transaction.contender?.isContended === true && !transaction.contender.isPrioritized
-    return this.engine.backend.read(isContended ? { ...request, isContended } : request)
+    return this.engine.backend.read(request)
   }
 
   /** Fixes an empty snapshot by these reads, and keeps their data. The attempt must have only one fiber. */

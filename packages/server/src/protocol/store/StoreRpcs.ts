@@ -34,7 +34,8 @@ const Version = Schema.Number
 const StoredValue = Schema.Uint8Array
 
 const StoredCell = wire<OnWire<Cell>>(Schema.Struct({ value: StoredValue, version: Version }))
-const EntryLists = Schema.Array(Schema.Array(Schema.Struct({ key: Key, cell: StoredCell })))
+const Entries = Schema.Array(Schema.Struct({ key: Key, cell: StoredCell }))
+const EntryLists = Schema.Array(Entries)
 const Bounds = { start: Key, end: Key }
 const Id = Schema.Struct({ client: Schema.String, sequence: Schema.Number })
 const AskedId = Schema.Struct({ ...Id.fields, minEpoch: Schema.optional(Schema.Number) })
@@ -49,12 +50,13 @@ const Read = wire<ReadRequest>(
         reverse: Schema.optional(Schema.Boolean)
       })
     ),
-    at: Schema.optional(Version)
+    at: Schema.optional(Version),
+    turn: Schema.optional(Schema.Struct({ client: Schema.String, keys: Schema.Array(Key) }))
   })
 )
 
 /** What the client's read cache needs. With it, the response has these keys of the commits since its version. */
-const cache = Schema.optional(Schema.Struct({ since: Version, channels: Schema.Array(Key) }))
+const cache = Schema.optional(Schema.Struct({ since: Version, channels: Schema.Array(Key), valueChannels: Schema.optional(Schema.Array(Key)) }))
 const cacheUpdate = {
   version: Version,
   recent: Schema.optional(
@@ -63,7 +65,8 @@ const cacheUpdate = {
       missedUpTo: Version,
       commits: Schema.Array(Schema.Struct({ version: Version, keys: Schema.Array(Key) }))
     })
-  )
+  ),
+  values: Schema.optional(Entries)
 }
 
 /** The store's time, in milliseconds since 1970. For a store without a clock, it is that of the server. */
@@ -74,7 +77,8 @@ const readResponse = {
   nowMillis,
   cells: Schema.Array(Schema.UndefinedOr(StoredCell)),
   ranges: EntryLists,
-  changed: Schema.optional(Schema.Union([Schema.Array(Key), Schema.Literal("unknown")]))
+  changed: Schema.optional(Schema.Union([Schema.Array(Key), Schema.Literal("unknown")])),
+  hasTurn: Schema.optional(Schema.Boolean)
 }
 
 const AnyWrite = wire<OnWire<Write>>(
@@ -108,7 +112,8 @@ const CommitRequestWire = wire<OnWire<CommitRequest>>(
     ),
     writes: Schema.Array(AnyWrite),
     seal: Schema.optional(Schema.Literal(true)),
-    durability: Schema.optional(Schema.Literal("relaxed"))
+    durability: Schema.optional(Schema.Literal("relaxed")),
+    turn: Schema.optional(Schema.Literals(["obeys", "ends"]))
   })
 )
 
@@ -123,6 +128,7 @@ const CommitReply = wire<OnWire<Reply>>(
       keys: Schema.Array(Schema.Struct({ key: Key, expected: Version, actual: Version })),
       ranges: Schema.Array(Schema.Struct({ ...Bounds, expected: Version })),
       dependsOn: Schema.optional(Schema.Number),
+      takenKey: Schema.optional(Key),
       version: Version
     }),
     Schema.TaggedStruct("TooOld", { versionWatermark: Version, version: Version }),
@@ -190,6 +196,7 @@ const StoreCapabilities = wire<
     isEphemeral: Schema.optional(Schema.Boolean),
     warning: Schema.optional(Schema.String),
     hasInbox: Schema.optional(Schema.Boolean),
+    hasKeyTurns: Schema.optional(Schema.Boolean),
     user: Schema.optional(Schema.String),
     movedTo: Schema.optional(Schema.String),
     isDiskless: Schema.optional(Schema.Boolean)

@@ -2,7 +2,9 @@
  * Finds requests that no engine sends, because it makes all keys and numbers itself. Stores rely on them. A key with a
  * character above 255 would be another key on disk, or stop the store. Pure.
  */
-import type { ChangesRequest, CommitId, CommitRequest, ReadRequest, Write } from "@weft/domain/core/commits/Commit"
+import type { ChangesRequest, CommitId, CommitRequest, ReadRequest, TurnRequest, Write } from "@weft/domain/core/commits/Commit"
+import { maxClientIdBytes } from "@weft/domain/core/commits/Limits"
+import { maxTurnKeys } from "@weft/domain/core/commits/Turns"
 
 /** Whether each character stands for one byte. */
 const isBytes = (text: string): boolean => {
@@ -37,8 +39,14 @@ const isWrite = (write: Write): boolean => {
   }
 }
 
-export const isRead = ({ at = 0, keys, ranges }: ReadRequest): boolean =>
-  isWhole(at) && keys.every(isBytes) && ranges.every((range) => isRange(range) && isLimit(range.limit))
+const isTurn = ({ client, keys }: TurnRequest): boolean =>
+  client.length <= maxClientIdBytes && isBytes(client) && keys.length <= maxTurnKeys && keys.every(isBytes)
+
+export const isRead = ({ at = 0, keys, ranges, turn }: ReadRequest): boolean =>
+  isWhole(at) &&
+  keys.every(isBytes) &&
+  ranges.every((range) => isRange(range) && isLimit(range.limit)) &&
+  (turn === undefined || isTurn(turn))
 
 export const isChanges = ({ from, ranges = [] }: ChangesRequest): boolean =>
   isWhole(from) && ranges.every((range) => isRange(range) && isBytes(range.suffix ?? ""))

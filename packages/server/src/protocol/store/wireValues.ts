@@ -4,6 +4,7 @@
  * A Schema could do that. But `SchemaBinary` then runs Schema's interpreter over the whole message, in addition to its own
  * pass. It skips that only for Schemas without transformations and checks.
  */
+import type { CacheUpdate } from "@weft/domain/BackendKit"
 import type { Cell, Change, CommitRequest, Entry, ReadReply, Reply } from "@weft/domain/core/commits/Commit"
 import { Value } from "@weft/domain/core/values/Value"
 
@@ -23,11 +24,19 @@ const codecOf = <T>(mapValues: (message: T, convert: Convert) => T) => ({
 
 const mapCell = ({ value, version }: Cell, convert: Convert): Cell => ({ value: convert(value), version })
 
-const mapLists = (lists: ReadonlyArray<ReadonlyArray<Entry>>, convert: Convert) =>
-  lists.map((entries) => entries.map(({ cell, key }) => ({ key, cell: mapCell(cell, convert) })))
+const mapEntries = (entries: ReadonlyArray<Entry>, convert: Convert) =>
+  entries.map(({ cell, key }) => ({ key, cell: mapCell(cell, convert) }))
 
-export const readCodec = codecOf<ReadReply>((reply, convert) => ({
-  ...reply,
+const mapLists = (lists: ReadonlyArray<ReadonlyArray<Entry>>, convert: Convert) =>
+  lists.map((entries) => mapEntries(entries, convert))
+
+const mapUpdate = <U extends CacheUpdate>(update: U, convert: Convert): U =>
+  update.values === undefined ? update : { ...update, values: mapEntries(update.values, convert) }
+
+export const updateCodec = codecOf<CacheUpdate>(mapUpdate)
+
+export const readCodec = codecOf<ReadReply & CacheUpdate>((reply, convert) => ({
+  ...mapUpdate(reply, convert),
   cells: reply.cells.map((cell) => cell && mapCell(cell, convert)),
   ranges: mapLists(reply.ranges, convert)
 }))

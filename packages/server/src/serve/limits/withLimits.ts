@@ -34,8 +34,9 @@ export const withLimits = (
     ...backend,
     capabilities: { ...backend.capabilities, maxQueueMillis: workload.limits.maxQueueMillis },
     read: (request) => {
-      const bytes = request.keys.reduce((sum, key) => sum + key.length, bytesOfRanges(request.ranges))
-      const work = workOf("Store.read", isUpkeepRead(request) ? "upkeep" : "read", bytes)
+      const { keys, ranges, turn } = request
+      const bytes = bytesOfKeys(keys) + bytesOfKeys(turn?.keys ?? []) + bytesOfRanges(ranges)
+      const work = workOf("Store.read", turn !== undefined ? "wait" : isUpkeepRead(request) ? "upkeep" : "read", bytes)
       return workload.call(work, () => backend.read(request))
     },
     commit: (requests) => {
@@ -51,6 +52,8 @@ export const withLimits = (
     outcome: (id) => workload.call(workOf("Store.outcome", "upkeep", id.client.length), () => backend.outcome(id))
   }
 }
+
+const bytesOfKeys = (keys: ReadonlyArray<string>): number => keys.reduce((sum, key) => sum + key.length, 0)
 
 const laneOf = (requests: ReadonlyArray<CommitRequest>): LaneName => {
   if (requests.some(({ writes }) => isUpkeepCommit(writes))) return "upkeep"

@@ -12,7 +12,7 @@ import { Backend } from "@weft/domain/Backend"
 import type { CacheRequest, CacheUpdate } from "@weft/domain/BackendKit"
 import type { ChangesRequest, CommitRequest, ReadRequest } from "@weft/domain/core/commits/Commit"
 import type { Version } from "@weft/domain/core/commits/Version"
-import { cacheUpdateOf, storeMillis } from "@weft/domain/internal"
+import { cacheUpdateOf, storeMillis, withTurns, withValues } from "@weft/domain/internal"
 import { denied, invalidInput } from "@weft/domain/internal/errors"
 import { make as storeError, type StoreError } from "@weft/domain/StoreError"
 import { recentKeysOf } from "../../auth/ServedStore.ts"
@@ -22,7 +22,7 @@ import { fitsOneChunk, type ReadResponse } from "../../protocol/store/readChunks
 import type { Identified } from "../../protocol/store/storeIdentity.ts"
 import { StoreRpcs } from "../../protocol/store/StoreRpcs.ts"
 import { isChanges, isCommit, isId, isRead, isVersion } from "../../protocol/store/wellFormed.ts"
-import { changeCodec, readCodec, replyCodec, requestCodec } from "../../protocol/store/wireValues.ts"
+import { changeCodec, readCodec, replyCodec, requestCodec, updateCodec } from "../../protocol/store/wireValues.ts"
 import { streamWithoutDefects, withoutDefects } from "../errors/defects.ts"
 import { answerWhenRead, partsWhenRead } from "../limits/backpressure.ts"
 import { ChunkPace } from "../limits/ChunkPace.ts"
@@ -38,6 +38,8 @@ export class ConnectionStore extends Context.Service<ConnectionStore, Backend["S
 ) {}
 
 type Store = Backend["Service"]
+/** The store as a client may use it, and as the server may. */
+type Stores = { readonly own: Store; readonly shared: Store }
 type AnyFiber = Fiber.Fiber<unknown, unknown>
 
 /** Throws if the connection has not provided it. */
@@ -69,7 +71,7 @@ export const layerStoreHandlers: Handlers = StoreRpcs.toLayer(
           "Store.read",
           withStore(call, isRead(request) && hasKeysAsChannels(cache), (own, fiber) => {
             const { bytes } = fiber.getRef(ChunkPace)
-            const response = Effect.map(read(own, fiber, request, cache), (whole) => {
+            const response = Effect.map(read({ own, shared }, fiber, request, cache), (whole) => {
               check.note(whole.version)
               return fitsOneChunk(whole, bytes()) ? readCodec.encode(whole) : held.hold(call.client, whole)
             })
@@ -81,7 +83,7 @@ export const layerStoreHandlers: Handlers = StoreRpcs.toLayer(
           "Store.readInChunks",
           withStore(call, isRead(request) && hasKeysAsChannels(cache), (own, fiber) => {
             const whole = held.take(call.client, ticket)
-            return whole === undefined ? read(own, fiber, request, cache) : Effect.succeed(whole)
+            return whole === undefined ? read({ own, shared }, fiber, request, cache) : Effect.succeed(whole)
           }).pipe(
             Effect.zipWith(ChunkPace, (whole, { chunksOf }) => Stream.fromIterable(chunksOf(whole), { chunkSize: 1 })),
             Stream.unwrap,
@@ -93,7 +95,7 @@ export const layerStoreHandlers: Handlers = StoreRpcs.toLayer(
         const requests = sent.map((request) => requestCodec.decode<CommitRequest>(request))
         return withoutDefects(
           "Store.commit",
-          withStore(call, areCommits(requests, cache), (own, fiber) => commit(own, fiber, requests, cache, check)),
+          withStore(call, areCommits(requests, cache), (own, fiber) => commit({ own, shared }, fiber, requests, cache, check)),
           requests.find(({ id }) => id !== undefined)?.id
         )
       },
@@ -120,7 +122,7 @@ export const layerStoreHandlers: Handlers = StoreRpcs.toLayer(
 /** Serves the whole store of the context to every client. */
 export const layerHandlers: Handlers = Layer.provide(
   Layer.fresh(layerStoreHandlers),
-  Layer.effect(ConnectionStore, Effect.flatMap(Backend, withJoinedCommits))
+  Layer.effect(ConnectionStore, Backend.pipe(Effect.flatMap(withJoinedCommits), Effect.flatMap(withTurns)))
 ).pipe(Layer.provide(layerForwarding()))
 
 /** `oldest` and `newest` are the client's protocols. */
@@ -140,7 +142,7 @@ const capabilitiesOf = (shared: Store, fiber: AnyFiber): Store["capabilities"] =
   const own = ownStore(fiber).capabilities
   // The name of a place has a host or a path, which only administrators may know.
   const movedTo = place === undefined || own.user === undefined ? place : "another place"
-  return { ...own, durability, hasInbox, isDiskless, limits, movedTo, name, reads, warning }
+  return { ...own, hasKeyTurns: true, durability, hasInbox, isDiskless, limits, movedTo, name, reads, warning }
 }
 
 const encodedChanges = (store: Effect.Effect<Store, StoreError>, request: ChangesRequest, check: StoreCheck) => {
@@ -153,7 +155,7 @@ const encodedChanges = (store: Effect.Effect<Store, StoreError>, request: Change
 
 /** What a client needs to bring its read cache to `version`. Its own commits come after `missedUpTo`. */
 const updateOf = (
-  store: Store,
+  { own: store, shared }: Stores,
   cache: CacheRequest | undefined,
   version: Version,
   missedUpTo = version
@@ -163,11 +165,13 @@ const updateOf = (
   const commits = recentKeys(cache.since, version, cache.channels)
   // The cache of this server may itself have heard only some channels of the last commits.
   const hasAllKeys = missedUpTo < version && recentKeys(Math.max(missedUpTo, cache.since), version).length > 0
-  return cacheUpdateOf(cache.channels, commits, version, hasAllKeys ? missedUpTo : version)
+  const update = cacheUpdateOf(cache.channels, commits, version, hasAllKeys ? missedUpTo : version)
+  // The update has only keys that the client may read, so it gets no other cells.
+  return withValues(update, cache, (key) => (shared.readCache ?? shared.sync)?.cell(key))
 }
 
 const hasKeysAsChannels = (cache: CacheRequest | undefined): boolean =>
-  cache === undefined || isRead({ keys: cache.channels, ranges: [] })
+  cache === undefined || isRead({ keys: [...cache.channels, ...(cache.valueChannels ?? [])], ranges: [] })
 
 const areCommits = (requests: ReadonlyArray<CommitRequest>, cache: CacheRequest | undefined): boolean =>
   requests.every(isCommit) && hasKeysAsChannels(cache)
@@ -177,27 +181,27 @@ const timeOf = ({ capabilities }: Store, fiber: AnyFiber): number =>
   storeMillis(capabilities, fiber.getRef(Clock.Clock))
 
 const read = (
-  store: Store,
+  stores: Stores,
   fiber: AnyFiber,
   request: ReadRequest,
   cache: CacheRequest | undefined
 ): Effect.Effect<ReadResponse, StoreError> =>
-  Effect.map(store.read(request), (reply) => ({
+  Effect.map(stores.own.read(request), (reply) => ({
     ...reply,
-    ...updateOf(store, cache, reply.version),
-    nowMillis: timeOf(store, fiber)
+    ...updateOf(stores, cache, reply.version),
+    nowMillis: timeOf(stores.own, fiber)
   }))
 
 const relayed = (request: CommitRequest): CommitRequest => ({ ...request, isRelayed: true })
 
 const commit = (
-  store: Store,
+  stores: Stores,
   fiber: AnyFiber,
   requests: ReadonlyArray<CommitRequest>,
   cache: CacheRequest | undefined,
   check: StoreCheck
 ) =>
-  Effect.map(store.commit(requests.map(relayed)), (replies) => {
+  Effect.map(stores.own.commit(requests.map(relayed)), (replies) => {
     const version = replies.reduce(
       (last, reply) => (reply._tag === "Refused" ? last : Math.max(last, reply.version)),
       -1
@@ -210,7 +214,7 @@ const commit = (
         reply._tag === "Committed" && requests[i]!.writes.length > 0 ? Math.min(last, reply.version - 1) : last,
       version
     )
-    return { replies: sent, nowMillis: timeOf(store, fiber), ...updateOf(store, cache, version, missedUpTo) }
+    return { replies: sent, nowMillis: timeOf(stores.own, fiber), ...updateCodec.encode(updateOf(stores, cache, version, missedUpTo)) }
   })
 
 const malformed = invalidInput(

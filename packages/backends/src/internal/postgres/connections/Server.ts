@@ -8,7 +8,9 @@ import type * as PgConnection from "@effect/sql-pg/PgConnection"
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
+import type * as Option from "effect/Option"
 import * as Pool from "effect/Pool"
+import * as Semaphore from "effect/Semaphore"
 import { CallFailed, callFailed, transientMillis } from "../postgresError.ts"
 import { serverNameSql } from "../sql/openSql.ts"
 import { type Connection, type Endpoint, Silence } from "./Endpoint.ts"
@@ -46,6 +48,11 @@ export interface Server {
     params?: ReadonlyArray<unknown>,
     isOpening?: boolean
   ) => Effect.Effect<Response<Row>, CallFailed>
+  /**
+   * Like `query`, for a statement that may wait for long. No other call waits for it, and such statements leave half of the
+   * pool to the others. Returns `None` if their own half is in use.
+   */
+  readonly wait: <Row>(sql: string, params: ReadonlyArray<unknown>) => Effect.Effect<Option.Option<Response<Row>>, CallFailed>
   /** Of the newest connection. `undefined` before the first. */
   readonly session: () => Session | undefined
   /** Makes later calls use new connections. */
@@ -143,17 +150,14 @@ const makePool = Effect.fnUntraced(function* ({ endpoint, maxConnections }: Opti
   // A NAT or a failover silences all connections at once. A call would otherwise wait on one after the other.
   endpoint.onSilence.add(retireAll)
   yield* Effect.forkScoped(Effect.forever(hasSeveral.whenOpen(Effect.delay(closeSpares, spareMillis))))
-  const quietCalls = new QuietCalls()
   return {
     retireAll,
     invalidate: (connection: Connection) => Pool.invalidate(pool, connection),
     use: <A>(call: (connection: Connection) => Effect.Effect<A, CallFailed>) =>
-      quietCalls.inTurn(
-        Pool.use(pool, (connection) => {
-          used.add(connection)
-          return call(connection)
-        })
-      )
+      Pool.use(pool, (connection) => {
+        used.add(connection)
+        return call(connection)
+      })
   }
 })
 
@@ -212,17 +216,22 @@ export const make = Effect.fnUntraced(function* (options: Options) {
     // It may be within a failed transaction, or lead to a server that is no longer the primary.
     return Effect.andThen(pool.invalidate(connection), Effect.fail(explained))
   }
+  const retrying = <Row>(attempt: () => Attempt, isOpening: boolean) =>
+    Effect.suspend(() => {
+      const maxMillis = Math.min(options.patienceMillis, newest === undefined ? maxOpenMillis : Infinity)
+      const patienceMillis = (failure: CallFailed) => {
+        const millis = Math.min(maxMillis, transientMillis(failure, isOpening))
+        return failure.kind === "readOnly" && readOnly.extend() >= millis ? 0 : millis
+      }
+      return retried<Row>(attempt, patienceMillis, options.endpoint)
+    })
+  const quietCalls = new QuietCalls()
+  const waits = Semaphore.makeUnsafe(Math.floor(options.maxConnections / 2))
   const server: Server = {
-    query: <Row>(sql: string, params: ReadonlyArray<unknown> = [], isOpening = newest === undefined) =>
-      Effect.suspend(() => {
-        const maxMillis = Math.min(options.patienceMillis, newest === undefined ? maxOpenMillis : Infinity)
-        const patienceMillis = (failure: CallFailed) => {
-          const millis = Math.min(maxMillis, transientMillis(failure, isOpening))
-          return failure.kind === "readOnly" && readOnly.extend() >= millis ? 0 : millis
-        }
-        const attempt = () => pool.use((connection) => sendOn(connection, sql, params))
-        return retried<Row>(attempt, patienceMillis, options.endpoint)
-      }),
+    query: (sql, params = [], isOpening = newest === undefined) =>
+      retrying(() => quietCalls.inTurn(pool.use((connection) => sendOn(connection, sql, params))), isOpening),
+    wait: (sql, params) =>
+      waits.withPermitsIfAvailable(1)(retrying(() => pool.use((connection) => sendOn(connection, sql, params)), false)),
     session: () => newest,
     reconnect: pool.retireAll
   }

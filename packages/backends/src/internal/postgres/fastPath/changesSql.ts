@@ -10,6 +10,7 @@ import { appendToLog, logVariables } from "../sql/logSql.ts"
 import { epochShift, isIntact } from "../sql/openSql.ts"
 import { firstPossibleKey, isUnchangedSince } from "../sql/readSql.ts"
 import { beginBatch, endBatch, syncVariables } from "../sql/syncSql.ts"
+import { othersTurns } from "../sql/turnsSql.ts"
 import { counterValue, isNoCounter, readCounter, reportSum } from "../sql/writesSql.ts"
 import { additionFields, assumptions, changeParameters } from "./Changes.ts"
 import { rangeKeyFields, rangeNumberFields, takeFields } from "./Takes.ts"
@@ -47,6 +48,13 @@ const loadCells = (schema: string): string => `
     return;
   end if;
   change_keys := named_keys[: cardinality(change_requests)];`
+
+const checkTurns = (schema: string): string => `
+  if turn_client is not null then
+    if exists (select from ${othersTurns(schema)} and t.keys && change_keys) then
+      return;
+    end if;
+  end if;`
 
 /** Fills in the changes of counters. `commit_batch` refuses a sum that is none, or too large. */
 const addToCounters = `
@@ -205,7 +213,7 @@ declare${syncVariables(schema)}
   counter bigint;
   change int;
   previous int;
-begin${beginBatch(schema)}${checkBases}${loadCells(schema)}${addToCounters}
+begin${beginBatch(schema)}${checkBases}${loadCells(schema)}${checkTurns(schema)}${addToCounters}
   if takes is not null then${takeCells(schema)}
   end if;${sortChanges}${saveClient(schema)}
   ${saveChanges(schema)}${appendToLog(schema, "new_values")}${resolveTakenValues(schema)}${endBatch(schema)}

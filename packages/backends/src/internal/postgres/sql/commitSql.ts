@@ -26,6 +26,7 @@ import { appendToLog, logVariables } from "./logSql.ts"
 import { epochShift, isIntact } from "./openSql.ts"
 import { loadCells, saveCells, saveCellsFrom, slotVariables } from "./slotsSql.ts"
 import { beginBatch, endBatch, syncVariables } from "./syncSql.ts"
+import { othersTurns } from "./turnsSql.ts"
 import { applyWrites, undoWrites, writeVariables } from "./writesSql.ts"
 
 const request = field("program", "request_at", requestFields)
@@ -310,6 +311,9 @@ begin
   end if;
   current_version := head.version;
   ${loadCells(schema, "unnest(keys) k(key)", "cell")}
+  if turn_client is not null then
+    select array_agg(u.key) into others_keys from (select unnest(t.keys) as key from ${othersTurns(schema)}) u;
+  end if;
 
   while next_request_at <= cardinality(program) loop
     request := request + 1;

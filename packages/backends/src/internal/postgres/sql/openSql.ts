@@ -206,6 +206,7 @@ begin
   ${requireReadCommitted}
   perform ${takeLock(schema)};
   delete from ${schema}.stores where name = namespace returning id into dropped;
+  delete from ${schema}.turns where name = namespace;
   delete from ${schema}.cells where ${witnessOf("namespace")} returning convert_from(value, 'UTF8')::int into witnessed;
 ${storeTables.map((table) => `  delete from ${schema}.${table} where store in (dropped, witnessed);`).join("\n")}
   delete from ${schema}.cells where store in (${largeStoreOf("dropped")}, ${largeStoreOf("witnessed")});

@@ -7,6 +7,8 @@
  */
 import { signalBytes } from "@weft/domain/core/keys/Signals"
 import { maxRecentCommits } from "@weft/domain/core/machine/KeyLog"
+import { maxSentValueBytes, maxSentValues } from "@weft/domain/internal"
+import { type Columns, declared } from "../commitCodec.ts"
 import { hasReference, sizeOf, valueOf, valuesOf } from "../largeValues.ts"
 import { findCell } from "./cellsSql.ts"
 import { isIntact, isWhole } from "./openSql.ts"
@@ -42,6 +44,18 @@ const changesAfter = (schema: string, version: string, columns: string): string 
         where l.store = head.id and l.version > ${version} and l.version <= head.version
         order by l.version limit ${maxMissedKeys + 1}`
 
+/** Sets `value_keys`, `value_versions` and `missed_values` to the last change of each key on `value_channels`. */
+const loadMissedValues = (schema: string): string => `
+    if value_channels is not null and cardinality(missed_keys) > 0 then
+      select array_agg(m.key), array_agg(m.version), array_agg(${valueOf(schema, "m.stored")})
+      into value_keys, value_versions, missed_values
+      from (
+        select distinct on (u.key) u.*
+        from (${changesAfter(schema, "cached", "unnest(l.keys) as key, unnest(l.versions) as version, unnest(l.new_values) as stored")}
+        ) u where ${isOn("u.key", "value_channels")} order by u.key, u.version desc limit ${maxSentValues}
+      ) m where ${sizeOf("m.stored")} <= ${maxSentValueBytes};
+    end if;`
+
 /**
  * Sets `missed_keys` and `missed_versions` to the changes after the version `cached` that the read cache has asked for. Both
  * stay null if there are no changes at all, or if they are forgotten or too many. A batch runs this after it has freed its
@@ -59,7 +73,7 @@ export const loadMissedKeys = (schema: string): string => `
         from (${changesAfter(schema, "cached", "unnest(l.keys) as key, unnest(l.versions) as version")}
         ) u
       ) m having count(*) between 1 and ${maxMissedKeys} and min(m.version) <= cached + 1;
-    end if;
+    end if;${loadMissedValues(schema)}
   end if;`
 
 /** Where to begin the scan of a range whose `front` at a `version` the process has sent (`Fronts.ts`). */
@@ -119,15 +133,42 @@ const addRanges = (schema: string, cells: string): string => `
 /** True for each key that a call reads, and for those between its ranges. */
 const mayBeRead = "u.key in (select unnest(wanted)) or (u.key >= any (starts) and u.key < any (ends))"
 
+export const readParameters: Columns = Object.entries({
+  namespace: "text",
+  seen: "bigint",
+  seen_place: "text",
+  cached: "bigint",
+  cached_channels: "bytea[]",
+  value_channels: "bytea[]",
+  wanted: "bytea[]",
+  known_versions: "bigint[]",
+  starts: "bytea[]",
+  fronts: "bytea[]",
+  front_versions: "bigint[]",
+  ends: "bytea[]",
+  limits: "bigint[]"
+})
+
+export const readResults: Columns = Object.entries({
+  store_version: "float8",
+  is_overdue: "boolean",
+  missed_keys: "bytea[]",
+  missed_versions: "float8[]",
+  value_keys: "bytea[]",
+  value_versions: "float8[]",
+  missed_values: "bytea[]",
+  found_positions: "int[]",
+  found_keys: "bytea[]",
+  found_versions: "float8[]",
+  found_values: "bytea[]"
+})
+
 const readCells = (schema: string): string => `
 -- Reads keys and ranges. Without ranges, their arguments are null.
 -- A negative limit reads its range from the end. The "found" arrays have an element for each
 -- cell. Its position is that of its key, or minus that of its range. The value of a key is null if the process knows it.
 create or replace function ${schema}.read_cells(
-  namespace text, seen bigint, seen_place text, cached bigint, cached_channels bytea[], wanted bytea[], known_versions bigint[],
-  starts bytea[], fronts bytea[], front_versions bigint[], ends bytea[], limits bigint[],
-  out store_version float8, out is_overdue boolean, out missed_keys bytea[], out missed_versions float8[],
-  out found_positions int[], out found_keys bytea[], out found_versions float8[], out found_values bytea[]
+  ${declared(readParameters, readResults)}
 ) language plpgsql stable ${readSettings} as $$
 declare
   head ${schema}.heads;${undoVariables}

@@ -11,6 +11,7 @@ import { commitSql } from "./commitSql.ts"
 import { dropSql, openSql, witnessOf } from "./openSql.ts"
 import { readSql } from "./readSql.ts"
 import { durableVersion } from "./receiptsSql.ts"
+import { turnsSql, turnsTableSql } from "./turnsSql.ts"
 
 /** The number of the tables and functions. Raise it with each change to them, so that existing schemas are upgraded. */
 export const schemaFormat = 1
@@ -156,10 +157,10 @@ create table ${schema}.clients (
   primary key (store, name, revision)
 ) with (toast_tuple_target = 8160, ${vacuumOften});
 ${alterColumns(`${schema}.clients`, ["sequences", "outcomes"], "storage external")}
-${headsSql(schema)}`
+${turnsTableSql(schema)}${headsSql(schema)}`
 
 const functionsSql = (schema: string): string =>
-  [openSql, dropSql, lostValueSql, readSql, commitSql, changesSql, commitWithSql, inboxSql, fenceSql]
+  [openSql, dropSql, lostValueSql, readSql, turnsSql, commitSql, changesSql, commitWithSql, inboxSql, fenceSql]
     .map((each) => each(schema))
     .join("")
 

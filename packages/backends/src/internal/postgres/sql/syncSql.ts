@@ -10,6 +10,7 @@ import { requireSync, sqlStates, takeLock } from "./openSql.ts"
 import { setLocally, setLockTimeout, storeTimeout, tableTimeout } from "./planSql.ts"
 import { loadMissedKeys } from "./readSql.ts"
 import { isOverdue, writeReceipt } from "./receiptsSql.ts"
+import { endTurn } from "./turnsSql.ts"
 
 export const syncVariables = (schema: string): string => `
   head ${schema}.heads;
@@ -30,8 +31,11 @@ export const beginBatch = (schema: string): string => `
     ${takeLock(schema)}, case when not is_users then ${setLockTimeout(tableTimeout)} end);
   select * into head from ${schema}.heads where name = namespace;`
 
-/** The results that need no lock. */
+/** The work that needs no lock. Others see the end of the turn together with the receipt. */
 const completeResults = (schema: string): string => `${loadMissedKeys(schema)}${tellListeners(schema)}
+  if ends_turn then
+    ${endTurn(schema)}
+  end if;
   store_version := current_version;
   has_listeners := ${mayHaveListeners(schema)};
   seconds := date_part('epoch', clock_timestamp());`

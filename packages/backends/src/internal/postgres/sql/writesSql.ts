@@ -28,6 +28,8 @@ export const writeVariables = `
   -- By slot: the last request that has appended it.
   appended_by int[];
   refusal bigint[];
+  -- The keys on which other clients have the turn.
+  others_keys bytea[];
   new_value bytea;
   delta bigint;
   counter bigint;
@@ -207,7 +209,10 @@ export const applyWrites = (schema: string): string => `
       for i in 1 .. ${request.writes} loop
         if ${write.kind} <= ${writeKinds.Delete} then
           -- Set, or Delete, whose value is null.
-          slot := ${write.key};${put("slot", `blobs[${write.value}]`)}
+          slot := ${write.key};
+          if others_keys is not null and ${request.obeysTurns} = 1 and keys[slot] = any (others_keys) then
+            ${refuse(replyKinds.takenKey)}
+          end if;${put("slot", `blobs[${write.value}]`)}
           cursor_at := cursor_at + ${shortWriteLength};
           continue;
         elsif ${write.kind} <= ${writeKinds.Count} then

@@ -176,11 +176,16 @@ export class Connection {
     return this.send(args, true) as Promise<Buffer>
   }
 
-  /** Subscribes to the channel of the store whose name ends with `name`. */
+  /** Returns the channel of the store whose name ends with `name`. */
+  channelOf(name: string): string {
+    return this.options.channel + name
+  }
+
+  /** Subscribes to that channel. */
   async subscribe(...[name, listener, onLost]: Parameters<Subscribe>): Promise<() => void> {
     // Any command with a key finds the primary of a slot that has moved.
     if (this.isCluster) await this.send(["EXISTS", this.changes], false)
-    const channel = this.options.channel + name
+    const channel = this.channelOf(name)
     const primary = this.options.route.primary()
     let isLost = false
     let onEnd = (): void => void (isLost = true)

@@ -9,6 +9,7 @@ import { maxKeyBytes, prefixEnd, type Key } from "@weft/domain/core/keys/Key"
 import * as Limits from "@weft/domain/core/commits/Limits"
 import { tooOld } from "@weft/domain/core/commits/Apply"
 import { duplicateAppend } from "@weft/domain/core/commits/Plan"
+import { turnUseOf } from "@weft/domain/core/commits/Turns"
 import { fromCounter, Value } from "@weft/domain/core/values/Value"
 import type { Version } from "@weft/domain/core/commits/Version"
 import * as Writes from "@weft/domain/core/commits/Writes"
@@ -62,6 +63,9 @@ export const writeBatch = (
   beginList(to, needs.keys.size)
   needs.keys.forEach((_, key) => to.text(key))
   to.boolean(needs.hasRanges).boolean(needs.hasTakes)
+  const use = turnUseOf(batch)
+  if (use === undefined) to.boolean(false)
+  else to.text(use.client).boolean(use.endsTurn)
 }
 
 /** What the script needs for the requests that were encoded so far. */
@@ -102,7 +106,7 @@ const writeRequest = (
   needs.client = id?.client
   to.number(id?.sequence ?? 0).number(request.resolvedBelow)
   to.number(request.base).number(request.atMillis)
-  to.boolean(request.seal === true)
+  to.boolean(request.seal === true).boolean(request.turn !== undefined)
   to.number(reads.length * readElements)
   for (let i = 0; i < reads.length; i++) {
     const { after, key, version } = reads[i]!
@@ -230,7 +234,7 @@ const readConflict = (from: Reader, request: Commit.CommitRequest): Commit.Confl
 
 const noCounter = new Value(new Uint8Array(3))
 
-const readRefusal = (from: Reader, limits: Limits.Limits): Commit.Refused => {
+const readRefusal = (from: Reader, limits: Limits.Limits): Commit.Refused | Commit.Conflict => {
   const reason = from.number()
   const key = from.text()
   switch (reason) {
@@ -242,6 +246,8 @@ const readRefusal = (from: Reader, limits: Limits.Limits): Commit.Refused => {
       return Limits.exceeded("deleteRangeKeys", limits, from.number(), key)
     case refusals.keyBytes:
       return Limits.exceeded("keyBytes", limits, from.number(), key)
+    case refusals.takenKey:
+      return { _tag: "Conflict", keys: [], ranges: [], version: from.number(), takenKey: key }
     default:
       return duplicateAppend(key, from.number())
   }

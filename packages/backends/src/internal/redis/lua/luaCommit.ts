@@ -6,9 +6,11 @@
  * - `BATCH`: the requests, as one flat list
  * - `NAMED`: the keys that they read or write. A request has only their numbers, and one command loads all their cells
  * - `hasRanges`, `hasTakes`: whether the batch needs the functions for these
+ * - `turnClient`, `endsTurn`: the client whose requests obey turns, or `false`, and whether its own turn ends
  *
- * Response: status, time, server, history, version, kept, version watermark, replies, and the two versions between which
- * the client's read cache has missed commits. Their keys follow, and those of this batch.
+ * Response: status, time, server, history, version, kept, version watermark, replies, the two versions between which
+ * the client's read cache has missed commits, and the values that it wants. The keys of these commits follow, and those of this
+ * batch.
  *
  * The reply to a request is one of these:
  * - a version: committed
@@ -38,6 +40,7 @@ import { makeRoomLua, refuseWhenFullLua } from "./luaFull.ts"
 import { fetchLua, openLua } from "./luaOpen.ts"
 import { prefixesLua, rangesLua } from "./luaRanges.ts"
 import { takesLua } from "./luaTakes.ts"
+import { takenKeysLua } from "./luaTurns.ts"
 import { writeLua } from "./luaWrite.ts"
 import {
   changeElements,
@@ -223,7 +226,9 @@ ${addLua}
     appended[k], before, cell = true, cells[k] or false, stamp .. value
     j = j + ${writeElements.Append}
   end
-  if cell ~= nil then ${putLua} end
+  if takenKeys and obeysTurns and kind <= ${writeKinds.Delete} and takenKeys[k] then
+    reply = { ${replyKinds.refused}, ${refusals.takenKey}, k, version }
+  elseif cell ~= nil then ${putLua} end
 end
 `
 
@@ -262,13 +267,13 @@ end
 
 /**
  * Decides each request. A request is its client (`false` for none, or `sameClient`), sequence, resolvedBelow, base,
- * atMillis and isSeal. Its reads, its ranges and its writes follow, each after the number of their elements.
+ * atMillis, isSeal and obeysTurns. Its reads, its ranges and its writes follow, each after the number of their elements.
  */
 const decideLua = String.raw`
 local position, i, name = batchOffset + 1, 0, false
 while position <= lastOfBatch do
   i = i + 1
-  local sender, sequence, resolvedBelow, base, atMillis, isSeal, readElements = unpack(BATCH, position, position + ${requestElements - 1})
+  local sender, sequence, resolvedBelow, base, atMillis, isSeal, obeysTurns, readElements = unpack(BATCH, position, position + ${requestElements - 1})
   if sender == ${invalidRequest} then
     replies[i] = false
     position = position + 1
@@ -299,13 +304,13 @@ end
 const payloadLua = String.raw`
 ${nextList("BATCH", "batchOffset", "lastOfBatch")}
 ${nextList("NAMED", "namedOffset", "lastNamed")}
-local hasRanges, hasTakes = VALUES[nextValue], VALUES[nextValue + 1]
+local hasRanges, hasTakes, turnClient, endsTurn = unpack(VALUES, nextValue, nextValue + 3)
 local firstName = type(BATCH[batchOffset + 1]) == 'string' and BATCH[batchOffset + 1] or ''
 `
 
 const bodyLua = String.raw`
 ${openLua(payloadLua, "firstName")}
-${makeRoomLua}${historyLua}${fetchLua("NAMED", "namedOffset", "lastNamed")}${stateLua}
+${makeRoomLua}${historyLua}${fetchLua("NAMED", "namedOffset", "lastNamed")}${stateLua}${takenKeysLua}
 local checkRange, deleteRange, take
 -- The cursor of each prefix that was taken from, and what the takes of each committed request have moved.
 local cursors, takenBy = hasTakes and ${smallMap}, hasTakes and { ${room(1)} }

@@ -34,7 +34,7 @@ if isNewHistory then
     ${meta.place} = format('%s %.0f %.0f', ${meta.history}, now, first)
   end
   ${meta.version}, ${meta.kept}, ${meta.halfVersion}, ${meta.unpublished}, ${meta.bytes} = first, first, first, first, 0
-  ${meta.priorityVersion} = first
+  ${meta.priorityVersion}, ${meta.tickets} = first, 0
 end
 local history, versionBefore, version = ${meta.history}, ${meta.version}, ${meta.version}
 `

@@ -12,6 +12,7 @@
  *   - `opens`: false, or the `place` of an `Opening` (`KnownStore.ts`). `seenVersion` is then its `above`
  *   - `isFull`: whether the server has just refused this call for lack of memory
  *   - `cacheVersion`, `CHANNELS`: the version of the client's read cache, and a list of what the keys begin with that it needs
+ *   - `VALUED`: a list of those channels whose values it also needs
  *   - the payload: what to read or to commit
  *
  * A response begins with its status, the server's time and its name. The status is `done`, or `late` if the
@@ -28,6 +29,7 @@
  */
 import { maxRecentCommits } from "@weft/domain/core/machine/KeyLog"
 import { shared } from "@weft/domain/core/SystemKeys"
+import { maxSentValueBytes, maxSentValues } from "@weft/domain/internal"
 import { keysBeforeHashes } from "../keys.ts"
 import {
   argument,
@@ -39,7 +41,8 @@ import {
   nameDigits,
   nextList,
   room,
-  status
+  status,
+  versionBytes
 } from "./scriptLayout.ts"
 
 /** The format of the keys of a store. It is the first byte of the state in every format. */
@@ -56,6 +59,13 @@ export const packedMeta = `spack('${metaStruct}', ${metaFields})`
 
 const replid = "master_replid:"
 
+/** Sets a local for each value of an argument, up to its payload. */
+export const argumentsLua = (bytes: string): string => String.raw`
+local VALUES, nextValue = { munpack(${bytes}) }, ${argumentFields.length + 1}
+local ${argumentFields.join(", ")} = unpack(VALUES, 1, ${argumentFields.length})
+${nextList("CHANNELS", "channelsOffset", "lastChannel")}
+${nextList("VALUED", "valuedOffset", "lastValued")}`
+
 /**
  * Returns the first part of a script. `payload` is Lua that takes its values, from `VALUES[nextValue]` on. `client` is a
  * Lua expression for the name of a client, whose record the script gets as `firstRecord` without a further command.
@@ -65,9 +75,7 @@ local KEYS, call, unpack, mpack, munpack = KEYS, redis.call, unpack, cmsgpack.pa
 local spack, sunpack, floor, min, max = struct.pack, struct.unpack, math.floor, math.min, math.max
 local sub, byte, find, format = string.sub, string.byte, string.find, string.format
 local META, CHANGES, TOUCHED, ORDER, RECENCY = unpack(KEYS, 1, ${keysBeforeHashes})
-local VALUES, nextValue = { munpack(ARGV[1]) }, ${argumentFields.length + 1}
-local ${argumentFields.join(", ")} = unpack(VALUES, 1, ${argumentFields.length})
-${nextList("CHANNELS", "channelsOffset", "lastChannel")}
+${argumentsLua("ARGV[1]")}
 ${payload}
 
 local time = call('TIME')
@@ -91,6 +99,7 @@ if ${argument.deadline} > 0 and (now > ${argument.deadline} or server ~= ${argum
 -- - usedReserve: the bytes that were added while the server was full (luaFull.ts)
 -- - unpublished: the last version that subscribers may not have heard of (luaChanges.ts)
 -- - priorityVersion: no later commit has changed a priority cell
+-- - tickets: how many clients have a turn, or wait for one (luaTurns.ts)
 local ${metaFields}
 ${client === undefined ? "local meta = call('HGET', META, '')" : `local meta, firstRecord = unpack(call('HMGET', META, '', ${client}))`}
 if meta then
@@ -160,16 +169,42 @@ export const priorityChannel = `'${luaBytes(shared.priority)}'`
 /** Most bytes of keys that a response brings for the read cache of its client. */
 const maxMissedBytes = 256 * 1024
 
+/** Sets `missedValues` to the present cells of the keys on VALUED that some entries of TOUCHED have: key, cell, and so on. */
+const missedValuesLua = (entries: string): string => String.raw`
+local changed, isListed = {}, {}
+for j = #${entries}, 1, -1 do
+  for _, commit in ipairs(munpack(${entries}[j])) do
+    for t = 2, #changed < ${maxSentValues} and #commit or 0 do
+      local k = commit[t]
+      for c = valuedOffset + 1, isListed[k] and 0 or lastValued do
+        if #changed < ${maxSentValues} and find(k, VALUED[c], 1, true) == 1 then
+          changed[#changed + 1], isListed[k] = k, true
+          break
+        end
+      end
+    end
+  end
+end
+${fetchLua("changed", "0", "#changed")}
+missedValues = {}
+for j = 1, #changed do
+  if fetched[j] and #fetched[j] <= ${versionBytes + maxSentValueBytes} then
+    local n = #missedValues
+    missedValues[n + 1], missedValues[n + 2] = changed[j], fetched[j]
+  end
+end`
+
 /**
  * Sets `missed` to what the client's read cache needs of the commits up to the version `last`: entries of TOUCHED after
- * `missedFrom`. That is `last` itself if they are forgotten or too many. Needs the local `kept`.
+ * `missedFrom`. That is `last` itself if they are forgotten or too many. Sets `missedValues`, or leaves it `false`. Needs the
+ * local `kept`.
  */
 export const missedLua = (last: string): string => String.raw`
 local isBehind = ${argument.cacheVersion} < ${last} and ${argument.cacheVersion} >= kept and ${argument.cacheVersion} >= ${last} - ${maxRecentCommits}
 -- A process that only writes soon hears nothing but the priority cells. These rarely change, so the log need not be read.
 local isQuiet = lastChannel == channelsOffset
   or lastChannel == channelsOffset + 1 and CHANNELS[lastChannel] == ${priorityChannel} and ${meta.priorityVersion} <= ${argument.cacheVersion}
-local missed, missedFrom = '', isBehind and isQuiet and ${argument.cacheVersion} or ${last}
+local missed, missedValues, missedFrom = '', false, isBehind and isQuiet and ${argument.cacheVersion} or ${last}
 if isBehind and not isQuiet then
   -- XRANGE would first pass up to 100 older entries of the same block.
   local newestFirst, entries = call('XREVRANGE', TOUCHED, '+', ${digitsOf(`${argument.cacheVersion} + 1`)}), { ${room(4)} }
@@ -190,6 +225,7 @@ if isBehind and not isQuiet then
     if has(entries[j]) then wanted[#wanted + 1], size = entries[j], size + #entries[j] end
   end
   if #entries > 0 and size <= ${maxMissedBytes} then
+    if lastValued > valuedOffset then ${missedValuesLua("wanted")} end
     for j = 1, channels[1] ~= '' and #wanted or 0 do
       local parts = { ${room(1)} }
       for _, commit in ipairs(munpack(wanted[j])) do

@@ -4,15 +4,15 @@
  * Arguments: those of `luaOpen.ts`. The payload is a list of ranges and a list of keys, or nothing to get only the state of
  * the store. The ranges are one flat list, with start, end, limit (as text, -1 for none) and isReverse of each.
  *
- * Response: status, time, server, history, version, kept, the keys of each range, the cells of all keys and ranges, and the
- * two versions between which the client's read cache has missed commits. Their keys follow.
+ * Response: status, time, server, history, version, kept, the keys of each range, the cells of all keys and ranges, the
+ * two versions between which the client's read cache has missed commits, and the values that it wants. The keys of these
+ * commits follow.
  */
 import { fetchLua, missedLua, openLua } from "./luaOpen.ts"
 import { meta, nextList, status } from "./scriptLayout.ts"
 
-export const readScriptText = `${openLua("")}${String.raw`
-local version, kept = ${meta.version}, ${meta.kept}
-if not VALUES[nextValue] then return mpack({ ${status.done}, now, server, ${meta.history}, version, kept }) end
+/** Sets `response`. Needs the locals `version` and `kept`. */
+export const readLua = String.raw`
 ${missedLua("version")}
 ${nextList("ranges", "rangesOffset", "lastOfRanges")}
 -- This list is the last, so the keys of the ranges can be added to it.
@@ -30,5 +30,12 @@ for j = rangesOffset + 1, lastOfRanges, 4 do
   lastKey = lastKey + #found
 end
 ${fetchLua("keys", "keysOffset", "lastKey")}
-return mpack({ ${status.done}, now, server, ${meta.history}, version, kept, keysByRange, fetched, missedFrom, version }) .. missed
-`}`
+local response = mpack({ ${status.done}, now, server, ${meta.history}, version, kept, keysByRange, fetched, missedFrom, version, missedValues }) .. missed
+`
+
+export const readScriptText = String.raw`${openLua("")}
+local version, kept = ${meta.version}, ${meta.kept}
+if not VALUES[nextValue] then return mpack({ ${status.done}, now, server, ${meta.history}, version, kept }) end
+${readLua}
+return response
+`

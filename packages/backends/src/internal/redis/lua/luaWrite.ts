@@ -8,6 +8,7 @@ import { publishLua } from "./luaChanges.ts"
 import { forgetClientsLua, packClientsLua } from "./luaClients.ts"
 import { openedLua } from "./luaEpoch.ts"
 import { byHashLua, firstHash, missedLua, packedMeta, priorityChannel } from "./luaOpen.ts"
+import { endTurnLua } from "./luaTurns.ts"
 import { callInParts, digitsOf, meta, room, status } from "./scriptLayout.ts"
 
 /** The streams are trimmed once in so many versions. */
@@ -105,6 +106,6 @@ ${packClientsLua}
 ${forgetClientsLua}
     call('HSET', META, '', ${packedMeta})
   end
-end${openedLua}
-return mpack({ ${status.done}, now, server, history, version, kept, versionWatermarkBefore, replies, missedFrom, versionBefore }) .. missed .. touchedEntry
+end${openedLua}${endTurnLua}
+return mpack({ ${status.done}, now, server, history, version, kept, versionWatermarkBefore, replies, missedFrom, versionBefore, missedValues }) .. missed .. touchedEntry
 `

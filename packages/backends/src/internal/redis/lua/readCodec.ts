@@ -42,13 +42,17 @@ export const readReply = (response: ScriptResponse, request: ReadRequest): ReadR
   from.array()
   const cells = request.keys.map(() => readCell(from))
   const ranges = keysByRange.map((keys) => keys.map((key): Entry => ({ key, cell: readCell(from)! })))
-  return { version, cells, ranges, recent: readCacheUpdate(response).recent }
+  const { recent, values } = readCacheUpdate(response)
+  return { version, cells, ranges, recent, values }
 }
 
-/** Reads the end of a response: the versions that the cache has missed, and batches of commits with their keys. */
+/** Reads the end of a response: the versions that the cache has missed, the values, and batches of commits with their keys. */
 export const readCacheUpdate = ({ rest, version }: ScriptResponse): CacheUpdate => {
   const from = rest.number()
   const missedUpTo = rest.number()
+  const values = rest.takeFalse()
+    ? undefined
+    : Array.from({ length: rest.array() / 2 }, (): Entry => ({ key: rest.text(), cell: readCell(rest)! }))
   const commits: Array<CommitKeys> = []
   while (!rest.isAtEnd) {
     for (let left = rest.array(); left > 0; left--) {
@@ -58,7 +62,7 @@ export const readCacheUpdate = ({ rest, version }: ScriptResponse): CacheUpdate 
       commits.push(commit)
     }
   }
-  return { version, recent: { from, missedUpTo, commits } }
+  return { version, recent: { from, missedUpTo, commits }, values }
 }
 
 export const writeLogRequest =

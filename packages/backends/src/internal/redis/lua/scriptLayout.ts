@@ -38,7 +38,8 @@ export const meta = fieldsOf(
     "clients",
     "usedReserve",
     "unpublished",
-    "priorityVersion"
+    "priorityVersion",
+    "tickets"
   ]
 )
 
@@ -51,8 +52,17 @@ export const client = fieldsOf(
   ["stored", "base", "sequenceWatermark", "versionWatermark", "marks", "start", "first", "last", "lastUse", "isNew"]
 )
 
+/**
+ * A client's place in the queue for turns, in the local `t`. `argument` is that of its call, or `false` once it has the turn.
+ * `endMillis` is the end of its wait or its turn. `publish` is the command that sends its response to its `channel`.
+ */
+export const ticket = fieldsOf(
+  (i) => `t[${i + 1}]`,
+  ["client", "number", "keys", "endMillis", "argument", "publish", "channel"]
+)
+
 /** Number of elements of a request before its reads. */
-export const requestElements = 7
+export const requestElements = 8
 
 /** Stands for the client of a request if the request before it has the same. */
 export const sameClient = 1
@@ -87,7 +97,7 @@ export const status = { done: 0, late: 1, closed: 2 } as const
 export const replyKinds = { conflict: 1, tooOld: 2, refused: 3, taken: 4 } as const
 
 /** The second element of a reply of the kind `refused`. */
-export const refusals = { notCounter: 1, overflow: 2, deleteRangeKeys: 3, duplicateAppend: 4, keyBytes: 5 } as const
+export const refusals = { notCounter: 1, overflow: 2, deleteRangeKeys: 3, duplicateAppend: 4, keyBytes: 5, takenKey: 6 } as const
 
 /** A stored cell is its version as a float64, and then its value. */
 export const versionBytes = 8
@@ -99,7 +109,7 @@ export const changeElements = 3
 /** Most values that one command gets from `unpack`, which fails at 8,000. */
 export const maxUnpacked = 4000
 
-/** Most elements of a list that are values of the argument itself. Lua takes fewer than 8,000, and a call has three lists. */
+/** Most elements of a list that are values of the argument itself. Lua takes fewer than 8,000, and a call has three long lists. */
 export const maxInlineElements = 2000
 
 /**

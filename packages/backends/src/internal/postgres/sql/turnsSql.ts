@@ -1,0 +1,84 @@
+/**
+ * Turns on keys (docs/internals/TURNS.md). A turn is a row that expires, so it needs no session, and any batch can end it.
+ *
+ * A call that waits holds an advisory lock for each of its keys, and PostgreSQL grants these in the order of the requests. So
+ * only the first in each queue looks at the table, again and again, until no row has one of its keys.
+ */
+import { maxTurnWaitMillis, turnLeaseMillis } from "@weft/domain/core/commits/Turns"
+import { declared } from "../commitCodec.ts"
+import { readSettings, setLockTimeout, tableTimeout } from "./planSql.ts"
+import { readParameters, readResults } from "./readSql.ts"
+
+const lease = `interval '${turnLeaseMillis} milliseconds'`
+
+/** About one call in so many deletes the rows of holders that have died. */
+const callsPerSweep = 256
+
+export const turnsTableSql = (schema: string): string => `
+-- Who has the turn on which keys. A lookup passes only the rows of the last second, however long deleted ones stay.
+create unlogged table ${schema}.turns (
+  name text collate "C" not null, -- of the store
+  until timestamptz not null,
+  client bytea not null,
+  keys bytea[] not null,
+  primary key (name, until, client)
+) with (vacuum_truncate = false);
+`
+
+/** Whether the row `t` is a turn at some time. The upper bound ends turns if the server's clock is set back. */
+const isValidAt = (time: string): string =>
+  `t.name = namespace and t.until > ${time} and t.until < ${time} + 2 * ${lease}`
+
+/** The turns of other clients than `turn_client`, for a `FROM` list. */
+export const othersTurns = (schema: string, time = "statement_timestamp()"): string =>
+  `${schema}.turns t where ${isValidAt(time)} and t.client <> turn_client`
+
+export const endTurn = (schema: string): string =>
+  `delete from ${schema}.turns t where ${isValidAt("statement_timestamp()")} and t.client = turn_client;`
+
+const names = (columns: typeof readParameters): string => columns.map(([name]) => name).join(", ")
+
+const turnParameters = [
+  ["turn_client", "bytea"],
+  ["turn_keys", "bytea[]"]
+] as const
+
+export const turnsSql = (schema: string): string => `
+-- Ends the turn of a client. Others must see that before the client waits for its next one.
+create or replace function ${schema}.end_turn(namespace text, turn_client bytea) returns void
+language plpgsql ${readSettings} as $$
+begin
+  ${endTurn(schema)}
+end $$;
+
+-- Waits for a turn, and then calls read_cells, which gets a new snapshot.
+create or replace function ${schema}.read_in_turn(
+  ${declared([...readParameters, ...turnParameters], [...readResults, ["has_turn", "boolean"]])}
+) language plpgsql ${readSettings} as $$
+declare
+  checked timestamptz;
+begin
+  begin
+    perform ${setLockTimeout(`'${maxTurnWaitMillis}ms'`)};
+    perform pg_advisory_xact_lock(id)
+    from (select distinct hashtextextended(namespace || encode(k, 'hex'), '${schema}.turns'::regclass::int) as id from unnest(turn_keys) k order by id) ids;
+    has_turn := true;
+  exception when lock_not_available then
+    has_turn := false;
+  end;
+  perform ${setLockTimeout(tableTimeout)};
+  while has_turn loop
+    checked := clock_timestamp();
+    exit when not exists (select from ${othersTurns(schema, "checked")} and t.keys && turn_keys);
+    has_turn := checked < statement_timestamp() + interval '${maxTurnWaitMillis} milliseconds';
+    perform pg_sleep(0.0001);
+  end loop;
+  if has_turn then
+    insert into ${schema}.turns values (namespace, checked + ${lease}, turn_client, turn_keys);
+    if random() * ${callsPerSweep} < 1 then
+      delete from ${schema}.turns t where t.name = namespace and t.until < checked - ${lease};
+    end if;
+  end if;
+  select * into ${names(readResults)} from ${schema}.read_cells(${names(readParameters)});
+end $$;
+`

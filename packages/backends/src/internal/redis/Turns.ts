@@ -1,0 +1,113 @@
+/**
+ * Sends the reads that wait for a turn (`lua/luaTurns.ts`). Their responses come as pushes, on a channel of this opened store.
+ *
+ * Only a script can notice that a holder's lease has ended, and a push may be lost. So a read that waits looks at its ticket now
+ * and then.
+ */
+import { randomBytes } from "node:crypto"
+import * as Clock from "effect/Clock"
+import * as Deferred from "effect/Deferred"
+import * as Effect from "effect/Effect"
+import type { CacheRequest, CacheUpdate } from "@weft/domain/BackendKit"
+import type { ReadReply, ReadRequest, TurnRequest } from "@weft/domain/core/commits/Commit"
+import { turnLeaseMillis } from "@weft/domain/core/commits/Turns"
+import type { StoreError } from "@weft/domain/StoreError"
+import { Reader, type Writer } from "../shared/msgpack.ts"
+import { type Connection, scriptOf } from "./connections/Connection.ts"
+import { turnScriptText } from "./lua/luaTurns.ts"
+import { readReply, writeRead } from "./lua/readCodec.ts"
+import { beginList } from "./lua/scriptLayout.ts"
+import type { Server } from "./Server.ts"
+
+const script = /* @__PURE__ */ scriptOf(turnScriptText)
+
+/** Time between two looks at a ticket, in milliseconds. */
+const lookMillis = turnLeaseMillis / 4
+
+/** A server does not wait for the clock of a test. */
+const withRealClock = Effect.provideService(Clock.Clock, Clock.Clock.defaultValue())
+
+type Response = Effect.Effect<ReadReply & CacheUpdate, StoreError>
+
+export interface Options {
+  readonly connection: Connection
+  readonly server: Server
+  /** Reads without a turn. */
+  readonly read: (request: ReadRequest, asked: CacheRequest) => Response
+  readonly toError: (error: unknown) => StoreError
+}
+
+export class Turns {
+  private readonly options: Options
+  /** The end of the name of the channel. */
+  private readonly name = `:t${randomBytes(9).toString("hex")}`
+  private subscription: Promise<unknown> | undefined = undefined
+  private tickets = 0
+  /** By the number of their ticket: the reads that wait for a push. */
+  private readonly waiting = new Map<number, Deferred.Deferred<Reader>>()
+
+  constructor(options: Options) {
+    this.options = options
+  }
+
+  read(request: ReadRequest, turn: TurnRequest, asked: CacheRequest): Response {
+    return Effect.suspend(() => {
+      const number = ++this.tickets
+      const pushed = Deferred.makeUnsafe<Reader>()
+      this.waiting.set(number, pushed)
+      const answer = Effect.flatMap(Deferred.await(pushed), (message) => {
+        const response = this.options.server.readPushed(message)
+        if (response === undefined) return this.readAfterWait(request, asked, true)
+        return Effect.succeed({ ...readReply(response, request), hasTurn: true })
+      })
+      return Effect.raceFirst(answer, this.queue(request, turn, asked, number)).pipe(
+        Effect.ensuring(Effect.sync(() => this.waiting.delete(number)))
+      )
+    })
+  }
+
+  /** Joins the queue. Answers the read only if its ticket has ended, or if its push does not come. */
+  private queue(request: ReadRequest, { client, keys }: TurnRequest, asked: CacheRequest, number: number): Response {
+    const { connection, server, toError } = this.options
+    const call = (write: (to: Writer) => void) =>
+      server.call({ script, write, asked }, ({ rest }) => rest.text(), toError)
+    const join = call((to) => {
+      writeRead(to, request)
+      to.text(client).number(number).boolean(true)
+      to.text(connection.isCluster ? "SPUBLISH" : "PUBLISH").text(connection.channelOf(this.name))
+      beginList(to, keys.length)
+      for (const key of keys) to.text(key)
+    })
+    const look = call((to) => {
+      writeRead(to, { keys: [], ranges: [] })
+      to.text(client).number(number).boolean(false)
+    })
+    return Effect.gen({ self: this }, function* () {
+      if (keys.length > 0) yield* this.listen
+      let state = yield* join
+      while (state !== "gone") {
+        yield* withRealClock(Effect.sleep(lookMillis))
+        if (state === "holds") break
+        state = yield* look
+      }
+      return yield* this.readAfterWait(request, asked, state === "holds")
+    })
+  }
+
+  private readAfterWait(request: ReadRequest, asked: CacheRequest, hasTurn: boolean): Response {
+    return Effect.map(this.options.read(request, asked), (response) => ({ ...response, hasTurn }))
+  }
+
+  /** Without a subscription, the script leaves the ticket out, and the read goes on without a turn. */
+  private readonly listen: Effect.Effect<unknown> = Effect.promise(() => {
+    const lose = () => void (this.subscription = undefined)
+    return (this.subscription ??= this.options.connection.subscribe(this.name, this.onMessage, lose).catch(lose))
+  })
+
+  private readonly onMessage = (bytes: Buffer): void => {
+    if (bytes.length === 0) return
+    const message = new Reader(bytes)
+    const pushed = this.waiting.get(message.number())
+    if (pushed !== undefined) Deferred.doneUnsafe(pushed, Effect.succeed(message))
+  }
+}

@@ -1,0 +1,126 @@
+/**
+ * Turns on keys (docs/internals/TURNS.md). The queue is one field of the hash `meta`: a list of tickets in MessagePack.
+ *
+ * The script that frees some keys also answers the read of the next client, and publishes that response. So a client waits
+ * without a connection of its own, and its turn needs no further call. A client that no longer listens is left out.
+ */
+import { maxTurnWaitMillis, turnLeaseMillis } from "@weft/domain/core/commits/Turns"
+import { argumentsLua, openLua, packedMeta } from "./luaOpen.ts"
+import { readLua } from "./luaRead.ts"
+import { argument, meta, nextList, status, ticket } from "./scriptLayout.ts"
+
+/** The name of the field. No client has so long a name. */
+const queueField = String.raw`string.rep('\255', 256)`
+
+/** A response with more bytes is not published, because Redis would close the connection of a slow subscriber. */
+const maxPushedBytes = 1024 * 1024
+
+/** Sets `tickets` to those that have not expired, and `hasNewTickets` if that has dropped any. */
+const loadLua = String.raw`
+tickets = {}
+if ${meta.tickets} > 0 then
+  for _, t in ipairs(munpack(call('HGET', META, ${queueField}))) do
+    -- The upper bound ends a ticket if the server's clock is set back.
+    if ${ticket.endMillis} > now and ${ticket.endMillis} <= now + ${maxTurnWaitMillis} then tickets[#tickets + 1] = t end
+  end
+  hasNewTickets = #tickets < ${meta.tickets}
+end
+`
+
+/** Removes the ticket of `turnClient`. */
+const leaveLua = String.raw`
+for j, t in ipairs(tickets) do
+  if ${ticket.client} == turnClient then
+    table.remove(tickets, j)
+    hasNewTickets = true
+    break
+  end
+end
+`
+
+/** Answers the read of the ticket `t`, as its own call would have. Sets `isHeard`. */
+const answerLua = String.raw`
+${argumentsLua(ticket.argument)}
+local version, kept = ${meta.version}, ${meta.kept}
+if ${argument.history} == ${meta.history} then
+  ${readLua}
+  local message = mpack(${ticket.number}) .. (#response <= ${maxPushedBytes} and response or '')
+  local receivers = redis.pcall(${ticket.publish}, ${ticket.channel}, message)
+  isHeard = type(receivers) == 'number' and receivers > 0
+end
+`
+
+/** Begins all turns that can begin, as `TurnQueue.advance` does, and saves the queue. */
+const advanceLua = String.raw`
+if hasNewTickets then
+  local wanted, left = {}, {}
+  for _, t in ipairs(tickets) do
+    local isFree, isHeard = ${ticket.argument}, true
+    for _, k in ipairs(${ticket.keys}) do isFree = isFree and not wanted[k] end
+    if isFree then
+      isHeard = false
+      ${answerLua}
+      ${ticket.argument}, ${ticket.endMillis} = false, now + ${turnLeaseMillis}
+    end
+    if isHeard then
+      left[#left + 1] = t
+      for _, k in ipairs(${ticket.keys}) do wanted[k] = true end
+    end
+  end
+  tickets, ${meta.tickets} = left, #left
+  call('HSET', META, '', ${packedMeta}, ${queueField}, mpack(left))
+end
+`
+
+/** For the commit script. Sets `takenKeys` to the keys on which another client than `turnClient` has the turn, if any. */
+export const takenKeysLua = String.raw`
+local tickets, hasNewTickets, takenKeys
+if turnClient and ${meta.tickets} > 0 then
+  ${loadLua}
+  takenKeys = {}
+  for _, t in ipairs(tickets) do
+    if not ${ticket.argument} and ${ticket.client} ~= turnClient then
+      for _, k in ipairs(${ticket.keys}) do takenKeys[k] = true end
+    end
+  end
+end
+`
+
+/** For the commit script, after it has written the batch. A full server would refuse the first write of a script here. */
+export const endTurnLua = String.raw`
+if tickets and ${meta.uses} > usesBefore then
+  if endsTurn then ${leaveLua} end
+  ${advanceLua}
+end
+`
+
+/**
+ * Arguments: those of `luaRead.ts`. Then the client, the number of its ticket, and whether that is new. A new one goes on with
+ * the command that publishes, the client's channel, and a list of keys.
+ *
+ * Response: status, time, server, history, version, kept, and the state of the ticket: "waits", "holds" or "gone".
+ */
+export const turnScriptText = String.raw`${openLua("")}
+do
+  ${nextList("ranges", "rangesOffset", "lastOfRanges")}
+  ${nextList("keys", "keysOffset", "lastKey")}
+end
+local turnClient, number, isNew, publish, channel = unpack(VALUES, nextValue, nextValue + 4)
+local tickets, hasNewTickets
+${loadLua}
+if isNew then
+  ${leaveLua}
+  nextValue = nextValue + 5
+  ${nextList("keys", "keysOffset", "lastKey")}
+  if lastKey > keysOffset then
+    local t = { turnClient, number, { unpack(keys, keysOffset + 1, lastKey) }, now + ${maxTurnWaitMillis}, ARGV[1], publish, channel }
+    tickets[#tickets + 1], hasNewTickets = t, true
+  end
+end
+${advanceLua}
+local state = 'gone'
+for _, t in ipairs(tickets) do
+  if ${ticket.client} == turnClient and ${ticket.number} == number then state = ${ticket.argument} and 'waits' or 'holds' end
+end
+return mpack({ ${status.done}, now, server, ${meta.history}, ${meta.version}, ${meta.kept}, state })
+`

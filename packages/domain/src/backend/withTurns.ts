@@ -1,0 +1,105 @@
+/**
+ * Gives the clients of a store turns on keys, from a queue in this process's memory. A server uses it for all kinds of stores.
+ * The store below learns nothing of these turns.
+ */
+import * as Deferred from "effect/Deferred"
+import * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
+import * as FiberSet from "effect/FiberSet"
+import type * as Scope from "effect/Scope"
+import type { CommitRequest, ReadReply, ReadRequest, Reply, TurnRequest } from "../core/commits/Commit.ts"
+import { maxTurnWaitMillis, turnLeaseMillis, TurnQueue, turnUseOf } from "../core/commits/Turns.ts"
+import type { Backend } from "./Backend.ts"
+import type { StoreError } from "./StoreError.ts"
+
+type Store = Backend["Service"]
+type Fork = (effect: Effect.Effect<void>) => Fiber.Fiber<void>
+
+interface Waiter {
+  readonly client: string
+  /** Whether the turn has come. */
+  readonly answer: Deferred.Deferred<boolean>
+  /** Ends the wait, or later the turn. */
+  timer: Fiber.Fiber<void> | undefined
+}
+
+class Turns {
+  readonly #store: Store
+  readonly #fork: Fork
+  readonly #queue = new TurnQueue<Waiter>()
+
+  constructor(store: Store, fork: Fork) {
+    this.#store = store
+    this.#fork = fork
+  }
+
+  readonly read = (request: ReadRequest): Effect.Effect<ReadReply, StoreError> => {
+    const { turn } = request
+    if (turn === undefined) return this.#store.read(request)
+    return Effect.flatMap(this.#take(turn), (hasTurn) =>
+      Effect.map(this.#store.read({ keys: request.keys, ranges: request.ranges }), (reply) => ({ ...reply, hasTurn }))
+    )
+  }
+
+  readonly commit = (requests: ReadonlyArray<CommitRequest>): Effect.Effect<ReadonlyArray<Reply>, StoreError> => {
+    const use = turnUseOf(requests)
+    if (use === undefined) return this.#store.commit(requests)
+    return Effect.suspend(() => {
+      const taken = this.#queue.size === 0 ? [] : requests.map((request) => this.#queue.takenKeyOf(request))
+      // A seal rejects an id, unless an earlier copy has taken effect. Requests that depend on it have no effect either.
+      const sent = requests.map((request, i): CommitRequest =>
+        taken[i] === undefined ? { ...request, turn: undefined } : { ...request, turn: undefined, seal: true }
+      )
+      const ending = use.endsTurn ? this.#queue.waiterOf(use.client) : undefined
+      const replies = Effect.map(this.#store.commit(sent), (all) =>
+        all.map((reply, i) =>
+          taken[i] !== undefined && reply._tag === "Conflict" ? { ...reply, takenKey: taken[i] } : reply
+        )
+      )
+      return ending === undefined ? replies : Effect.ensuring(replies, this.#ending(ending))
+    })
+  }
+
+  #take({ client, keys }: TurnRequest): Effect.Effect<boolean> {
+    return Effect.suspend(() => {
+      const earlier = this.#queue.waiterOf(client)
+      if (earlier !== undefined) this.#end(earlier)
+      if (keys.length === 0) return Effect.succeed(false)
+      const waiter: Waiter = { client, answer: Deferred.makeUnsafe(), timer: undefined }
+      this.#queue.join(client, keys, waiter)
+      this.#advance()
+      if (waiter.timer === undefined) this.#endAfter(waiter, maxTurnWaitMillis)
+      return Effect.onInterrupt(Deferred.await(waiter.answer), () => this.#ending(waiter))
+    })
+  }
+
+  #advance(): void {
+    const begun = this.#queue.advance()
+    for (const waiter of begun) this.#endAfter(waiter, turnLeaseMillis)
+    for (const { answer } of begun) Deferred.doneUnsafe(answer, Effect.succeed(true))
+  }
+
+  #endAfter(waiter: Waiter, millis: number): void {
+    waiter.timer?.interruptUnsafe()
+    waiter.timer = this.#fork(Effect.delay(this.#ending(waiter), millis))
+  }
+
+  #ending(waiter: Waiter): Effect.Effect<void> {
+    return Effect.sync(() => this.#end(waiter))
+  }
+
+  #end(waiter: Waiter): void {
+    if (this.#queue.waiterOf(waiter.client) !== waiter) return
+    this.#queue.leave(waiter.client)
+    waiter.timer?.interruptUnsafe()
+    this.#advance()
+    Deferred.doneUnsafe(waiter.answer, Effect.succeed(false))
+  }
+}
+
+/** Returns a store whose `read` and `commit` know turns. The caller announces them by `Capabilities.hasKeyTurns`. */
+export const withTurns = <S extends Store>(store: S): Effect.Effect<S, never, Scope.Scope> =>
+  Effect.map(FiberSet.makeRuntime(), (fork) => {
+    const { commit, read } = new Turns(store, fork)
+    return { ...store, read, commit }
+  })
