@@ -136,10 +136,16 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
   const changes = yield* ChangeReader.make(changeSource(connection, server, storeLabel))
   const commit = (requests: ReadonlyArray<CommitRequest>) =>
     commitBatch({ server, cache, limits, script, storeLabel }, requests)
-  const turns = new Turns({ connection, server, read: (given, asked) => read(server, given, asked), toError: asStoreError })
+  const turns = new Turns({
+    connection,
+    server,
+    read: (given, asked) => read(server, given, asked),
+    toError: asStoreError
+  })
   const batchedRead = yield* ReadBatcher.make({
     cache,
-    send: (given, asked) => (given.turn === undefined ? read(server, given, asked) : turns.read(given, given.turn, asked)),
+    send: (given, asked) =>
+      given.turn === undefined ? read(server, given, asked) : turns.read(given, given.turn, asked),
     maxCalls: maxReadCalls
   })
   server.log = yield* makeBackendLog(batchedRead({ keys: [], ranges: [] }), logs)

@@ -25,7 +25,7 @@ const cellCredit = 4
 const searchCost = 2
 
 /** A value that was missing earns only enough to try values out. They must then pay for themselves. */
-const trialCredit = Number(process.env.TRIAL ?? 8)
+const trialCredit = 8
 
 /** A value costs as much as one key, and as one more for each so many bytes. */
 const bytesPerKey = 128
@@ -119,7 +119,15 @@ export class CacheInterest {
       const fits = this.used.size < maxChannels && channel.length <= maxChannelBytes
       if (!fits && channel !== everything) return this.use(everything)
       const within = prefixesOf(channel)
-      used = { channel, within, since: this.filteredVersion, credit: firstCredit, valueCredit: 0, usedAt: 0, earnedAt: -1 }
+      used = {
+        channel,
+        within,
+        since: this.filteredVersion,
+        credit: firstCredit,
+        valueCredit: 0,
+        usedAt: 0,
+        earnedAt: -1
+      }
       this.used.set(channel, used)
       this.selection = undefined
     }
@@ -161,9 +169,14 @@ export class CacheInterest {
     this.addValueCredit(used, amount)
   }
 
+  /** Notes that a commit has lost on a value that was sent. A read instead of that commit would have cost less. */
+  chargeOutdatedValue(channel: Channel): void {
+    const used = this.use(channel)
+    if (used.valueCredit > 0) this.addValueCredit(used, -roundTripCredit)
+  }
+
   chargeValues(values: ReadonlyArray<Entry>): void {
-    for (const { cell, key } of values)
-      this.addValueCredit(this.use(prefixOf(key)), -1 - cell.value.size / bytesPerKey)
+    for (const { cell, key } of values) this.addValueCredit(this.use(prefixOf(key)), -1 - cell.value.size / bytesPerKey)
   }
 
   private addValueCredit(used: Used, amount: number): void {

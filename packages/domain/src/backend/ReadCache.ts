@@ -214,7 +214,7 @@ export class ReadCache implements Backend.ReadCache {
     update: CacheUpdate,
     asked: CacheRequest
   ): void {
-    if (this.hasForeignCells) this.earnForValues(requests)
+    if (this.hasForeignCells) this.judgeValues(requests, replies)
     if (update.version <= this.log.version) return
     const own: Array<ReadonlyArray<Write> | undefined> = []
     const first = (update.recent?.missedUpTo ?? update.version) + 1
@@ -228,15 +228,19 @@ export class ReadCache implements Backend.ReadCache {
     this.advance(update, asked, own)
   }
 
-  private earnForValues(requests: ReadonlyArray<CommitRequest>): void {
-    for (const { reads, writes } of requests) {
-      for (const { key } of writes.length > 0 ? reads : []) {
+  /** Tells `interest` what the values of other processes have done for some commits. */
+  private judgeValues(requests: ReadonlyArray<CommitRequest>, replies: ReadonlyArray<Reply>): void {
+    replies.forEach((reply, i) => {
+      const { reads, writes } = requests[i]!
+      const keys = reply._tag === "Conflict" ? reply.keys : reply._tag === "Committed" && writes.length > 0 ? reads : []
+      for (const { key } of keys) {
         const cached = this.cells.get(key)
         if (cached?.wasSent === undefined) continue
-        this.interest.earnForValue(this.channelOfKey(key), cached.wasSent)
+        if (reply._tag === "Committed") this.interest.earnForValue(this.channelOfKey(key), cached.wasSent)
+        else if (cached.wasSent) this.interest.chargeOutdatedValue(this.channelOfKey(key))
         cached.wasSent = undefined
       }
-    }
+    })
   }
 
   /** Drops everything. Call it when the next response may come from another store. */

@@ -23,7 +23,14 @@ import * as RpcClient from "effect/rpc/RpcClient"
 import { RpcClientDefect, RpcClientError } from "effect/rpc/RpcClientError"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { Backend, type ChangesRequest } from "@weft/domain/Backend"
-import { type CacheRequest, type CacheUpdate, checkFormat, ReadBatcher, ReadCache, StoreClock } from "@weft/domain/BackendKit"
+import {
+  type CacheRequest,
+  type CacheUpdate,
+  checkFormat,
+  ReadBatcher,
+  ReadCache,
+  StoreClock
+} from "@weft/domain/BackendKit"
 import {
   type Change,
   type CommitRequest,

@@ -376,7 +376,12 @@ export class PostgresStore {
   ): void {
     const { store_version: version } = row
     const own = commitKeysOf(row.change_keys, row.change_versions)
-    this.cache.addCommits(requests, replies, { version, recent: recentOf(row, asked, own), values: valuesOf(row) }, asked)
+    this.cache.addCommits(
+      requests,
+      replies,
+      { version, recent: recentOf(row, asked, own), values: valuesOf(row) },
+      asked
+    )
     replies.forEach((reply, i) => {
       // A request with a known id is answered with the version of its first copy, which may have had other writes.
       if (reply._tag === "Committed" && reply.version > version - own.length) this.fronts.addCommit(requests[i]!, reply)
@@ -426,7 +431,12 @@ export class PostgresStore {
       }
       if (keys.length === 0) return yield* this.call("read_cells", params, decode)
       this.holders.add(client)
-      const statement = this.statement("read_in_turn", [...this.seenParams, ...params, bytesOf(client), keys.map(bytesOf)])
+      const statement = this.statement("read_in_turn", [
+        ...this.seenParams,
+        ...params,
+        bytesOf(client),
+        keys.map(bytesOf)
+      ])
       const response = yield* Effect.mapError(server.wait<CellsRow>(...statement), this.toError)
       const row = Option.getOrUndefined(response)?.rows[0]
       if (row !== undefined && row.store_version !== null) return decode([row])

@@ -344,7 +344,14 @@ export class Server {
   readPushed(rest: Reader): ScriptResponse | undefined {
     if (rest.isAtEnd) return undefined
     rest.array()
-    const [, , id, history, version, kept] = [rest.number(), rest.number(), rest.text(), rest.text(), rest.number(), rest.number()]
+    const [, , id, history, version, kept] = [
+      rest.number(),
+      rest.number(),
+      rest.text(),
+      rest.text(),
+      rest.number(),
+      rest.number()
+    ]
     if (id !== this.id || history !== this.history) return undefined
     this.known.note(version, this.clockMillis)
     return { history, version, kept, isResent: false, rest }

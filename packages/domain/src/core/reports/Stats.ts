@@ -26,7 +26,17 @@ import * as Histogram from "./Histogram.ts"
 export type Kind = (typeof kinds)[number]
 
 const collectionKinds = ["queue", "crash", "unreadable", "signal", "offer", "take", "handler"] as const
-const kinds = [...collectionKinds, "transaction", "unnamed", "snapshot", "turn", "lock", "skip", "refusal", "clock"] as const
+const kinds = [
+  ...collectionKinds,
+  "transaction",
+  "unnamed",
+  "snapshot",
+  "turn",
+  "lock",
+  "skip",
+  "refusal",
+  "clock"
+] as const
 
 /** Whether the names of a kind are those of collections. */
 export const isOfCollection = (kind: Kind): boolean => collectionKinds.some((each) => each === kind)

@@ -96,7 +96,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   readonly heldKeys: Array<Key> = []
   /** Number of conflicts since the last wait: `local` with transactions of this engine, `foreign` with others. */
   private local = 0
-  private foreign = 0
+  foreign = 0
   /** The times of the first conflict, and of the first with another process since the last wait. */
   private startMillis: number | undefined = undefined
   private foreignSinceMillis = 0
@@ -155,7 +155,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
       this.releaseAll()
       return Effect.void
     }
-    const takeTurn = () => this.engine.turnPolicy.afterLoss(attempt)
+    const takeTurn = (sleptMillis = 0) => this.engine.turnPolicy.afterLoss(attempt, sleptMillis)
     const compete = Effect.suspend(() => this.compete(attempt, loss))
     if (loss._tag === "WrongGuess")
       return attempt.hasBodyEnded && !attempt.journal.hasWrites ? Effect.void : (takeTurn() ?? compete)
@@ -165,7 +165,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     return Effect.flatMap(asked, (delay) => {
       if (refusal !== undefined || !Duration.isPositive(delay)) return refusal ?? takeTurn() ?? compete
       this.releaseAll()
-      return Effect.flatMap(Effect.sleep(delay), () => takeTurn() ?? compete)
+      return Effect.flatMap(Effect.sleep(delay), () => takeTurn(Duration.toMillis(delay)) ?? compete)
     })
   }
 

@@ -15,8 +15,14 @@ import type { Key } from "../../core/keys/Key.ts"
 import { isSystemKey } from "../../core/SystemKeys.ts"
 
 /** Each sign of contention adds 1 to the score of a key, and each sign against it takes 1 away. At 0 the key is forgotten. */
-const hotScore = Number(process.env.HOT ?? 3)
+const hotScore = 3
 const maxScore = 16
+
+/** A key is still contested if another process has changed it within the time of so many turns that write it. */
+const recentTurns = 2
+
+/** What a turn takes from the scores if no other process has changed any of its keys. */
+const loneTurnCost = 4
 
 /** At least this share of the writers that read a hot key also change it, among about the last `shareWindow` ones. */
 const minWriteShare = 0.3
@@ -37,6 +43,13 @@ interface Heat {
   contestedMillis: number
   /** The version of the process's last commit that has read the key. */
   ownVersion: Version
+}
+
+export interface LastChange {
+  readonly key: Key
+  readonly version: Version
+  /** How long ago it was, in multiples of the time of one turn. */
+  readonly ageInTurns: number
 }
 
 /** Weft's own cells, and the named parts of collections, have their own ways to share work, as the takers of jobs do. */
@@ -73,20 +86,29 @@ export class HotKeys {
     this.warm(key, nowMillis)
   }
 
-  /** Notes that an attempt has committed at `version`, after it has read a key. */
-  noteCommit(key: Key, commit: { version: Version; isWritten: boolean; hadTurn: boolean }): void {
+  /** Notes that an attempt has committed at `version`, after it has read a key. `isWin`: it has risked a loss. */
+  noteCommit(key: Key, commit: { version: Version; isWritten: boolean; isWin: boolean }): void {
     const heat = this.heats.get(key)
     if (heat === undefined) return
     heat.writeShare += (Number(commit.isWritten) - heat.writeShare) / shareWindow
     heat.ownVersion = commit.version
-    if (!commit.hadTurn) this.cool(key)
+    if (commit.isWin) this.cool(key)
   }
 
-  /** Notes the version that a key has at the start of a turn. Commits from `recentVersion` on have only just happened. */
-  noteTurn(key: Key, version: Version, recentVersion: Version, nowMillis: number): void {
-    const ownVersion = this.heats.get(key)?.ownVersion ?? -1
-    if (version > ownVersion && version >= recentVersion) this.warm(key, nowMillis)
-    else this.cool(key)
+  /**
+   * Notes the last changes of the keys of a turn that begins. `members` has the keys of each transaction in it. If half of these
+   * would have lost, no key cools: the writers of a process would otherwise fall out of step, and share fewer batches.
+   */
+  noteTurn(changes: ReadonlyArray<LastChange>, members: ReadonlyArray<ReadonlyArray<Key>>, nowMillis: number): void {
+    const foreign = changes.filter(({ key, version }) => version > (this.heats.get(key)?.ownVersion ?? -1))
+    const isRecent = ({ ageInTurns, key }: LastChange) =>
+      ageInTurns * (this.heats.get(key)?.writeShare ?? 1) <= recentTurns
+    const contested = new Set(foreign.filter(isRecent).map(({ key }) => key))
+    const losers = members.filter((keys) => keys.some((key) => contested.has(key))).length
+    for (const { key } of changes) {
+      if (contested.has(key)) this.warm(key, nowMillis)
+      else if (2 * losers < members.length) this.cool(key, foreign.length === 0 ? loneTurnCost : 1)
+    }
   }
 
   /** Forgets the keys that nobody has contested for long. */
@@ -109,8 +131,8 @@ export class HotKeys {
     heat.contestedMillis = nowMillis
   }
 
-  private cool(key: Key): void {
+  private cool(key: Key, amount = 1): void {
     const heat = this.heats.get(key)
-    if (heat !== undefined && --heat.score <= 0) this.heats.delete(key)
+    if (heat !== undefined && (heat.score -= amount) <= 0) this.heats.delete(key)
   }
 }

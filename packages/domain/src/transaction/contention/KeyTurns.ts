@@ -20,19 +20,15 @@ import type { StoreClient } from "../client/StoreClient.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import { HotKeys } from "./HotKeys.ts"
 
-/**
- * A turn waits for the bodies of its members for the time of so many batches, within two bounds in milliseconds. The rest of its
- * lease is for their commit.
- */
-const holdBatches = 6
-const minHoldMillis = 20
-const maxHoldMillis = turnLeaseMillis / 2
+/** A body is *slow* if it takes longer than so many batches, and so many milliseconds. */
+const slowBatches = 6
+const minSlowMillis = 20
+
+/** A turn waits at most so long for the bodies of its members, in milliseconds. The rest of its lease is for their commit. */
+export const maxHoldMillis = turnLeaseMillis / 2
 
 /** The call that gets a turn fetches at most so many keys and ranges for its members. */
 const maxReads = 4096
-
-/** A key is still contested if another process has changed it within the time of so many turns. */
-const recentTurns = Number(process.env.RECENT ?? 2.5)
 
 /** A commit of a member. */
 export interface MemberCommit {
@@ -43,16 +39,24 @@ export interface MemberCommit {
 }
 
 export interface TurnEngine extends StoreClient {
-  readonly groupCommit: { readonly batchMillis: number; isGathering: boolean; noticeVersion(version: Version): void } | undefined
+  readonly groupCommit:
+    | { readonly batchMillis: number; isGathering: boolean; noticeVersion(version: Version): void }
+    | undefined
   /** Called after each wait for a turn. */
   noteTurnWait(transaction: RunningTransaction, millis: number): void
 }
 
-interface Waiter {
-  readonly transaction: RunningTransaction
+/** What a transaction needs of a turn. */
+export interface Need {
   readonly keys: ReadonlyArray<Key>
-  /** What the transaction will probably read in the turn. */
+  /** What it will probably read. */
   readonly reads: Reads
+  /** Only for a slow body: how long it has taken, in milliseconds. */
+  readonly bodyMillis?: number | undefined
+}
+
+interface Waiter extends Need {
+  readonly transaction: RunningTransaction
   readonly sinceMillis: number
   readonly resume: (hasTurn: boolean) => void
 }
@@ -76,23 +80,23 @@ export class KeyTurns {
     this.engine = engine
   }
 
-  /** How long a turn waits for the bodies of its members, in milliseconds. */
-  get holdMillis(): number {
-    return Math.min(Math.max(holdBatches * this.engine.groupCommit!.batchMillis, minHoldMillis), maxHoldMillis)
+  /** From which time on a body is slow, in milliseconds. A turn waits so long for a member that is not known to be. */
+  get slowMillis(): number {
+    return Math.min(Math.max(slowBatches * this.engine.groupCommit!.batchMillis, minSlowMillis), maxHoldMillis)
   }
 
   has(transaction: RunningTransaction): boolean {
     return this.members.size > 0 && this.members.has(transaction)
   }
 
-  /** Waits until a transaction is a member of a turn on `keys`. Returns `false` if it must do without. */
-  wait(transaction: RunningTransaction, keys: ReadonlyArray<Key>, reads: Reads): Effect.Effect<boolean> {
+  /** Waits until a transaction is a member of a turn. Returns `false` if it must do without. */
+  wait(transaction: RunningTransaction, need: Need): Effect.Effect<boolean> {
     return Effect.callback((resume) => {
       if (this.engine.isClosing) return resume(Effect.succeed(false))
       const waiter: Waiter = {
+        ...need,
         transaction,
-        keys: keys.slice(0, maxTurnKeys),
-        reads,
+        keys: need.keys.slice(0, maxTurnKeys),
         sinceMillis: this.now,
         resume: (hasTurn) => resume(Effect.succeed(hasTurn))
       }
@@ -149,24 +153,26 @@ export class KeyTurns {
   private ask(keys: ReadonlyArray<Key>, reads: Reads): Effect.Effect<ReadReply | undefined> {
     const { backend, clientId } = this.engine
     const turn = { client: clientId, keys }
-    return backend.read({ keys: [...new Set([...keys, ...reads.keys])], ranges: reads.ranges, turn }).pipe(
-      Effect.timeoutOption(maxTurnWaitMillis + turnLeaseMillis),
-      Effect.match({ onSuccess: Option.getOrUndefined, onFailure: () => undefined })
-    )
+    return backend
+      .read({ keys: [...new Set([...keys, ...reads.keys])], ranges: reads.ranges, turn })
+      .pipe(
+        Effect.timeoutOption(maxTurnWaitMillis + turnLeaseMillis),
+        Effect.match({ onSuccess: Option.getOrUndefined, onFailure: () => undefined })
+      )
   }
 
   /** Runs the members of a turn that has come. Returns whether the store may still hold the turn afterwards. */
   private use(keys: ReadonlyArray<Key>, reply: ReadReply): Effect.Effect<boolean> {
     return Effect.gen({ self: this }, function* () {
-      const turn = this.noteStart(keys, reply)
-      const held = new Set(keys)
-      const admitted = [...this.waiters].filter((waiter) => waiter.keys.every((key) => held.has(key)))
+      const admitted = this.membersOf(new Set(keys))
+      const turn = this.noteStart(keys, admitted, reply)
       if (admitted.length === 0) return true
       for (const { transaction } of admitted) this.members.add(transaction)
       this.membersLeft = Deferred.makeUnsafe()
       this.engine.groupCommit!.isGathering = true
       this.resume(admitted, true)
-      if (this.members.size > 0) yield* Effect.timeoutOption(Deferred.await(this.membersLeft), this.holdMillis)
+      const holdMillis = Math.min(this.slowMillis + 2 * (admitted.at(-1)!.bodyMillis ?? 0), maxHoldMillis)
+      if (this.members.size > 0) yield* Effect.timeoutOption(Deferred.await(this.membersLeft), holdMillis)
       this.endWithLastCommit()
       const commit = this.lastCommit
       this.lastCommit = undefined
@@ -177,14 +183,29 @@ export class KeyTurns {
     })
   }
 
+  /** A slow member would lose to any that commits while it runs. So it comes last, and a turn has only one. */
+  private membersOf(held: ReadonlySet<Key>): ReadonlyArray<Waiter> {
+    const covered = [...this.waiters].filter(({ keys }) => keys.every((key) => held.has(key)))
+    const slow = covered.filter(({ bodyMillis }) => bodyMillis !== undefined)
+    return [...covered.filter(({ bodyMillis }) => bodyMillis === undefined), ...slow.slice(0, 1)]
+  }
+
   /** Tells `hotKeys` which keys have just changed. Cells have no times, so it estimates these from the pace of versions. */
-  private noteStart(keys: ReadonlyArray<Key>, { cells, version }: ReadReply) {
+  private noteStart(keys: ReadonlyArray<Key>, admitted: ReadonlyArray<Waiter>, { cells, version }: ReadReply) {
     const { engine, last, now } = this
     engine.stats.turns++
     engine.groupCommit!.noticeVersion(version)
     if (last !== undefined) {
-      const recentCommits = ((version - last.version) * recentTurns * last.millis) / (now - last.startMillis)
-      keys.forEach((key, i) => this.hotKeys.noteTurn(key, cells[i]?.version ?? 0, version + 1 - recentCommits, now))
+      const commitsPerTurn = ((version - last.version) * last.millis) / (now - last.startMillis)
+      const changes = keys.map((key, i) => {
+        const changed = cells[i]?.version ?? 0
+        return { key, version: changed, ageInTurns: (version - changed + 1) / commitsPerTurn }
+      })
+      this.hotKeys.noteTurn(
+        changes,
+        admitted.map((waiter) => waiter.keys),
+        now
+      )
     }
     return (this.last = { version, startMillis: now, millis: last?.millis ?? 0 })
   }

@@ -4,21 +4,27 @@
  * All other processes wait while a member fetches. So a writer first makes a *trial run* outside the turn, which finds out what
  * it reads. The turn then brings all of that. A transaction skips the trial run if those of its name have lately written, and
  * have run from memory. It then waits before its first read, and needs only one attempt.
+ *
+ * A slow body keeps the others waiting for long, so it gets a turn only after it has lost without one. A body that is too slow
+ * for any turn is left to the priorities.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
-import { noReads, type Reads } from "../../core/commits/Reads.ts"
+import type { Reads } from "../../core/commits/Reads.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { IsYielding } from "../client/Policy.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
 import type { Loss, Restart } from "../kernel/Ending.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import { isChanged, mayBeHot } from "./HotKeys.ts"
-import { KeyTurns, type MemberCommit, type TurnEngine } from "./KeyTurns.ts"
+import { KeyTurns, maxHoldMillis, type MemberCommit, type Need, type TurnEngine } from "./KeyTurns.ts"
 
 /** A transaction that has had so many turns without a commit does without them. Its conflicts then earn it priority. */
 const maxTurns = 3
+
+/** A slow body gets a turn after so many conflicts with other processes. */
+const slowBodyConflicts = 2
 
 /** A transaction skips its trial run if those of its name delay a turn by fewer round trips than this, on average. */
 const maxDirectCost = 0.5
@@ -37,11 +43,12 @@ export interface TrialRun {
 
 interface Engine extends TurnEngine {
   trialRunOf(attempt: Attempt): TrialRun
-  contenderOf(transaction: RunningTransaction): { turns: number; releaseKeys(): void }
+  contenderOf(transaction: RunningTransaction): { readonly foreign: number; turns: number; releaseKeys(): void }
 }
 
 interface Commit extends MemberCommit {
   readonly version: number
+  readonly isChained: boolean
   readonly writes: ReadonlyArray<unknown>
 }
 
@@ -67,7 +74,7 @@ export class TurnPolicy {
     if (label === undefined || number > 1 || options.readOnly === true) return undefined
     if ((this.costs.get(label) ?? Infinity) >= maxDirectCost) return undefined
     const keys = reads.keys.filter((key) => hotKeys.isWatched(key))
-    return this.wait(transaction, keys, reads)
+    return this.wait(transaction, { keys, reads })
   }
 
   /** Called when a body has ended. Returns the ending of its attempt if that must wait for a turn instead of committing. */
@@ -88,7 +95,7 @@ export class TurnPolicy {
     const { hotKeys } = this.turns
     hotKeys.noteLoss(key, true, this.now)
     const keys = [...new Set([key, ...hotKeys.readBy(attempt.journal)])]
-    return restartAfter(this.waitAfter(attempt, keys, this.engine.trialRunOf(attempt)))
+    return restartAfter(this.waitAfter(attempt, keys, this.engine.trialRunOf(attempt), true))
   }
 
   /** Called after each real conflict with another process. */
@@ -101,13 +108,14 @@ export class TurnPolicy {
   }
 
   /** Returns what a writer must wait for after a loss. If its body was cut short, it makes another trial run first. */
-  afterLoss(attempt: Attempt): Effect.Effect<void> | undefined {
+  afterLoss(attempt: Attempt, sleptMillis: number): Effect.Effect<void> | undefined {
     const { hotKeys } = this.turns
     const { hasBodyEnded, journal, transaction } = attempt
     if (hotKeys.isEmpty || !transaction.isWriter || (!hasBodyEnded && transaction.number === 1)) return undefined
     const keys = hotKeys.readBy(journal)
     if (!keys.some((key) => hotKeys.isHot(key))) return undefined
-    return this.waitAfter(attempt, keys, this.engine.trialRunOf(attempt))
+    const { firstReadMillis = Infinity, ...run } = this.engine.trialRunOf(attempt)
+    return this.waitAfter(attempt, keys, { ...run, firstReadMillis: firstReadMillis + sleptMillis })
   }
 
   /** Called when a commit has joined the queue, before its batch is sent. */
@@ -115,7 +123,8 @@ export class TurnPolicy {
     if (this.engine.backend.capabilities.hasKeyTurns !== true) return
     const { turns } = this
     if (commit.writes.length === 0) return turns.leave(transaction)
-    const hadTurn = turns.has(transaction)
+    // A chain of commits wins or loses as one.
+    const isWin = !turns.has(transaction) && !commit.isChained
     const isUpdate = journal.entries.some((entry) => entry.read && isChanged(entry) && mayBeHot(entry.key))
     if (isUpdate && this.mayWait(transaction)) commit.turn = "obeys"
     turns.leave(transaction, commit)
@@ -125,26 +134,28 @@ export class TurnPolicy {
     commit.observe(() => {
       if (commit.status !== "committed") return
       for (const key of keys)
-        turns.hotKeys.noteCommit(key, { version: commit.version, isWritten: isChanged(journal.find(key)!), hadTurn })
+        turns.hotKeys.noteCommit(key, { version: commit.version, isWritten: isChanged(journal.find(key)!), isWin })
     })
   }
 
-  private waitAfter({ transaction }: Attempt, keys: ReadonlyArray<Key>, run: TrialRun) {
+  private waitAfter({ transaction }: Attempt, keys: ReadonlyArray<Key>, run: TrialRun, isRejected = false) {
     if (this.turns.has(transaction) || !this.mayWait(transaction)) return undefined
-    // A turn saves the body its fetches, but would be over before any other long wait.
-    const fetchMillis = 2 * transaction.roundTrips * this.engine.groupCommit!.batchMillis
-    const bodyMillis = this.now - (run.firstReadMillis ?? Infinity) - fetchMillis
-    if (bodyMillis < this.turns.holdMillis) return this.wait(transaction, keys, run.reads)
-    this.engine.contenderOf(transaction).turns = maxTurns
+    const { firstReadMillis = Infinity, reads } = run
+    // A turn saves the body its fetches.
+    const bodyMillis = this.now - firstReadMillis - 2 * transaction.roundTrips * this.engine.groupCommit!.batchMillis
+    if (bodyMillis < this.turns.slowMillis) return this.wait(transaction, { keys, reads })
     this.noteCost(transaction, costWindow)
+    const contender = this.engine.contenderOf(transaction)
+    if (2 * bodyMillis > maxHoldMillis) contender.turns = maxTurns
+    else if (isRejected || contender.foreign >= slowBodyConflicts) return this.wait(transaction, { keys, reads, bodyMillis })
     return undefined
   }
 
-  private wait(transaction: RunningTransaction, keys: ReadonlyArray<Key>, reads: Reads = noReads): Effect.Effect<void> {
+  private wait(transaction: RunningTransaction, need: Need): Effect.Effect<void> {
     const contender = this.engine.contenderOf(transaction)
     return Effect.suspend(() => {
       contender.releaseKeys()
-      return Effect.map(this.turns.wait(transaction, keys, reads), (hasTurn) => {
+      return Effect.map(this.turns.wait(transaction, need), (hasTurn) => {
         contender.turns = hasTurn ? contender.turns + 1 : maxTurns
         transaction.hasQueued = false
       })

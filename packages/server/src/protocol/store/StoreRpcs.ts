@@ -56,7 +56,9 @@ const Read = wire<ReadRequest>(
 )
 
 /** What the client's read cache needs. With it, the response has these keys of the commits since its version. */
-const cache = Schema.optional(Schema.Struct({ since: Version, channels: Schema.Array(Key), valueChannels: Schema.optional(Schema.Array(Key)) }))
+const cache = Schema.optional(
+  Schema.Struct({ since: Version, channels: Schema.Array(Key), valueChannels: Schema.optional(Schema.Array(Key)) })
+)
 const cacheUpdate = {
   version: Version,
   recent: Schema.optional(

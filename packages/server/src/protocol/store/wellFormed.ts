@@ -2,7 +2,14 @@
  * Finds requests that no engine sends, because it makes all keys and numbers itself. Stores rely on them. A key with a
  * character above 255 would be another key on disk, or stop the store. Pure.
  */
-import type { ChangesRequest, CommitId, CommitRequest, ReadRequest, TurnRequest, Write } from "@weft/domain/core/commits/Commit"
+import type {
+  ChangesRequest,
+  CommitId,
+  CommitRequest,
+  ReadRequest,
+  TurnRequest,
+  Write
+} from "@weft/domain/core/commits/Commit"
 import { maxClientIdBytes } from "@weft/domain/core/commits/Limits"
 import { maxTurnKeys } from "@weft/domain/core/commits/Turns"
 

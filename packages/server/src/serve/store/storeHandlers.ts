@@ -95,7 +95,9 @@ export const layerStoreHandlers: Handlers = StoreRpcs.toLayer(
         const requests = sent.map((request) => requestCodec.decode<CommitRequest>(request))
         return withoutDefects(
           "Store.commit",
-          withStore(call, areCommits(requests, cache), (own, fiber) => commit({ own, shared }, fiber, requests, cache, check)),
+          withStore(call, areCommits(requests, cache), (own, fiber) =>
+            commit({ own, shared }, fiber, requests, cache, check)
+          ),
           requests.find(({ id }) => id !== undefined)?.id
         )
       },
@@ -214,7 +216,11 @@ const commit = (
         reply._tag === "Committed" && requests[i]!.writes.length > 0 ? Math.min(last, reply.version - 1) : last,
       version
     )
-    return { replies: sent, nowMillis: timeOf(stores.own, fiber), ...updateCodec.encode(updateOf(stores, cache, version, missedUpTo)) }
+    return {
+      replies: sent,
+      nowMillis: timeOf(stores.own, fiber),
+      ...updateCodec.encode(updateOf(stores, cache, version, missedUpTo))
+    }
   })
 
 const malformed = invalidInput(

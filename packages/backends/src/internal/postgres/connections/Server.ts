@@ -52,7 +52,10 @@ export interface Server {
    * Like `query`, for a statement that may wait for long. No other call waits for it, and such statements leave half of the
    * pool to the others. Returns `None` if their own half is in use.
    */
-  readonly wait: <Row>(sql: string, params: ReadonlyArray<unknown>) => Effect.Effect<Option.Option<Response<Row>>, CallFailed>
+  readonly wait: <Row>(
+    sql: string,
+    params: ReadonlyArray<unknown>
+  ) => Effect.Effect<Option.Option<Response<Row>>, CallFailed>
   /** Of the newest connection. `undefined` before the first. */
   readonly session: () => Session | undefined
   /** Makes later calls use new connections. */

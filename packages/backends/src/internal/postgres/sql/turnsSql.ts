@@ -56,6 +56,7 @@ create or replace function ${schema}.read_in_turn(
   ${declared([...readParameters, ...turnParameters], [...readResults, ["has_turn", "boolean"]])}
 ) language plpgsql ${readSettings} as $$
 declare
+  first_since timestamptz;
   checked timestamptz;
 begin
   begin
@@ -67,11 +68,13 @@ begin
     has_turn := false;
   end;
   perform ${setLockTimeout(tableTimeout)};
+  first_since := clock_timestamp();
   while has_turn loop
     checked := clock_timestamp();
     exit when not exists (select from ${othersTurns(schema, "checked")} and t.keys && turn_keys);
     has_turn := checked < statement_timestamp() + interval '${maxTurnWaitMillis} milliseconds';
-    perform pg_sleep(0.0001);
+    -- That is a millisecond at least. A long turn costs fewer looks.
+    perform pg_sleep(date_part('epoch', checked - first_since) / 16 + 0.0001);
   end loop;
   if has_turn then
     insert into ${schema}.turns values (namespace, checked + ${lease}, turn_client, turn_keys);

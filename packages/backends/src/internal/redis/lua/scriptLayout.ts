@@ -97,7 +97,14 @@ export const status = { done: 0, late: 1, closed: 2 } as const
 export const replyKinds = { conflict: 1, tooOld: 2, refused: 3, taken: 4 } as const
 
 /** The second element of a reply of the kind `refused`. */
-export const refusals = { notCounter: 1, overflow: 2, deleteRangeKeys: 3, duplicateAppend: 4, keyBytes: 5, takenKey: 6 } as const
+export const refusals = {
+  notCounter: 1,
+  overflow: 2,
+  deleteRangeKeys: 3,
+  duplicateAppend: 4,
+  keyBytes: 5,
+  takenKey: 6
+} as const
 
 /** A stored cell is its version as a float64, and then its value. */
 export const versionBytes = 8
