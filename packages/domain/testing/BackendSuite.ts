@@ -32,6 +32,7 @@ import { channelLaws } from "./backend/channelLaws.ts"
 import { rangeLaws } from "./backend/rangeLaws.ts"
 import { readLaws } from "./backend/readLaws.ts"
 import { takeLaws } from "./backend/takeLaws.ts"
+import { turnLaws } from "./backend/turnLaws.ts"
 import { useSyncMethods } from "./backend/syncMethods.ts"
 import type { Law, Store, LawContext } from "./backend/Law.ts"
 import { appendLaws, counterLaws, limitLaws } from "./backend/writeLaws.ts"
@@ -89,6 +90,7 @@ export const laws: Readonly<Record<string, ReadonlyArray<Law>>> = {
   durability: durabilityLaws,
   "read cache": readCacheLaws,
   channels: channelLaws,
+  turns: turnLaws,
   histories: historyLaws
 }
 

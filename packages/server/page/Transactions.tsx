@@ -64,6 +64,26 @@ const LongSnapshots = ({ params }: { readonly params: Params }) => {
   )
 }
 
+/** Processes take turns on a key for which they would otherwise keep conflicting. */
+const Turns = ({ params }: { readonly params: Params }) => {
+  const rows = useStats("turn", params, params.name)?.rows ?? []
+  return rows.length === 0 ? null : (
+    <Card title="Waits for a turn on hot keys">
+      <Table
+        rows={rows}
+        columns={[
+          { title: "transaction", class: "wide", cell: ({ name }) => name },
+          { ...columns.calls, title: "waits" },
+          columns.p50,
+          { ...columns.p99, class: "number" }
+        ]}
+        keyOf={({ name }) => name}
+        empty=""
+      />
+    </Card>
+  )
+}
+
 export const Transactions = ({ params }: { readonly params: Params }) => {
   const stats = useStats("transaction", params, params.name)
   const { calls = [], conflicts = [], errors = [], p50 = [], p99 = [] } = stats ?? {}
@@ -105,6 +125,7 @@ export const Transactions = ({ params }: { readonly params: Params }) => {
           <One row={stats.rows[0]} />
         )}
       </Card>
+      <Turns params={params} />
       <LongSnapshots params={params} />
     </>
   )

@@ -24,6 +24,8 @@ export interface Explanation<out A> {
   readonly conflicts: ReadonlyArray<{ readonly reads: ReadonlyArray<string>; readonly cures: ReadonlyArray<string> }>
   /** Whether it only reads, and so much that it keeps its snapshot beside writers. It has no `conflicts` then. */
   readonly keepsSnapshot: boolean
+  /** Those of its `reads` that are hot at the moment. It would wait for this process's turn on them, instead of risking a conflict. */
+  readonly turns: ReadonlyArray<string>
   /** Returns all of this as lines of text, with at most 8 keys in each. */
   readonly toString: () => string
 }
@@ -36,6 +38,7 @@ export interface Trace<A> {
   readonly writes: ReadonlyArray<Write>
   readonly fetches: ReadonlyArray<Reads>
   readonly keepsSnapshot: boolean
+  readonly hotKeys: ReadonlyArray<Key>
 }
 
 type Kinds = ReadonlyMap<string, string>
@@ -92,6 +95,7 @@ const textOf = ({
   conflicts,
   keepsSnapshot,
   roundTrips,
+  turns,
   value,
   writes
 }: Omit<Explanation<unknown>, "toString">): string =>
@@ -100,6 +104,7 @@ const textOf = ({
     value._tag === "None"
       ? "It would wait for a change of what it has read."
       : `It ${listed(writes) || "writes nothing"}.`,
+    ...(turns.length > 0 ? [`At the moment, it waits for its turn on ${listed(turns)}.`] : []),
     ...conflicts.flatMap(({ cures, reads }) => [
       `It conflicts with writers of ${listed(reads)}.`,
       ...cures.map((cure) => `  ${cure}`)
@@ -135,6 +140,7 @@ export const explanationOf = <A>(trace: Trace<A>, kinds: Kinds): Explanation<A> 
   const found = {
     value: trace.value,
     keepsSnapshot: trace.keepsSnapshot,
+    turns: trace.hotKeys.map(words),
     reads: distinct(readSet.map(({ text }) => text)),
     writes: distinct(writes.map(([, text]) => text)),
     roundTrips: trace.writes.length > 0 ? [...fetches, ["commit"]] : fetches,

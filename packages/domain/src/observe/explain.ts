@@ -39,7 +39,7 @@ const withoutCache = (backend: Backend["Service"]): Backend["Service"] =>
       })
   })
 
-const trace = (self: AnyEffect): Effect.Effect<Trace<any>, any, any> =>
+const trace = (self: AnyEffect, own: Engine.Engine): Effect.Effect<Trace<any>, any, any> =>
   Effect.withFiber((fiber) => {
     // The cast is right, because the backend of this engine has no synchronous methods.
     const attempt = attemptOf(fiber) as AsyncAttempt
@@ -61,7 +61,8 @@ const trace = (self: AnyEffect): Effect.Effect<Trace<any>, any, any> =>
           ranges,
           writes: journal.writes(),
           fetches: [...fetches],
-          keepsSnapshot: isLongReader(attempt)
+          keepsSnapshot: isLongReader(attempt),
+          hotKeys: journal.hasWrites ? keys.filter((key) => own.turnPolicy.turns.hotKeys.isHot(key)) : []
         }
       }
     )
@@ -74,7 +75,7 @@ export const explain = Effect.fnUntraced(function* (self: AnyEffect, store: Stor
   const kinds = (engine.explainedKinds = new Map())
   const standIn = { capabilities, engine }
   engine.standsIn = { own, store: standIn }
-  const run = Effect.provideService(withoutCommit(trace(self), store), store, standIn)
+  const run = Effect.provideService(withoutCommit(trace(self, own), store), store, standIn)
   // The first transaction of a process reads more than later ones, because it opens its collections.
   return explanationOf(yield* Effect.andThen(run, run), kinds)
 }, Effect.scoped)

@@ -171,3 +171,8 @@ it("whatever channels its responses have, and in whatever order they come, the c
   for (let i = 0; i < 40; i++) history(random, checked)
   for (const count of Object.values(checked)) expect(count).toBeGreaterThan(20)
 })
+
+it("a call does not name the parts of a collection that it names", () => {
+  const read = [encode(["a", true, 1]), encode(["a", null, "indexes"]), encode(["b", null, "indexes"])]
+  expect(new ReadCache().ask({ keys: read, ranges: [] }).channels).toEqual([encode(["a"]), read[2]])
+})

@@ -73,6 +73,8 @@ export const externalReads = (ops: ReadonlyArray<Op>): ReadonlyArray<Op> => {
 }
 
 export interface TransactOptions<A> {
+  /** The name of the transaction. */
+  readonly label?: string | undefined
   /** Runs the transaction. It may interrupt it, for example. Default `Effect.exit`. */
   readonly run?:
     | ((
@@ -107,7 +109,7 @@ export const transact = <A>(
       attemptStart = recorder.now()
       return body(ops)
     })
-    const exit = yield* (options.run ?? Effect.exit)(Tx.transact(attempt))
+    const exit = yield* (options.run ?? Effect.exit)(Tx.transactWith(attempt, { label: options.label }))
     const status = options.status?.() ?? (yield* statusOf(exit))
     const end = recorder.now()
     recorder.add({ process, status, start, end, ops: ops.slice() })

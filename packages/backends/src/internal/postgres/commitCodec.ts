@@ -337,6 +337,8 @@ const noCounter = new Value(new Uint8Array(3))
 
 const readRefusal = (kind: number, write: Write, next: () => number, row: RepliesRow, limits: Limits.Limits): Reply => {
   const amount = next()
+  if (kind === replyKinds.takenKey && "key" in write)
+    return { _tag: "Conflict", keys: [], ranges: [], version: row.store_version, takenKey: write.key }
   switch (write._tag) {
     case "DeleteRange":
       return Limits.exceeded("deleteRangeKeys", limits, amount, write.start)
@@ -344,9 +346,6 @@ const readRefusal = (kind: number, write: Write, next: () => number, row: Replie
       return duplicateAppend(write.prefix, write.index)
     case "Take":
       return Limits.exceeded("keyBytes", limits, amount, keyOf(row.taken_keys![next() - 1]!))
-    case "Set":
-    case "Delete":
-      return { _tag: "Conflict", keys: [], ranges: [], version: row.store_version, takenKey: write.key }
     default: {
       const [value, delta] = kind === replyKinds.noCounter ? [noCounter, 0] : [fromCounter(amount), next()]
       // The server has found that this addition fails.

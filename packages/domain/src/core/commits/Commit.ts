@@ -226,8 +226,8 @@ export interface CommitRequest {
   /** A server passes the request on for a client, which may have used its id before with other writes. It is not stored. */
   readonly isRelayed?: true | undefined
   /**
-   * Only for a store with `hasKeyTurns`, and for one client in a batch. The request is rejected if it sets or deletes a key on
-   * which another client has the turn. `ends`: the client's own turn also ends, when readers can see this batch.
+   * Only for a store with `hasKeyTurns`, and for one client in a batch. The request is rejected if it sets, deletes or adds to a
+   * key on which another client has the turn. `ends`: the client's own turn also ends, when readers can see this batch.
    */
   readonly turn?: "obeys" | "ends" | undefined
 }

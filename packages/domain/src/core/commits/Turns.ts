@@ -71,7 +71,7 @@ export class TurnQueue<A> {
   takenKeyOf({ id, turn, writes }: CommitRequest): Key | undefined {
     if (turn === undefined || id === undefined) return undefined
     for (const write of writes) {
-      if (write._tag !== "Set" && write._tag !== "Delete") continue
+      if (write._tag !== "Set" && write._tag !== "Delete" && write._tag !== "Add") continue
       if ((this.holders.get(write.key) ?? id.client) !== id.client) return write.key
     }
     return undefined

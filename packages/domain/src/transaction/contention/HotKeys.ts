@@ -55,7 +55,7 @@ export interface LastChange {
 /** Weft's own cells, and the named parts of collections, have their own ways to share work, as the takers of jobs do. */
 export const mayBeHot = (key: Key): boolean => !isSystemKey(key) && prefixOf(key).length === key.indexOf("\0") + 1
 
-export const isChanged = ({ kind }: JournalEntry): boolean => kind === WriteKind.set || kind === WriteKind.delete
+export const isChanged = ({ kind }: JournalEntry): boolean => kind !== WriteKind.none
 
 export class HotKeys {
   private readonly heats = new Map<Key, Heat>()

@@ -131,11 +131,19 @@ export class KeyTurns {
       const reply = yield* this.ask(keys, reads)
       mayHaveTurn = reply?.hasTurn === true && (yield* this.use(keys, reply))
       if (reply?.hasTurn !== true && keys.length > 0) this.dismissWaiters()
-      yield* Effect.yieldNow
+      yield* this.whileWaitersArrive(-1)
     }
     Deferred.doneUnsafe(this.idle!, Effect.void)
     this.idle = undefined
   })
+
+  /** The callers whose commits have just ended may come back at once. Waits until a turn of the event loop brings no further one. */
+  private whileWaitersArrive(before: number): Effect.Effect<void> {
+    const { size } = this.waiters
+    return size > before && size < this.engine.limits.batchRequests
+      ? Effect.flatMap(Effect.yieldNow, () => this.whileWaitersArrive(size))
+      : Effect.void
+  }
 
   private nextRequest(): { readonly keys: ReadonlyArray<Key>; readonly reads: Reads } {
     let keys = new Set<Key>()

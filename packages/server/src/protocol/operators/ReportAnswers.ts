@@ -8,7 +8,7 @@ export const Span = Literals(["minutes", "hour", "day", "week"])
 export type Span = typeof Span.Type
 
 /** Functions and queries of a server are named transactions. The calls of a job queue are the runs of its handlers. A call of a snapshot is one that was long or lost. */
-export const WorkKind = Literals(["transaction", "queue", "snapshot"])
+export const WorkKind = Literals(["transaction", "queue", "snapshot", "turn"])
 export type WorkKind = typeof WorkKind.Type
 
 /** One name in a whole span. */

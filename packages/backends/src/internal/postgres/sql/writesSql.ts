@@ -207,12 +207,14 @@ const deleteRangeOrTake = (schema: string): string => `
 export const applyWrites = (schema: string): string => `
       <<each_write>>
       for i in 1 .. ${request.writes} loop
+        if others_keys is not null then
+          if ${request.obeysTurns} = 1 and ${write.kind} <= ${writeKinds.Add} and keys[${write.key}] = any (others_keys) then
+            ${refuse(replyKinds.takenKey)}
+          end if;
+        end if;
         if ${write.kind} <= ${writeKinds.Delete} then
           -- Set, or Delete, whose value is null.
-          slot := ${write.key};
-          if others_keys is not null and ${request.obeysTurns} = 1 and keys[slot] = any (others_keys) then
-            ${refuse(replyKinds.takenKey)}
-          end if;${put("slot", `blobs[${write.value}]`)}
+          slot := ${write.key};${put("slot", `blobs[${write.value}]`)}
           cursor_at := cursor_at + ${shortWriteLength};
           continue;
         elsif ${write.kind} <= ${writeKinds.Count} then

@@ -226,7 +226,7 @@ ${addLua}
     appended[k], before, cell = true, cells[k] or false, stamp .. value
     j = j + ${writeElements.Append}
   end
-  if takenKeys and obeysTurns and kind <= ${writeKinds.Delete} and takenKeys[k] then
+  if takenKeys and obeysTurns and (kind <= ${writeKinds.Delete} or kind == ${writeKinds.Add}) and takenKeys[k] then
     reply = { ${replyKinds.refused}, ${refusals.takenKey}, k, version }
   elseif cell ~= nil then ${putLua} end
 end

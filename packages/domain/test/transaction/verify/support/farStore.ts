@@ -2,18 +2,20 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
+import * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import { Backend } from "../../../../src/backend/Backend.ts"
-import { type CacheRequest, cacheUpdateOf } from "../../../../src/backend/cacheUpdates.ts"
+import { type CacheRequest, cacheUpdateOf, withValues } from "../../../../src/backend/cacheUpdates.ts"
 import * as MemoryBackend from "../../../../src/backend/MemoryBackend.ts"
 import { ReadCache } from "../../../../src/backend/ReadCache.ts"
 import * as ReadBatcher from "../../../../src/backend/ReadBatcher.ts"
+import { withTurns } from "../../../../src/backend/withTurns.ts"
 import { Value } from "../../../../src/core/values/Value.ts"
 import * as FarStore from "../../../../testing/FarStore.ts"
 import type { Faults } from "../../../../testing/FaultyBackend.ts"
 
 export interface Link {
-  /** Whether the process has a read cache and a batcher, like a client of Redis or of a server. */
+  /** Whether the process has a read cache, a batcher and turns, like a client of Redis or of a server. */
   readonly hasCache?: boolean
   /** How long the next message travels, in milliseconds. Default 1. */
   readonly millis?: () => number
@@ -47,9 +49,25 @@ export const openWatched = Effect.fnUntraced(function* (server: Backend["Service
   return { ...(yield* FarStore.openProcess(FarStore.remote(watched))), calls }
 })
 
+/** Gets the version before a batch, in the same step as its commit. */
+const OnCommit = Context.Reference<(before: number) => void>("farStore/OnCommit", { defaultValue: () => () => {} })
+
+/** The turns outlive each process, so their scope never closes. */
+const turnsOf = (server: Backend["Service"]) => {
+  const commit: typeof server.commit = (requests) =>
+    Effect.map(OnCommit, (onCommit) => {
+      const before = server.sync!.version
+      const replies = server.sync!.commit(requests)
+      onCommit(before)
+      return replies
+    })
+  return Effect.runSync(Effect.cached(Scope.provide(withTurns({ ...server, commit }), Scope.makeUnsafe())))
+}
+
 /** Makes a store. The result opens a process. */
-export const farStore = (server = MemoryBackend.make()) =>
+export const farStore = (server = MemoryBackend.make(), turns = turnsOf(server)) =>
   Effect.fnUntraced(function* ({ faults, hasCache = false, millis = () => 1 }: Link = {}) {
+    const served = yield* turns
     const travel = Effect.suspend(() => Effect.sleep(millis()))
     const route = { there: travel, back: travel }
     const far = <A, E>(call: Effect.Effect<A, E>) => FarStore.send(() => call, route)
@@ -61,30 +79,28 @@ export const farStore = (server = MemoryBackend.make()) =>
       counts.bytes += bytesOf(message)
       return message
     }
-    const updateTo = (version: number, { channels, since }: CacheRequest, missedUpTo?: number) => {
+    const updateTo = (version: number, asked: CacheRequest, missedUpTo?: number) => {
       counts.calls++
-      return cacheUpdateOf(channels, since < 0 ? [] : server.sync!.recentKeys!(since, version), version, missedUpTo)
+      const sync = server.sync!
+      const commits = asked.since < 0 ? [] : sync.recentKeys!(asked.since, version)
+      return withValues(cacheUpdateOf(asked.channels, commits, version, missedUpTo), asked, (key) => sync.cell(key))
     }
     const cached = Backend.of({
       ...plain,
+      capabilities: { ...plain.capabilities, hasKeyTurns: true },
       changes: (request) => Stream.map(server.changes(request), received),
       readCache: cache,
       read: yield* ReadBatcher.make({
         cache,
         maxCalls: 4,
         send: (request, asked) =>
-          far(Effect.map(server.read(request), (reply) => received({ ...reply, ...updateTo(reply.version, asked) })))
+          far(Effect.map(served.read(request), (reply) => received({ ...reply, ...updateTo(reply.version, asked) })))
       }),
       commit: Effect.fnUntraced(function* (requests) {
         const asked = cache.ask()
-        const { replies, update } = yield* far(
-          Effect.sync(() => {
-            const sync = server.sync!
-            const before = sync.version
-            const replies = sync.commit(requests)
-            return received({ replies, update: updateTo(sync.version, asked, before) })
-          })
-        )
+        let update = { version: -1 }
+        const onCommit = (before: number) => void (update = received(updateTo(server.sync!.version, asked, before)))
+        const replies = yield* far(Effect.map(Effect.provideService(served.commit(requests), OnCommit, onCommit), received))
         cache.addCommits(requests, replies, update, asked)
         return replies
       })

@@ -1,0 +1,220 @@
+/** Processes take turns on hot keys of a store that is 1 ms away. `WEFT_SEED=n` replays a run. */
+import { Array, Clock, Effect, Exit, Fiber, Option, Schedule, Schema, Scope } from "effect"
+import { describe, expect, it } from "vitest"
+import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import { turnLeaseMillis } from "../../src/core/commits/Turns.ts"
+import { DCounter, DMap, DRef, RetryPolicy, type Store, Tx } from "../../src/index.ts"
+import { chooseSeed, Prng } from "../../testing/Prng.ts"
+import { Sim } from "../../testing/Sim.ts"
+import { farStore, type Link } from "./verify/support/farStore.ts"
+
+const seed = chooseSeed()
+const mapOf = (name: string) => DMap.make(name, { key: Schema.Int, value: Schema.Int })
+const [numbers, stock] = [mapOf("numbers"), mapOf("stock")]
+const add = (map: typeof numbers, key: number) =>
+  Effect.map(
+    map.modify(key, (n) => n + 1),
+    Option.getOrThrow
+  )
+const oneKey = () => add(numbers, 0)
+const sum = (all: ReadonlyArray<number>) => all.reduce((a, b) => a + b, 0)
+
+type Work = Effect.Effect<unknown, unknown, Store>
+
+/** Starts processes that repeat `work` without a pause, and lets them find their hot keys. */
+const start = Effect.fnUntraced(function* (count: number, work: (random: Prng, process: number) => Work, callers = 1) {
+  const random = new Prng(seed)
+  const server = MemoryBackend.make()
+  const far = farStore({ ...server, capabilities: { ...server.capabilities, reach: "network" } })
+  const open = (link: Link = {}) => far({ hasCache: true, ...link })
+  const loader = yield* open()
+  for (const map of [numbers, stock]) yield* loader.run(map.setMany(Array.makeBy(100, (key) => [key, 0])))
+  const startOne = Effect.fnUntraced(function* (index: number) {
+    const scope = yield* Scope.fork(yield* Scope.Scope)
+    const link = { millis: 1 }
+    const process = yield* Scope.provide(open({ millis: () => link.millis }), scope)
+    const results: Array<unknown> = []
+    const once = Effect.map(
+      Effect.suspend(() => work(random, index)),
+      (result) => results.push(result)
+    )
+    const loops = yield* Effect.replicateEffect(Effect.forkIn(process.run(Effect.forever(once)), scope), callers)
+    return { ...process, link, loops, results, scope }
+  })
+  const processes = yield* Effect.forEach(Array.range(0, count - 1), startOne)
+  const totals = () => ({
+    commits: sum(processes.map(({ results }) => results.length)),
+    calls: sum(processes.map(({ counts }) => counts.calls)),
+    attempts: sum(processes.map(({ stats }) => stats.attempts)),
+    conflicts: sum(processes.map(({ stats }) => stats.foreignConflicts)),
+    turns: sum(processes.map(({ stats }) => stats.turns))
+  })
+  /** Returns the number of commits in the next `millis`, and the other totals for each of them. */
+  const measure = Effect.fnUntraced(function* (millis: number) {
+    const before = totals()
+    yield* Effect.sleep(millis)
+    const after = totals()
+    const commits = after.commits - before.commits
+    const each = (name: keyof typeof after) => (after[name] - before[name]) / commits
+    return { commits, calls: each("calls"), attempts: each("attempts"), conflicts: each("conflicts"), turns: each("turns") }
+  })
+  yield* Effect.sleep(1_000)
+  return { measure, open, processes }
+})
+
+const test = (name: string, body: () => Generator<Effect.Effect<any, any, Scope.Scope>, void, never>) =>
+  it(name, () => new Sim({ seed }).run(Effect.scoped(Effect.gen(body))))
+
+const millisOf = <A, E, R>(self: Effect.Effect<A, E, R>) =>
+  Effect.flatMap(Clock.currentTimeMillis, (before) =>
+    Effect.map(Effect.andThen(self, Clock.currentTimeMillis), (after) => after - before)
+  )
+
+describe(`turns (replay: WEFT_SEED=${seed})`, () => {
+  const [ref, counter] = [DRef.make("ref", { value: Schema.Int, initial: 0 }), DCounter.make("counter")]
+  const hotKeys: Record<string, () => Work> = {
+    "one entry": oneKey,
+    "a ref": () => ref.update((n) => n + 1),
+    "a counter that they read": () => Tx.transactWith(Effect.andThen(counter.get, counter.add(1)), { label: "count" })
+  }
+  for (const [name, work] of Object.entries(hotKeys))
+    test(`eight processes that change ${name} need one attempt and two calls, and have equal shares`, function* () {
+      const { measure, processes } = yield* start(8, work)
+      const before = processes.map(({ results }) => results.length)
+      const { attempts, calls, commits, conflicts } = yield* measure(500)
+      expect(conflicts).toBe(0)
+      expect(attempts).toBeLessThan(1.1)
+      expect(calls).toBeLessThan(2.1)
+      processes.forEach(({ results }, i) => expect(results.length - before[i]!).toBeGreaterThan(commits / 9))
+    })
+
+  test("the members of a turn share its two calls, and find in the cache what others have changed", function* () {
+    const order = (random: Prng) => {
+      const items = Array.makeBy(5, () => add(stock, random.below(100)))
+      return Tx.transactWith(Effect.all([oneKey(), ...items]), { label: "order" })
+    }
+    const { measure } = yield* start(4, order, 4)
+    const { attempts, calls } = yield* measure(300)
+    expect(attempts).toBeLessThan(1.2)
+    expect(calls).toBeLessThan(0.8)
+  })
+
+  test("a turn brings all that a trial run has read", function* () {
+    let next = 100
+    const order = () => {
+      const reads = Array.makeBy(3, () => stock.get(next++))
+      return Tx.transactWith(Effect.all([oneKey(), ...reads]), { label: "order" })
+    }
+    const { measure } = yield* start(8, order)
+    // A turn takes one round trip. With three fetches in each, there would be a quarter as many.
+    expect((yield* measure(500)).commits).toBeGreaterThan(200)
+  })
+
+  test("pairs of processes that share a key each don't wait for other pairs", function* () {
+    const { measure } = yield* start(8, (_, process) => add(numbers, process >> 1))
+    expect((yield* measure(200)).commits).toBeGreaterThan(350)
+  })
+
+  test("transfers between few accounts take turns on both keys, and never wait for a lease", function* () {
+    const transfer = (random: Prng) =>
+      Tx.transact(Effect.all([add(numbers, random.below(4)), add(numbers, random.below(4))]))
+    const { measure, processes } = yield* start(6, transfer, 2)
+    expect((yield* measure(300)).turns).toBeGreaterThan(0.2)
+    for (let i = 0; i < 10; i++)
+      expect(yield* millisOf(processes[0]!.run(transfer(new Prng(i))))).toBeLessThan(turnLeaseMillis / 2)
+  })
+
+  const unfit: Record<string, (random: Prng, process: number) => Work> = {
+    "seldom meet": (random) => add(numbers, random.below(100)),
+    "mostly only read a key that a few of them change": (random, process) =>
+      Tx.transact(Effect.all([random.chance(0.05) ? oneKey() : numbers.get(0), add(stock, process)]))
+  }
+  for (const [name, work] of Object.entries(unfit))
+    test(`writers that ${name} hardly take turns`, function* () {
+      const { measure } = yield* start(4, work)
+      expect((yield* measure(500)).turns).toBeLessThan(0.1)
+    })
+
+  test("a process stops taking turns when the others have left", function* () {
+    const { measure, processes } = yield* start(3, oneKey)
+    yield* Fiber.interruptAll(processes.slice(1).flatMap(({ loops }) => loops))
+    yield* Effect.sleep(50)
+    expect((yield* measure(100)).turns).toBe(0)
+  })
+
+  test("neither a reader of the hot key nor a writer of another key waits for a turn", function* () {
+    const { processes } = yield* start(16, oneKey)
+    const { run } = processes[0]!
+    const read = Tx.transactWith(numbers.get(0), { label: "read" })
+    yield* run(add(stock, 0))
+    for (let i = 0; i < 20; i++)
+      for (const work of [read, add(stock, 0)] as ReadonlyArray<Work>) expect(yield* millisOf(run(work))).toBeLessThan(12)
+  })
+
+  test("a wait for a turn asks no Schedule, and Tx.explain names its key", function* () {
+    const { processes } = yield* start(4, oneKey)
+    const { loops, run, stats } = processes[0]!
+    const before = stats.turns
+    yield* Fiber.interruptAll(loops)
+    yield* run(Effect.replicateEffect(Tx.transactWith(oneKey(), { retry: RetryPolicy.times(0) }), 30))
+    expect(stats.turns - before).toBeGreaterThanOrEqual(30)
+    const explanation = yield* run(Tx.explain(Effect.all([oneKey(), add(stock, 0)])))
+    expect(explanation.turns).toEqual(["numbers: 0"])
+    expect(`${explanation}`).toContain("waits for its turn on numbers: 0")
+  })
+
+  test("a Schedule's delay is kept, and holds no turn", function* () {
+    const { measure, open } = yield* start(4, oneKey)
+    const { run, stats } = yield* open()
+    const body = Effect.andThen(oneKey(), Effect.sleep(8))
+    const fiber = yield* Effect.forkChild(millisOf(run(Tx.transactWith(body, { retry: Schedule.spaced(200) }))))
+    expect((yield* measure(400)).commits).toBeGreaterThan(150)
+    expect(yield* Fiber.join(fiber)).toBeGreaterThan(200 * stats.foreignConflicts)
+    expect(stats.foreignConflicts).toBeLessThanOrEqual(4)
+  })
+
+  for (const [millis, maxAttempts] of [
+    [100, 6],
+    [700, 8]
+  ] as const)
+    test(`a body of ${millis} ms commits beside processes that take turns`, function* () {
+      const { open } = yield* start(4, oneKey)
+      const { run, stats } = yield* open()
+      yield* run(numbers.get(1))
+      const before = stats.attempts
+      yield* run(Tx.transact(Effect.andThen(oneKey(), Effect.sleep(millis))))
+      expect(stats.attempts - before).toBeLessThanOrEqual(maxAttempts)
+    })
+
+  test("a process that can't take turns commits beside those that do", function* () {
+    const { open } = yield* start(4, oneKey)
+    const { run, stats } = yield* open({ hasCache: false })
+    for (let i = 0; i < 3; i++) expect(yield* millisOf(Effect.delay(run(oneKey()), 50))).toBeLessThan(1_000)
+    expect(stats.turns).toBe(0)
+  })
+
+  test("a holder that hangs delays the others by a lease, and no change is lost or doubled", function* () {
+    const { measure, processes } = yield* start(4, oneKey)
+    const { link, results } = processes[0]!
+    const before = results.length
+    while (results.length === before) yield* Effect.sleep(1)
+    yield* Effect.sleep(2)
+    link.millis = 2_000
+    yield* Effect.sleep(20)
+    expect((yield* measure(turnLeaseMillis - 100)).commits).toBe(0)
+    expect((yield* measure(400)).commits).toBeGreaterThan(100)
+    link.millis = 1
+    const paused = results.length
+    yield* Effect.sleep(1_500)
+    expect(results.length).toBeGreaterThan(paused + 20)
+    const all = processes.flatMap((each) => each.results as Array<number>).sort((a, b) => a - b)
+    expect(all).toEqual(Array.range(0, all.length - 1))
+  })
+
+  test("a process that closes its store, or whose writers are interrupted, delays nobody", function* () {
+    const { measure, processes } = yield* start(6, oneKey)
+    for (const { scope } of processes.slice(0, 2)) yield* Effect.delay(Scope.close(scope, Exit.void), 3)
+    for (const { loops } of processes.slice(2, 4)) yield* Effect.delay(Fiber.interruptAll(loops), 3)
+    expect((yield* measure(200)).commits).toBeGreaterThan(80)
+  })
+})
