@@ -35,9 +35,11 @@ const quiet = (work: string, peer: string, workload: string): Row =>
 const far = "1 ms each way, 4 processes"
 
 export const rows: ReadonlyArray<Row> = [
-  inReadme(orders("orders, 4 processes", "PostgreSQL", `Weft on PostgreSQL, ${far}, plain`)),
-  orders("orders, 4 processes", "Redis", `Redis, ${far}, plain`),
-  orders("the same with counters for sums", "Redis", `Redis, ${far}, tuned`),
+  inReadme(orders("orders, 4 warm processes", "PostgreSQL", `Weft on PostgreSQL, ${far}, plain, warm`)),
+  orders("orders, 4 processes that have just started", "PostgreSQL", `Weft on PostgreSQL, ${far}, plain, cold`),
+  orders("orders, 4 warm processes", "Redis", `Redis, ${far}, plain, warm`),
+  orders("orders, 4 processes that have just started", "Redis", `Redis, ${far}, plain, cold`),
+  orders("the same with counters for sums", "Redis", `Redis, ${far}, tuned, cold`),
   inReadme(orders("orders, as functions of a server", "its server", `served, ${far}, functions`)),
   inReadme(quiet("add jobs", "pg-boss", "add a job")),
   inReadme(quiet("update entries", "SQL by hand", "an update")),

@@ -31,12 +31,17 @@ type Style = NonNullable<Choices["style"]>
 /** Multiples of `READ COMMITTED`, with 4 processes. */
 const goals: Readonly<Record<string, number>> = { "Redis plain": 0.55, "Redis tuned": 1.2, "served functions": 1.5 }
 
-const overNetwork = (system: WeftSystem, processes: 1 | 4, style: Style): ReadonlyArray<Workload> => {
+/** A warm process has the data in its cache, has optimized its code, and has found out what pays. A cold one has just started. */
+const warmUpsOfWarm = 30
+
+const overNetwork = (system: WeftSystem, processes: 1 | 4, style: Style, isWarm = false): ReadonlyArray<Workload> => {
   const options = { system, delayMillis: 1, module: style === "functions" ? module : undefined }
-  const ours = subject("Weft", options, processes, { style }, processes === 1 ? 1 : 2)
+  const ours = subject("Weft", options, processes, { style, isWarm }, isWarm ? warmUpsOfWarm : processes === 1 ? 1 : 2)
+  const hasCaches = processes === 4 && style !== "functions"
+  const variant = hasCaches ? `${style}, ${isWarm ? "warm" : "cold"}` : style
   const goal = processes === 4 ? goals[`${system} ${style}`] : undefined
   return Object.entries(peers).map(([isolation, peer]) => ({
-    name: `${system}, 1 ms each way, ${processes === 1 ? "1 process" : "4 processes"}, ${style}, beside ${isolation}`,
+    name: `${system}, 1 ms each way, ${processes === 1 ? "1 process" : "4 processes"}, ${variant}, beside ${isolation}`,
     unit: "perSecond",
     ours,
     peer: peer[processes],
@@ -52,7 +57,11 @@ export const workloads: ReadonlyArray<Workload> = [
     return { name: `file, ${style}`, unit: "perSecond", ours, peer: sqlite }
   }),
   ...(["Redis", "served", "Weft on PostgreSQL"] as const).flatMap((system) =>
-    ([1, 4] as const).flatMap((processes) => styles.flatMap((style) => overNetwork(system, processes, style)))
+    styles.flatMap((style) => [
+      ...overNetwork(system, 1, style),
+      ...overNetwork(system, 4, style),
+      ...overNetwork(system, 4, style, true)
+    ])
   ),
   ...overNetwork("served", 4, "functions"),
   ...overNetwork("served from PostgreSQL", 4, "functions")

@@ -10,6 +10,8 @@ import type { Style } from "./ordersWeft.ts"
 export interface Choices {
   readonly style?: Style | "functions"
   readonly isolation?: Isolation
+  /** Whether the process begins with the data in its cache. */
+  readonly isWarm?: boolean
 }
 
 const open = async ({ isolation, style, ...address }: Address & Choices): Promise<Shop> => {
@@ -20,11 +22,13 @@ const open = async ({ isolation, style, ...address }: Address & Choices): Promis
   return (await import("./ordersWeft.ts")).weftShop(store, style)
 }
 
-const shop = await open(childSettings() as Address & Choices)
+const { isWarm, ...settings } = childSettings() as Address & Choices
+const shop = await open(settings)
 const { acknowledged, transact } = makeTerminals(Math.random)
 
 answerAs({
   load: shop.load,
+  prepare: isWarm === true ? shop.readAhead : undefined,
   once: (terminal) => transact(shop, terminal),
   acknowledged: () => acknowledged,
   stored: shop.totals,

@@ -45,6 +45,8 @@ export interface Totals {
 /** The application, on one system. */
 export interface Shop {
   readonly load: () => Promise<void>
+  /** Reads what a process with a cache has there after some minutes. */
+  readonly readAhead?: () => Promise<unknown>
   /** Returns false if an item does not exist. Then the order is rolled back. */
   readonly order: (order: Order) => Promise<boolean>
   readonly pay: (payment: Payment) => Promise<unknown>

@@ -162,6 +162,14 @@ export const load = Effect.gen(function* () {
   }
 })
 
+const readAhead = Effect.gen(function* () {
+  yield* items.getMany(ids(ITEMS))
+  for (const warehouse of ids(WAREHOUSES)) {
+    yield* customers.getMany(pairs(DISTRICTS, CUSTOMERS).map((id) => [warehouse, ...id] as const))
+    yield* stock.getMany(ids(ITEMS).map((item) => [warehouse, item] as const))
+  }
+})
+
 const add = (numbers: ReadonlyArray<number>): number => numbers.reduce((a, b) => a + b, 0)
 const sumOf = <Field extends string>(rows: ReadonlyArray<Readonly<Record<Field, number>>>, field: Field): number =>
   add(rows.map((row) => row[field]))
@@ -193,6 +201,7 @@ export const weftShop = ({ counts, run }: OpenStore, style: Style): Shop => {
   return {
     counts,
     load: () => run(load),
+    readAhead: () => run(readAhead),
     order: (given) =>
       run(Effect.catchTag(Effect.as(order(given), true), "NoSuchElementError", () => Effect.succeed(false))),
     pay: (given) => run(pay(given)),

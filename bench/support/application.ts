@@ -26,6 +26,7 @@ export const rateOfApplication =
       const use = async (children: ReadonlyArray<Child<ApplicationApi<Stored, Acknowledged>>>) => {
         const first = children[0]!
         await first.call("load")
+        await Promise.all(children.map((child) => child.call("prepare")))
         const each = children.map((child) => (plan: Plan) => child.call("run", plan))
         const measure = await rateOfCallers(each, counts, { seconds, scale: scale * warmUps, callers })
         const acknowledged = await Promise.all(children.map((child) => child.call("acknowledged")))

@@ -71,6 +71,8 @@ export const runCallers = async (
 export interface Application<Stored, Acknowledged> {
   /** One process calls it, before any caller starts. */
   readonly load: () => Promise<unknown>
+  /** Each process calls it after `load`. */
+  readonly prepare?: (() => Promise<unknown>) | undefined
   readonly once: (caller: number) => Promise<unknown>
   /** What the system has acknowledged to this process. */
   readonly acknowledged: () => Acknowledged
@@ -83,9 +85,11 @@ const apiOf = <Stored, Acknowledged>({
   counts,
   load,
   once,
+  prepare,
   stored
 }: Application<Stored, Acknowledged>) => ({
   load: async () => void (await load()),
+  prepare: async () => void (await prepare?.()),
   run: (plan: Plan) => runCallers(plan, once, counts),
   acknowledged,
   stored

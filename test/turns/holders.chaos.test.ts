@@ -31,7 +31,8 @@ const startWorker = Effect.fnUntraced(function* (url: string, folder: string, in
     (each) => Effect.sync(() => each.kill("SIGKILL"))
   )
   const exited = once(child, "exit")
-  const next = () => Promise.race([once(child, "message"), exited.then(() => assert.fail(`process ${index} has ended`))])
+  const next = () =>
+    Promise.race([once(child, "message"), exited.then(() => assert.fail(`process ${index} has ended`))])
   yield* Effect.promise(next)
   const tell = (order: Order) =>
     Effect.promise(() => {

@@ -41,7 +41,11 @@ const register = (place: Effect.Effect<Open, unknown, Scope.Scope>, hasTurns = t
       const [ada, bob] = [yield* openProcess(open()), yield* openProcess(open())]
       yield* ada.run(numbers.setMany([0, 1, 2].map((key) => [key, 0])))
       // The response to each commit of key 2 brings the news of the other two.
-      const round = Effect.all([bob.run(increment(0)), bob.run(increment(1)), ada.run(Effect.forEach([2, 0, 1], increment))])
+      const round = Effect.all([
+        bob.run(increment(0)),
+        bob.run(increment(1)),
+        ada.run(Effect.forEach([2, 0, 1], increment))
+      ])
       yield* Effect.replicateEffect(round, 4)
       const [fetches, attempts] = [ada.counts.fetches, ada.stats.attempts]
       yield* Effect.replicateEffect(round, 10)
@@ -106,7 +110,10 @@ describe("a server", () => {
     Effect.gen(function* () {
       const { backend } = (yield* withUser).user
       const hasTurn = (...keys: ReadonlyArray<string>) =>
-        Effect.map(backend.read({ keys: [], ranges: [], turn: { client: "c", keys } }), (reply) => reply.hasTurn === true)
+        Effect.map(
+          backend.read({ keys: [], ranges: [], turn: { client: "c", keys } }),
+          (reply) => reply.hasTurn === true
+        )
       const own = keyOf("numbers", 0)
       assert.isTrue(yield* hasTurn(own))
       const others = [keyOf("prices", 0), keyOf("secrets", 0), encode([rights.name, true, "ada"])]

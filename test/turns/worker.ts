@@ -23,7 +23,10 @@ export interface Counts {
 
 const [, , url, index, seed, file] = process.argv as [string, string, string, string, string, string]
 // The monotonic clock of the machine is the same in all processes.
-const recorder = new History.Recorder({ now: () => Number(process.hrtime.bigint()), firstValue: Number(index) * 1e8 + 1 })
+const recorder = new History.Recorder({
+  now: () => Number(process.hrtime.bigint()),
+  firstValue: Number(index) * 1e8 + 1
+})
 const context = { process: index, prng: new Prng(Number(seed)), recorder, problems: [], attempts: "ignored" as const }
 const save = () => writeFileSync(file, History.toLines(recorder.history()))
 
@@ -49,7 +52,9 @@ const main = Effect.gen(function* () {
   const label = Number(index) % 2 === 0 ? "change" : undefined
   while (order !== "end") {
     const other = `warm ${context.prng.below(8)}`
-    const exit = yield* transact(context, (ops) => Effect.all([change("hot", ops), signalInTurn, change(other, ops)]), { label })
+    const exit = yield* transact(context, (ops) => Effect.all([change("hot", ops), signalInTurn, change(other, ops)]), {
+      label
+    })
     if (exit._tag === "Success") commits++
   }
   save()

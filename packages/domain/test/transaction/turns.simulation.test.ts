@@ -56,7 +56,13 @@ const start = Effect.fnUntraced(function* (count: number, work: (random: Prng, p
     const after = totals()
     const commits = after.commits - before.commits
     const each = (name: keyof typeof after) => (after[name] - before[name]) / commits
-    return { commits, calls: each("calls"), attempts: each("attempts"), conflicts: each("conflicts"), turns: each("turns") }
+    return {
+      commits,
+      calls: each("calls"),
+      attempts: each("attempts"),
+      conflicts: each("conflicts"),
+      turns: each("turns")
+    }
   })
   yield* Effect.sleep(1_000)
   return { measure, open, processes }
@@ -148,7 +154,8 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
     const read = Tx.transactWith(numbers.get(0), { label: "read" })
     yield* run(add(stock, 0))
     for (let i = 0; i < 20; i++)
-      for (const work of [read, add(stock, 0)] as ReadonlyArray<Work>) expect(yield* millisOf(run(work))).toBeLessThan(12)
+      for (const work of [read, add(stock, 0)] as ReadonlyArray<Work>)
+        expect(yield* millisOf(run(work))).toBeLessThan(12)
   })
 
   test("a wait for a turn asks no Schedule, and Tx.explain names its key", function* () {

@@ -5,7 +5,18 @@ import type { StoreError } from "../../src/backend/StoreError.ts"
 import type { Reply } from "../../src/core/commits/Commit.ts"
 import { turnLeaseMillis } from "../../src/core/commits/Turns.ts"
 import type { Key } from "../../src/core/keys/Key.ts"
-import { add, assert, Client, contents, deleteKey, expectCommitted, type Law, set, type Store, versionOf } from "./Law.ts"
+import {
+  add,
+  assert,
+  Client,
+  contents,
+  deleteKey,
+  expectCommitted,
+  type Law,
+  set,
+  type Store,
+  versionOf
+} from "./Law.ts"
 import { contentOf } from "./values.ts"
 
 const skip: Law["skip"] = ({ hasKeyTurns }) => (hasKeyTurns === true ? undefined : "the store has no turns on keys")
@@ -77,7 +88,11 @@ export const turnLaws: ReadonlyArray<Law> = [
         const [ada, bob] = [new Client(store, "ada"), new Client(store, "bob")]
         yield* take(ada, "hot")
         yield* bob.write(set("hot", "bob"))
-        const reply = yield* ada.commitOne({ reads: [{ key: "hot", version: 0 }], writes: [set("hot", "ada")], turn: "ends" })
+        const reply = yield* ada.commitOne({
+          reads: [{ key: "hot", version: 0 }],
+          writes: [set("hot", "ada")],
+          turn: "ends"
+        })
         assert.equal(reply._tag, "Conflict")
         assert.deepEqual(yield* contents(store, "hot"), ["bob"])
       })

@@ -86,7 +86,7 @@ export class TurnPolicy {
     if (!keys.some((key) => hotKeys.isHot(key))) return undefined
     const { transaction } = attempt
     const run = this.engine.trialRunOf(attempt)
-    if (transaction.number === 1) this.noteCost(transaction, isWriting ? fetchesBeside(keys, run) : 1)
+    if (transaction.number === 1) this.noteCost(transaction, isWriting ? this.costOf(transaction, keys, run) : 1)
     return isWriting ? restartAfter(this.waitAfter(attempt, keys, run)) : undefined
   }
 
@@ -147,7 +147,8 @@ export class TurnPolicy {
     this.noteCost(transaction, costWindow)
     const contender = this.engine.contenderOf(transaction)
     if (2 * bodyMillis > maxHoldMillis) contender.turns = maxTurns
-    else if (isRejected || contender.foreign >= slowBodyConflicts) return this.wait(transaction, { keys, reads, bodyMillis })
+    else if (isRejected || contender.foreign >= slowBodyConflicts)
+      return this.wait(transaction, { keys, reads, bodyMillis })
     return undefined
   }
 
@@ -168,6 +169,13 @@ export class TurnPolicy {
     return options.external === undefined && !Context.get(context, IsYielding)
   }
 
+  /** Outside a turn, one round trip may have fetched the hot keys. The turn brings these anyway. */
+  private costOf(transaction: RunningTransaction, keys: ReadonlyArray<Key>, { fetched }: TrialRun): number {
+    const hasFetchedHotKey = transaction.isOneOperation || fetched.keys.some((key) => keys.includes(key))
+    const isFirstFree = hasFetchedHotKey && !this.turns.has(transaction)
+    return Math.max(transaction.roundTrips - Number(isFirstFree), 0)
+  }
+
   private noteCost({ label }: RunningTransaction, cost: number): void {
     if (label === undefined) return
     if (this.costs.size >= maxNames) this.costs.clear()
@@ -179,10 +187,6 @@ export class TurnPolicy {
     return monotonicMillis(this.engine.clock)
   }
 }
-
-/** The turn brings its own keys anyway. */
-const fetchesBeside = (keys: ReadonlyArray<Key>, { fetched }: TrialRun): number =>
-  fetched.ranges.length + fetched.keys.filter((key) => !keys.includes(key)).length
 
 const restartAfter = (first: Effect.Effect<void> | undefined): Restart | undefined =>
   first && { _tag: "Restart", reason: "it had waited for its turn on a hot key", first }

@@ -100,7 +100,9 @@ export const farStore = (server = MemoryBackend.make(), turns = turnsOf(server))
         const asked = cache.ask()
         let update = { version: -1 }
         const onCommit = (before: number) => void (update = received(updateTo(server.sync!.version, asked, before)))
-        const replies = yield* far(Effect.map(Effect.provideService(served.commit(requests), OnCommit, onCommit), received))
+        const replies = yield* far(
+          Effect.map(Effect.provideService(served.commit(requests), OnCommit, onCommit), received)
+        )
         cache.addCommits(requests, replies, update, asked)
         return replies
       })
