@@ -32,7 +32,7 @@ type Style = NonNullable<Choices["style"]>
 const goals: Readonly<Record<string, number>> = { "Redis plain": 0.55, "Redis tuned": 1.2, "served functions": 1.5 }
 
 /** A warm process has the data in its cache, has optimized its code, and has found out what pays. A cold one has just started. */
-const warmUpsOfWarm = 30
+const warmUpsOfWarm = 5
 
 const overNetwork = (system: WeftSystem, processes: 1 | 4, style: Style, isWarm = false): ReadonlyArray<Workload> => {
   const options = { system, delayMillis: 1, module: style === "functions" ? module : undefined }

@@ -4,7 +4,7 @@ import { once } from "node:events"
 import { existsSync, readFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, describe, it } from "@effect/vitest"
-import { Effect } from "effect"
+import { Effect, type Scope } from "effect"
 import { History, Serializability } from "@weft/domain/testing"
 import { chooseSeed } from "@weft/domain/testing/Prng"
 import { isFullScale } from "@weft/domain/testing/scale"
@@ -63,7 +63,7 @@ const phase = Effect.fnUntraced(function* (workers: ReadonlyArray<Worker>) {
 })
 
 /** `failOver` loses no commit. */
-const play = Effect.fnUntraced(function* (url: string, failOver: Effect.Effect<unknown, unknown>) {
+const play = Effect.fnUntraced(function* (url: string, failOver: Effect.Effect<unknown, unknown, Scope.Scope>) {
   const folder = yield* directory
   const workers = yield* Effect.forEach([0, 1, 2, 3, 4], (i) => startWorker(url, folder, i), { concurrency: 5 })
   const [killed, paused, ...others] = workers as [Worker, Worker, ...Array<Worker>]
@@ -99,7 +99,7 @@ withPostgres("PostgreSQL", () =>
             network.target = standby
           })
       )
-      yield* play(network.url, Effect.provideContext(failOver, yield* Effect.context()))
+      yield* play(network.url, failOver)
     })
   )
 )

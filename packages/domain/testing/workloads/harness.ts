@@ -109,7 +109,9 @@ export const transact = <A>(
       attemptStart = recorder.now()
       return body(ops)
     })
-    const exit = yield* (options.run ?? Effect.exit)(Tx.transactWith(attempt, { label: options.label }))
+    const exit = yield* (options.run ?? Effect.exit)(
+      Tx.transactWith(attempt, options.label === undefined ? {} : { label: options.label })
+    )
     const status = options.status?.() ?? (yield* statusOf(exit))
     const end = recorder.now()
     recorder.add({ process, status, start, end, ops: ops.slice() })
