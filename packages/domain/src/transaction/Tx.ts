@@ -62,7 +62,7 @@ export interface Options {
   readonly timeout?: Duration.Input
   /** Name of the transaction in messages, spans and metrics. A nested one has no span and no metrics of its own. */
   readonly label?: string
-  /** `false`: after repeated conflicts, don't make other processes wait for this transaction. Default: `true`. */
+  /** `false`: after repeated conflicts, don't make other processes wait for this transaction. A short one still takes turns. Default: `true`. */
   readonly escalate?: boolean
   /**
    * `true`: reads one version from the first read on, and remembers no reads, so a report over millions of entries needs

@@ -116,6 +116,17 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
     expect((yield* measure(500)).commits).toBeGreaterThan(200)
   })
 
+  test("members that wait in their bodies run one after the other, all in one turn", function* () {
+    const { measure } = yield* start(
+      2,
+      () => Tx.transactWith(Effect.andThen(oneKey(), Effect.sleep(2)), { label: "a" }),
+      24
+    )
+    const { conflicts, turns } = yield* measure(500)
+    expect(conflicts).toBeLessThan(0.02)
+    expect(turns).toBeLessThan(0.1)
+  })
+
   test("pairs of processes that share a key each don't wait for other pairs", function* () {
     const { measure } = yield* start(8, (_, process) => add(numbers, process >> 1))
     expect((yield* measure(200)).commits).toBeGreaterThan(350)

@@ -1,6 +1,19 @@
 /** The problems and stats that come from the reports of processes, and what a user may report. */
 import { assert, it } from "@effect/vitest"
-import { Array, Clock, ConfigProvider, Effect, Fiber, Layer, Logger, Redacted, Schedule, Schema, Stream } from "effect"
+import {
+  Array,
+  Clock,
+  ConfigProvider,
+  Effect,
+  Fiber,
+  Layer,
+  Logger,
+  Number,
+  Redacted,
+  Schedule,
+  Schema,
+  Stream
+} from "effect"
 import { SocketServer } from "effect/socket/SocketServer"
 import { TestClock } from "effect/testing"
 import { Backend, DJobs, DMap, Sessions, Store, Tx } from "@weft/domain"
@@ -14,6 +27,7 @@ import * as Lock from "@weft/domain/Lock"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { openProcess, remote } from "@weft/domain/testing/FarStore"
 import { isFullScale } from "@weft/domain/testing/scale"
+import { until } from "@weft/domain/testing/until"
 import { openAll } from "../../src/admin/manyCollections.ts"
 import { statsOf, statsOfQueue, hotKeysOf } from "../../src/admin/reports.ts"
 import { statusOf } from "../../src/admin/status.ts"
@@ -70,6 +84,21 @@ it.effect("snapshots of a second or more are listed by their holders, and so are
       ]
     )
   }).pipe(Effect.provide(onMemory()))
+)
+
+it.live("waits for a turn are listed by their transactions", () =>
+  Effect.gen(function* () {
+    const url = `weft://127.0.0.1:${yield* serve({})}`
+    const open = () => Layer.build(Store.layer(RemoteStore.layer({ url }), { reportMillis: 20 }))
+    const processes = [yield* open(), yield* open(), yield* open()] as const
+    yield* Effect.provide(stock.set("apples", 0), processes[0])
+    const sell = Tx.transactWith(stock.update("apples", Number.decrement), { label: "sell" })
+    yield* Effect.forEach(processes, (each) => Effect.forkChild(Effect.provide(Effect.forever(sell), each)))
+    const rows = Effect.map(InspectHistory.reader()("hour"), (history) => statsOf(history, "turn", () => true).rows)
+    const [row] = yield* until(Effect.provide(rows, processes[0]), (all) => all.length > 0)
+    assert.strictEqual(row!.name, "sell")
+    assert.isAbove(row!.p99!, 0)
+  })
 )
 
 it.effect("a key that most attempts lose on is a problem, with its transactions, for five minutes", () =>

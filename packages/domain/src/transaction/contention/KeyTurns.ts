@@ -27,6 +27,9 @@ const minSlowMillis = 20
 /** A turn waits at most so long for the bodies of its members, in milliseconds. The rest of its lease is for their commit. */
 export const maxHoldMillis = turnLeaseMillis / 2
 
+/** Further writers wait for the next turn, so that the bodies of one fit into its lease. */
+const maxMembers = 256
+
 /** The call that gets a turn fetches at most so many keys and ranges for its members. */
 const maxReads = 4096
 
@@ -140,7 +143,7 @@ export class KeyTurns {
   /** The callers whose commits have just ended may come back at once. Waits until a turn of the event loop brings no further one. */
   private whileWaitersArrive(before: number): Effect.Effect<void> {
     const { size } = this.waiters
-    return size > before && size < this.engine.limits.batchRequests
+    return size > before && size < maxMembers
       ? Effect.flatMap(Effect.yieldNow, () => this.whileWaitersArrive(size))
       : Effect.void
   }
@@ -148,7 +151,7 @@ export class KeyTurns {
   private nextRequest(): { readonly keys: ReadonlyArray<Key>; readonly reads: Reads } {
     let keys = new Set<Key>()
     let reads = noReads
-    for (const waiter of this.waiters) {
+    for (const waiter of this.waiters.values().take(maxMembers)) {
       const more = new Set([...keys, ...waiter.keys])
       if (more.size > maxTurnKeys) break
       keys = more
@@ -179,8 +182,7 @@ export class KeyTurns {
       this.membersLeft = Deferred.makeUnsafe()
       this.engine.groupCommit!.isGathering = true
       this.resume(admitted, true)
-      const holdMillis = Math.min(this.slowMillis + 2 * (admitted.at(-1)!.bodyMillis ?? 0), maxHoldMillis)
-      if (this.members.size > 0) yield* Effect.timeoutOption(Deferred.await(this.membersLeft), holdMillis)
+      yield* this.awaitMembers(this.slowMillis + 2 * (admitted.at(-1)!.bodyMillis ?? 0), turn.startMillis)
       this.endWithLastCommit()
       const commit = this.lastCommit
       this.lastCommit = undefined
@@ -191,9 +193,19 @@ export class KeyTurns {
     })
   }
 
+  /** Members that queue for a key run one after the other. So this waits as long as one leaves in each `stepMillis`. */
+  private awaitMembers(stepMillis: number, startMillis: number): Effect.Effect<void> {
+    const { size } = this.members
+    const millis = Math.min(stepMillis, startMillis + maxHoldMillis - this.now)
+    if (size === 0 || millis <= 0) return Effect.void
+    return Effect.flatMap(Effect.timeoutOption(Deferred.await(this.membersLeft), millis), () =>
+      this.members.size < size ? this.awaitMembers(stepMillis, startMillis) : Effect.void
+    )
+  }
+
   /** A slow member would lose to any that commits while it runs. So it comes last, and a turn has only one. */
   private membersOf(held: ReadonlySet<Key>): ReadonlyArray<Waiter> {
-    const covered = [...this.waiters].filter(({ keys }) => keys.every((key) => held.has(key)))
+    const covered = [...this.waiters.values().take(maxMembers)].filter(({ keys }) => keys.every((key) => held.has(key)))
     const slow = covered.filter(({ bodyMillis }) => bodyMillis !== undefined)
     return [...covered.filter(({ bodyMillis }) => bodyMillis === undefined), ...slow.slice(0, 1)]
   }

@@ -146,7 +146,7 @@ export class TurnPolicy {
     if (bodyMillis < this.turns.slowMillis) return this.wait(transaction, { keys, reads })
     this.noteCost(transaction, costWindow)
     const contender = this.engine.contenderOf(transaction)
-    if (2 * bodyMillis > maxHoldMillis) contender.turns = maxTurns
+    if (2 * bodyMillis > maxHoldMillis || transaction.options.escalate === false) contender.turns = maxTurns
     else if (isRejected || contender.foreign >= slowBodyConflicts)
       return this.wait(transaction, { keys, reads, bodyMillis })
     return undefined
