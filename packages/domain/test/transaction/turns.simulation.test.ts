@@ -1,6 +1,7 @@
 /** Processes take turns on hot keys of a store that is 1 ms away. `WEFT_SEED=n` replays a run. */
 import { Array, Clock, Effect, Exit, Fiber, Option, Schedule, Schema, Scope } from "effect"
 import { describe, expect, it } from "vitest"
+import { maxSentValueBytes } from "../../src/backend/cacheUpdates.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { turnLeaseMillis } from "../../src/core/commits/Turns.ts"
 import { DCounter, DMap, DRef, RetryPolicy, type Store, Tx } from "../../src/index.ts"
@@ -106,14 +107,17 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
   })
 
   test("a turn brings all that a trial run has read", function* () {
-    let next = 100
-    const order = () => {
-      const reads = Array.makeBy(3, () => stock.get(next++))
-      return Tx.transactWith(Effect.all([oneKey(), ...reads]), { label: "order" })
+    const files = DMap.make("files", { key: Schema.Int, value: Schema.String })
+    // No response brings so large a value by itself.
+    const large = "x".repeat(maxSentValueBytes)
+    const edit = (random: Prng) => {
+      const keys = Array.makeBy(6, () => random.below(60))
+      const writes = keys.map((key) => files.set(key, large))
+      return Tx.transact(Effect.all([oneKey(), files.getMany(keys.map((key) => (key + 1) % 60)), ...writes]))
     }
-    const { measure } = yield* start(8, order)
-    // A turn takes one round trip. With three fetches in each, there would be a quarter as many.
-    expect((yield* measure(500)).commits).toBeGreaterThan(200)
+    const { measure } = yield* start(8, edit)
+    // A turn takes one round trip. With a fetch in each, there would be half as many.
+    expect((yield* measure(300)).commits).toBeGreaterThan(130)
   })
 
   test("members that wait in their bodies run one after the other, all in one turn", function* () {
@@ -144,11 +148,11 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
   const unfit: Record<string, (random: Prng, process: number) => Work> = {
     "seldom meet": (random) => add(numbers, random.below(100)),
     "mostly only read a key that a few of them change": (random, process) =>
-      Tx.transact(Effect.all([random.chance(0.05) ? oneKey() : numbers.get(0), add(stock, process)]))
+      Tx.transact(Effect.all([random.chance(0.1) ? oneKey() : numbers.get(0), add(stock, process)]))
   }
   for (const [name, work] of Object.entries(unfit))
     test(`writers that ${name} hardly take turns`, function* () {
-      const { measure } = yield* start(4, work)
+      const { measure } = yield* start(12, work)
       expect((yield* measure(500)).turns).toBeLessThan(0.1)
     })
 

@@ -38,6 +38,8 @@ const maxKeys = 256
 interface Heat {
   score: number
   hasReachedHotScore: boolean
+  /** The commits that have read the key, and the share of them that have changed it. The first loser counts as one. */
+  writers: number
   writeShare: number
   /** The monotonic time of the last sign of contention. */
   contestedMillis: number
@@ -82,7 +84,14 @@ export class HotKeys {
   /** Notes that an attempt has lost on a key to another process. `isWritten`: it has changed that key itself. */
   noteLoss(key: Key, isWritten: boolean, nowMillis: number): void {
     if (!this.heats.has(key) && this.heats.size < maxKeys && isWritten && mayBeHot(key))
-      this.heats.set(key, { score: 0, hasReachedHotScore: false, writeShare: 0.5, contestedMillis: 0, ownVersion: -1 })
+      this.heats.set(key, {
+        score: 0,
+        hasReachedHotScore: false,
+        writers: 1,
+        writeShare: 1,
+        contestedMillis: 0,
+        ownVersion: -1
+      })
     this.warm(key, nowMillis)
   }
 
@@ -90,7 +99,7 @@ export class HotKeys {
   noteCommit(key: Key, commit: { version: Version; isWritten: boolean; isWin: boolean }): void {
     const heat = this.heats.get(key)
     if (heat === undefined) return
-    heat.writeShare += (Number(commit.isWritten) - heat.writeShare) / shareWindow
+    heat.writeShare += (Number(commit.isWritten) - heat.writeShare) / Math.min(++heat.writers, shareWindow)
     heat.ownVersion = commit.version
     if (commit.isWin) this.cool(key)
   }
