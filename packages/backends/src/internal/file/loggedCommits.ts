@@ -47,9 +47,12 @@ const readStep = (database: Database, seq: number, from: Version, request: Chang
   let to = from
   let bytes = 0
   let left = maxStepRows
+  let next = from + 1
   for (const row of database.logFrom(seq)) {
     for (const { resolvedBelow: _, ...record } of decodeBatch(row.body, "views").commits) {
       if (record.version <= from) continue
+      // The search for `seq` has compared no checksums.
+      if (record.version !== next++) database.refuseLogRow(seq)
       const selected = select(record, request)
       if (selected !== undefined)
         records.push(request.values ? { ...selected, changes: selected.changes.map(detachedChange) } : selected)
@@ -57,7 +60,7 @@ const readStep = (database: Database, seq: number, from: Version, request: Chang
       if (bytes > maxStepBytes) return { records, to: record.version }
     }
     to = Math.max(to, row.version)
-    if (--left === 0) break
+    if (row.version > from && --left === 0) break
   }
   return { records, to }
 }
