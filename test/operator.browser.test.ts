@@ -143,7 +143,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the pe
       await tab.keyboard.press("Escape")
       await see("Nothing begins with")
     })
-    expect(await service.runPromise(customers.by.email.get("new@example.com"))).toEqual([
+    expect(await service.runPromise(customers.by.email.entries({ equals: "new@example.com" }))).toEqual([
       [117, { name: markup, email: "new@example.com" }]
     ])
     await task("sees who holds a lock", async () => {

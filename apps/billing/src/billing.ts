@@ -12,7 +12,7 @@ export const getCustomer = Tx.fn("getCustomer")(function* (id: number) {
 
 export const findCustomers = Tx.fn("findCustomers")(function* (email: string) {
   const found = yield* customers.by.email.get(email.toLowerCase())
-  return found.map(([id, customer]) => ({ id, ...customer }))
+  return Option.toArray(found).map(([id, customer]) => ({ id, ...customer }))
 })
 
 export const signUp = Tx.fn("signUp")(function* (customer: typeof Customer.Type) {

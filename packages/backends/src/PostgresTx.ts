@@ -14,10 +14,10 @@
  * `transact` is for `@effect/sql-pg`, and `transactOn` for Drizzle, Kysely, Prisma and `pg`. docs/guide/sql.md has whole
  * programs.
  */
+import type { KnownOptions } from "@weft/domain/internal/client"
 import type { StoreError } from "@weft/domain/StoreError"
 import type * as Tx from "@weft/domain/Tx"
 import type * as Effect from "effect/Effect"
-import type { NoExcessProperties } from "effect/Types"
 import type { SqlClient } from "effect/sql/SqlClient"
 import type { SqlError } from "effect/sql/SqlError"
 import type { Driver, Query } from "./internal/postgres/withSql/drivers/Driver.ts"
@@ -81,7 +81,7 @@ export interface Options extends Tx.Options {
  * await program.pipe(Effect.provide(layer), Effect.runPromise)
  * ```
  */
-export const transact = <A, E, R, const O extends NoExcessProperties<Options, O> = {}>(
+export const transact = <A, E, R, const O extends KnownOptions<Options, O> = {}>(
   body: Effect.Effect<A, E, R> & Tx.NoPromise<A>,
   options?: O
 ): Effect.Effect<
@@ -135,7 +135,7 @@ export const transact = <A, E, R, const O extends NoExcessProperties<Options, O>
  * await pool.end()
  * ```
  */
-export const transactOn = <T, A, E, R, const O extends NoExcessProperties<Options, O> = {}>(
+export const transactOn = <T, A, E, R, const O extends KnownOptions<Options, O> = {}>(
   driver: Driver<T>,
   body: (query: Query<T>) => Effect.Effect<A, E, R> & Tx.NoPromise<A>,
   options?: O

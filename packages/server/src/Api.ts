@@ -18,7 +18,8 @@ import type { DBytes } from "@weft/domain/DBytes"
 import type { ByKey, DCounter } from "@weft/domain/DCounter"
 import type { DJobs } from "@weft/domain/DJobs"
 import type { DList } from "@weft/domain/DList"
-import type { DMap, MapIndex, MapTotal } from "@weft/domain/DMap"
+import type { DMap, MapTotal } from "@weft/domain/DMap"
+import { byFields, type IndexKey, type IndexOf } from "@weft/domain/internal/client"
 import type { DPriorityQueue } from "@weft/domain/DPriorityQueue"
 import type { DQueue } from "@weft/domain/DQueue"
 import type { DRef } from "@weft/domain/DRef"
@@ -86,10 +87,12 @@ export interface OfValues extends InStore {
   readonly value: Schema.Constraint
 }
 
+type KeysOfIndex = { readonly key: Schema.Constraint } | { readonly fields: ReadonlyArray<string> }
+
 export interface OfMap extends OfValues {
   readonly key: Schema.Constraint
-  readonly indexes?: Readonly<Record<string, { readonly key: Schema.Constraint }>> | undefined
-  readonly totals?: Readonly<Record<string, { readonly key: Schema.Constraint }>> | undefined
+  readonly indexes?: Readonly<Record<string, KeysOfIndex & { readonly unique?: boolean | undefined }>> | undefined
+  readonly totals?: Readonly<Record<string, KeysOfIndex>> | undefined
 }
 
 export interface OfCalls extends InStore {
@@ -104,12 +107,24 @@ type TypeAt<O, Field extends string, Default = never> =
 
 type Value<O> = TypeAt<O, "value">
 
+type KeyAt<I, O> = IndexKey<I[keyof I & ("fields" | "key")], Value<O>>
+
 type Indexes<O> = O extends { readonly indexes: infer I }
-  ? { readonly by: { readonly [N in keyof I]: MapIndex<TypeAt<I[N], "key">, TypeAt<O, "key">, Value<O>, any> } }
+  ? {
+      readonly by: {
+        readonly [N in keyof I]: IndexOf<
+          I[N] extends { readonly unique: infer U } ? U : false,
+          KeyAt<I[N], O>,
+          TypeAt<O, "key">,
+          Value<O>,
+          any
+        >
+      }
+    }
   : unknown
 
 type Totals<O> = O extends { readonly totals: infer T }
-  ? { readonly totals: { readonly [N in keyof T]: MapTotal<TypeAt<T[N], "key">, any> } }
+  ? { readonly totals: { readonly [N in keyof T]: MapTotal<KeyAt<T[N], O>, any> } }
   : unknown
 
 const declaration = <H, O>(member: Member, options: O): Declaration<H, O> => ({
@@ -129,13 +144,17 @@ const collection = <H, O extends InStore>(
   schemas: CollectionSchemas
 ): Declaration<H, O> => declaration(kind.declare(name, storeOf(options), schemas), options)
 
-/** Declares a `DMap`. Of an index or a total, it needs only the `key`. */
+/** Declares a `DMap`. Of an index or a total, it needs only the `fields` or the `key`, and `unique`. */
 export const map = <const O extends OfMap>(
   name: string,
   options: O
 ): Declaration<DMap<TypeAt<O, "key">, Value<O>, any> & Indexes<O> & Totals<O>, O> => {
+  const withKey = ([own, each]: [string, KeysOfIndex]) => {
+    const label = `index or total ${JSON.stringify(own)} of map ${JSON.stringify(name)}`
+    return [own, "fields" in each ? { ...each, key: byFields(options.value, each.fields, label).key } : each] as const
+  }
   const [indexes, totals] = [options.indexes, options.totals].map(
-    (declared) => declared && Object.fromEntries(Object.entries(declared).map(([each, { key }]) => [each, key]))
+    (declared) => declared && Object.fromEntries(Object.entries(declared).map(withKey))
   )
   return collection(mapKind, name, options, { key: options.key, value: options.value, indexes, totals })
 }

@@ -9,7 +9,7 @@ import * as Sample from "./sampleStore.ts"
 
 const checkContent = Effect.gen(function* () {
   const ada = ["ada", { email: "ada@example.org", age: 36 }] as const
-  assert.deepEqual(yield* Sample.users.by.email.get("ada@example.org"), [ada])
+  assert.deepEqual(yield* Sample.users.by.email.entries({ equals: "ada@example.org" }), [ada])
   assert.deepEqual((yield* Sample.users.by.age.entries())[1], ada)
   assert.deepEqual(yield* Sample.tags.values(), ["a", "b"])
   assert.deepEqual(yield* Sample.songs.values(), ["one", "two", "three"])

@@ -21,7 +21,7 @@ export const unlessUndefined = <O extends object, A, E, R>(
 }
 
 /** The fields of a range that select keys. */
-export const boundFields = ["prefix", "from", "after", "until", "through"] as const
+export const boundFields = ["equals", "prefix", "from", "after", "until", "through"] as const
 
 /** Runs a call of `removeRange`, if it has bounds and nothing else. A misspelt bound or a limit would be ignored. */
 export const ifBounded = <A, R>(

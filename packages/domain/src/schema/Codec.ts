@@ -18,6 +18,7 @@ import * as SchemaBinary from "effect/encoding/SchemaBinary"
 import { hasMetadata, withoutMetadata } from "../core/values/ValueMetadata.ts"
 import type { Key } from "../core/keys/Key.ts"
 import { format } from "../core/keys/KeyDecode.ts"
+import { type Orderer, ordererOf } from "./fieldOrder.ts"
 import { findLoss, formatLoss, mayLose } from "./readBack.ts"
 import { withStrictRecords } from "./strictRecords.ts"
 import * as Shape from "../core/values/Shape.ts"
@@ -80,6 +81,7 @@ export class Codec<A> implements LateEncoder {
   readonly #structEncoder: Encoder | undefined
   readonly #format: Format
   readonly #copy: Copier | undefined
+  readonly #order: Orderer | undefined
   readonly #isShareable: boolean
   readonly #isPrimitive: boolean
   /** Whether the Schema is a primitive without a transformation, so that a value is its own encoded form. */
@@ -129,6 +131,7 @@ export class Codec<A> implements LateEncoder {
     this.#isNumber = this.#isStoredAsIs && this.#format.toBytes === Bytes.encodeNumber
     this.#isText = this.#isStoredAsIs && this.#format.toBytes === Bytes.encodeString
     this.#copy = copierOf(schema.ast)
+    this.#order = hasTransformation(schema.ast, new Set()) ? undefined : ordererOf(schema.ast)
     this.#isShareable = this.#isPrimitive || isShareable(schema.ast)
   }
 
@@ -159,7 +162,7 @@ export class Codec<A> implements LateEncoder {
 
   /** Makes the error (`InvalidInput`) for a value that does not fit. */
   refuse(key: Key, why: string, input: unknown): StoreError {
-    const isClass = this.shape.t === "coded" && this.shape.type.t === "declared" && this.shape.type.id === "class"
+    const isClass = Shape.isClassShape(this.shape)
     // A plain object with the fields of a class passes the compiler, but not the Schema. Both look the same in the
     // Schema's message, so this adds a hint.
     const isPlain = typeof input === "object" && input !== null && Object.getPrototypeOf(input) === Object.prototype
@@ -223,7 +226,7 @@ export class Codec<A> implements LateEncoder {
     if (this.#hasRightType !== undefined) return this.finishDecode(value, raw)
     const exit = this.#runSync(this.#decode!(raw))
     if (Exit.isFailure(exit)) throw undecodableValue(key, reasonOf(exit))
-    return this.finishDecode(value, exit.value)
+    return this.finishDecode(value, this.#order === undefined ? exit.value : this.#order(exit.value))
   }
 
   /**

@@ -2,6 +2,9 @@
  * Converts the keys of collections to keys of the store and back, and lets the compiler check that a Schema can be a
  * key.
  */
+import type * as BigDecimal from "effect/BigDecimal"
+import type * as DateTime from "effect/DateTime"
+import type * as Duration from "effect/Duration"
 import * as Exit from "effect/Exit"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
@@ -13,23 +16,28 @@ import { quickKeyOf } from "../core/values/PlainCodec.ts"
 import * as Shape from "../core/values/Shape.ts"
 import { corrupt, invalidInput, limitExceeded, undecodable } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
+import { sortable, unorderedParts } from "./keyOrder.ts"
+import { firstPartsOf, isString, membersOf } from "./keyParts.ts"
 import { findLoss, formatLoss, mayLose } from "./readBack.ts"
 
 export { type Part, Stamp } from "../core/keys/Key.ts"
 
 type IsAny<A> = 0 extends 1 & A ? true : false
 
+/** What a key can be made of. */
+export type Sortable = Part | Date | DateTime.Utc | Duration.Duration | BigDecimal.BigDecimal | ReadonlyArray<Sortable>
+
 /**
  * `unknown` if the Schema can be a key. Otherwise a sentence that the compiler shows as the error. A key's Schema must
- * need no services. It must encode to a part (string, number, bigint, boolean, null, bytes, stamp) or to an array of
- * parts.
+ * need no services. It must encode to a part (string, number, bigint, boolean, null, bytes, stamp), a `Date`, a
+ * `DateTime.Utc`, a `Duration`, a `BigDecimal`, or an array of these.
  */
 export type Check<S extends Schema.Constraint> = [S["DecodingServices"] | S["EncodingServices"]] extends [never]
   ? IsAny<S["Encoded"]> extends true
     ? "This Schema cannot be a key: it encodes to any"
-    : [S["Encoded"]] extends [Part | ReadonlyArray<Part>]
+    : [S["Encoded"]] extends [Sortable]
       ? unknown
-      : "This Schema cannot be a key: it must encode to a string, number, bigint, boolean, null, bytes or a tuple of these. For times, use Schema.DateTimeUtcFromMillis"
+      : "This Schema cannot be a key: it must encode to a string, number, bigint, boolean, null, bytes, UTC time, duration or decimal. For several parts, use Schema.Tuple"
   : "This Schema cannot be a key: it needs services to encode or decode"
 
 /** A Schema for stamps, in keys and in values. */
@@ -51,24 +59,28 @@ const maxCachedKeys = 2048
 /** Converts between a collection's keys and parts of stored keys. */
 export class KeyOf<K> {
   readonly shape: Shape.Shape
+  /** How many parts a prefix needs, so that the keys with it sort by value. Usually 0. */
+  readonly unorderedParts: number
+  readonly label: string
   readonly #primitiveType: string | undefined
   readonly #encodeQuickly: ((input: unknown) => unknown) | undefined
   readonly #encode: (input: unknown) => Exit.Exit<unknown, Schema.SchemaError>
   readonly #decode: (input: unknown) => Exit.Exit<unknown, Schema.SchemaError>
   #cache = new Map<unknown, Key>()
-  readonly #label: string
   readonly #ast: SchemaAST.AST
-  #problemOfPrefix: ReturnType<typeof prefixCheckOf> | undefined = undefined
+  readonly #declared: SchemaAST.AST
+  #encodeBeginning: ReturnType<typeof beginningEncoderOf> | undefined = undefined
 
-  constructor(schema: Schema.Constraint, label: string) {
+  constructor(declared: Schema.Constraint, label: string) {
+    const schema = sortable(declared)
+    this.#declared = declared.ast
+    this.unorderedParts = unorderedParts(declared.ast)
     this.shape = Shape.ofKey(schema)
     this.#primitiveType = primitiveTypeOf(schema.ast)
     this.#encodeQuickly = quickKeyOf(schema.ast)
-    // The cast is right: the type `Check` has ensured that the Schema needs no services.
-    const codec = schema as Schema.Codec<unknown, unknown, never, never>
-    this.#encode = Schema.encodeUnknownExit(codec)
-    this.#decode = Schema.decodeUnknownExit(codec)
-    this.#label = label
+    this.#encode = Schema.encodeUnknownExit(schema)
+    this.#decode = Schema.decodeUnknownExit(schema)
+    this.label = label
     this.#ast = schema.ast
   }
 
@@ -126,20 +138,16 @@ export class KeyOf<K> {
     if (loss !== undefined) throw this.#invalid(formatLoss(loss))
   }
 
-  /** Appends the beginning of a string, or the first parts of a key that encodes to a tuple. Throws like `encode`. */
-  encodePrefix(prefix: Key, beginning: string | ReadonlyArray<Part>): Key {
-    const problem = (this.#problemOfPrefix ??= prefixCheckOf(this.#ast))(beginning)
-    if (problem !== undefined) {
-      const message = `This prefix can't select keys of ${this.#label}: ${problem}. Nothing was read or written`
-      throw invalidInput(message)
-    }
+  /** Appends the beginning of a string, or the first parts of a tuple. Throws like `encode`. */
+  encodePrefix(prefix: Key, given: unknown): Key {
+    const beginning = (this.#encodeBeginning ??= beginningEncoderOf(this.#declared, this.label))(given)
     try {
       // A string is encoded without its end byte, so that longer strings match. That selects no wrong keys, because no
       // encoded character is the beginning of another.
       const encoded = typeof beginning === "string" ? encodePart(beginning).slice(0, -1) : encodeTuplePrefix(beginning)
       return checkLength(prefix + encoded)
     } catch (error) {
-      throw fromKeyError(error, this.#label)
+      throw fromKeyError(error, this.label)
     }
   }
 
@@ -148,12 +156,12 @@ export class KeyOf<K> {
     try {
       return checkLength(prefix + encodePart(part))
     } catch (error) {
-      throw fromKeyError(error, this.#label)
+      throw fromKeyError(error, this.label)
     }
   }
 
   #invalid(why: string): StoreError {
-    return invalidInput(`A key of ${this.#label} does not fit its Schema: ${why}. Nothing was read or written`)
+    return invalidInput(`A key of ${this.label} does not fit its Schema: ${why}. Nothing was read or written`)
   }
 
   /** Decodes the key that begins at `offset` of a stored key. Throws `StoreError` (`Corrupt`, `Undecodable`). */
@@ -162,7 +170,7 @@ export class KeyOf<K> {
     try {
       part = decodePart(key, offset).part
     } catch (error) {
-      throw fromKeyError(error, this.#label, key)
+      throw fromKeyError(error, this.label, key)
     }
     if (typeof part === this.#primitiveType || this.#encodeQuickly?.(part) !== undefined) return part as K
     const exit = this.#primitiveType === undefined ? this.#decode(part) : undefined
@@ -170,7 +178,7 @@ export class KeyOf<K> {
     const why =
       exit === undefined ? `a ${this.#primitiveType} was expected` : messageOf(exit as Exit.Failure<unknown, unknown>)
     throw undecodable(
-      `A stored key of ${this.#label} does not decode: ${why}. It is unchanged. Perhaps a newer version of the application wrote it`,
+      `A stored key of ${this.label} does not decode: ${why}. It is unchanged. Perhaps a newer version of the application wrote it`,
       { key: format(key) }
     )
   }
@@ -189,51 +197,32 @@ export const encodeStamp = ({ index, version }: Stamp, label: string): Key => {
 }
 
 /**
- * Returns the members of a union, also of nested unions, or else the Schema itself. A Schema with a transformation is
- * not split.
+ * Makes a function that encodes the beginning of a key. It throws `StoreError` (`InvalidInput`) if no key can begin like this,
+ * or if the Schema transforms whole keys, so that stored keys may begin differently.
  */
-const membersOf = (ast: SchemaAST.AST): ReadonlyArray<SchemaAST.AST> => {
-  if (ast.encoding !== undefined) return [ast]
-  if (ast._tag === "Suspend") return membersOf(ast.thunk())
-  return ast._tag === "Union" ? ast.types.flatMap(membersOf) : [ast]
-}
-
-const isString = (ast: SchemaAST.AST): boolean =>
-  ast._tag === "String" ||
-  ast._tag === "TemplateLiteral" ||
-  (ast._tag === "Literal" && typeof ast.literal === "string") ||
-  (ast._tag === "Enum" && ast.enums.some(([, value]) => typeof value === "string"))
-
-/** Makes a test of whether some parts can be the first ones of a tuple. */
-const beginningTestOf = ({ elements, rest }: SchemaAST.Arrays): ((parts: ReadonlyArray<Part>) => boolean) => {
-  const testOf = (ast: SchemaAST.AST) => Schema.is(Schema.make<Schema.Top>(ast))
-  const [first, further] = [elements.map(testOf), rest.map(testOf)]
-  return (parts) => parts.every((part, i) => (i < first.length ? first[i]!(part) : further.some((is) => is(part))))
-}
-
-/**
- * Makes a function that returns why a prefix can't select keys of this Schema, or `undefined` if it can. Either no key
- * can begin like this, or the Schema transforms its strings, so that stored keys begin differently.
- */
-const prefixCheckOf = (ast: SchemaAST.AST): ((beginning: string | ReadonlyArray<Part>) => string | undefined) => {
-  const members = membersOf(ast)
-  const hasStrings = members.some(isString)
-  const transformsStrings = members.some(
-    (member) =>
-      member.encoding !== undefined && (isString(member) || membersOf(SchemaAST.toEncoded(member)).some(isString))
+const beginningEncoderOf = (ast: SchemaAST.AST, label: string): ((given: unknown) => string | ReadonlyArray<Part>) => {
+  const strings = membersOf(ast).filter(isString)
+  const transformsStrings = membersOf(sortable({ ast }).ast).some(
+    (member) => member.encoding !== undefined && membersOf(SchemaAST.toEncoded(member)).some(isString)
   )
-  const tuples = membersOf(SchemaAST.toEncoded(ast)).filter(SchemaAST.isArrays).map(beginningTestOf)
-  return (beginning) => {
-    if (typeof beginning === "string" && hasStrings) {
-      return transformsStrings ? "their Schema transforms them, so they are stored as other strings" : undefined
+  const firstParts = firstPartsOf(ast)
+  const encode = firstParts && Schema.encodeUnknownExit(sortable(firstParts))
+  const refuse = (why: string) =>
+    invalidInput(`This prefix can't select keys of ${label}: ${why}. Nothing was read or written`)
+  return (given) => {
+    if (typeof given === "string" && strings.length > 0) {
+      if (transformsStrings) throw refuse("their Schema transforms them, so they are stored as other strings")
+      return given
     }
-    if (Array.isArray(beginning) && tuples.length > 0) {
-      if (tuples.some((begins) => begins(beginning))) return undefined
-      return "its parts do not fit the first parts of their Schema, in their encoded form"
+    if (Array.isArray(given) && encode !== undefined) {
+      const exit = encode(given)
+      if (Exit.isFailure(exit)) throw refuse(`it does not fit the first parts of their Schema: ${messageOf(exit)}`)
+      // The cast is right: the type `Check` has ensured that each element encodes to a part.
+      return exit.value as ReadonlyArray<Part>
     }
-    if (hasStrings) return 'they are strings, so pass a string, as in `prefix: "user:"`'
-    if (tuples.length > 0) return 'they are tuples, so pass their first parts, as in `prefix: ["user"]`'
-    return "they are neither strings nor tuples. Use `from` and `until`"
+    if (strings.length > 0) throw refuse('they are strings, so pass a string, as in `prefix: "user:"`')
+    if (encode !== undefined) throw refuse('they are tuples, so pass their first parts, as in `prefix: ["user"]`')
+    throw refuse("they are neither strings nor tuples, or their Schema transforms them. Use `from` and `until`")
   }
 }
 

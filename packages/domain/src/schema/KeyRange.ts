@@ -1,21 +1,38 @@
 /** Selects ranges of keys in maps and sets, and converts them to ranges of stored keys. */
-import type * as DateTime from "effect/DateTime"
+import { invalidInput } from "../backend/errors.ts"
 import { wholeNumber } from "../backend/input/numbers.ts"
 import type * as Commit from "../core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../core/keys/Key.ts"
-import type { KeyOf, Part, Stamp } from "./Key.ts"
+import type { KeyOf, Sortable } from "./Key.ts"
 
-/** The beginning of a key: a string for strings, the first parts for tuples. Other keys have none. */
+/** Each beginning of a tuple, from the empty one to the whole. */
+type FirstParts<K extends ReadonlyArray<unknown>> = K extends readonly [infer First, ...infer Rest]
+  ? readonly [] | readonly [First, ...FirstParts<Rest>]
+  : Readonly<K>
+
+/**
+ * The beginning of a key: a string for strings, the first parts for tuples. A key of your own type has the first parts of
+ * the tuple that it encodes to. Other keys have none.
+ */
 export type Prefix<K> = unknown extends K
-  ? string | ReadonlyArray<Part>
+  ? string | ReadonlyArray<unknown>
   : K extends string
     ? string
-    : K extends number | bigint | boolean | null | Uint8Array | Stamp | Date | DateTime.DateTime
-      ? never
-      : ReadonlyArray<Part>
+    : K extends ReadonlyArray<unknown>
+      ? FirstParts<K>
+      : K extends Sortable
+        ? never
+        : ReadonlyArray<unknown>
 
-/** Selects keys. Without bounds it selects all. The bounds mean the same in `reverse`. */
+/**
+ * Selects keys by their value. Without bounds it selects all. The bounds mean the same in `reverse`.
+ *
+ * Weft doesn't know the order of other types that encode to text, such as `SemVerFromString`. For these, `reverse` and the
+ * bounds that need an order fail with `InvalidInput`, unless `prefix` fixes all such parts.
+ */
 export interface Bounds<K> {
+  /** Selects only this key. In an index, that may be many entries. `undefined` fails with `InvalidInput`. */
+  readonly equals?: K
   /** Selects this key and higher ones. */
   readonly from?: K | undefined
   /** Selects keys above this one, such as the next page. */
@@ -25,7 +42,7 @@ export interface Bounds<K> {
   /** Selects this key and lower ones. */
   readonly through?: K | undefined
   /**
-   * Selects strings that begin with this string, or tuples that begin with these whole parts, in their encoded form.
+   * Selects strings that begin with this string, or tuples that begin with these whole parts.
    * Fails with `InvalidInput` for other keys, for strings that their Schema transforms, and for half a surrogate pair.
    */
   readonly prefix?: Prefix<K> | undefined
@@ -35,28 +52,62 @@ export interface Bounds<K> {
 export interface Range<K> extends Bounds<K> {
   /** Returns at most this many. */
   readonly limit?: number | undefined
+  /** Skips this many first. They are read but not decoded, so the cost grows with it. The cursors of `page` skip for free. */
+  readonly offset?: number | undefined
   /** Starts from the highest key. */
   readonly reverse?: boolean | undefined
+}
+
+/** A range of stored keys. Its reader must drop the first `offset` rows, which `limit` includes. */
+export interface SelectedRange extends Commit.Range {
+  readonly offset?: number
+}
+
+/** Marks a range whose `after` only continues an earlier read, so that any order will do. */
+export const inAnyOrder: unique symbol = Symbol.for("@weft/domain/inAnyOrder")
+
+const checkOrder = <K>({ label, unorderedParts }: KeyOf<K>, range: Range<K>): void => {
+  const { after, from, prefix, reverse, through, until } = range
+  if (reverse !== true && [after, from, through, until].every((bound) => bound === undefined)) return
+  if (inAnyOrder in range || "equals" in range || (Array.isArray(prefix) && prefix.length >= unorderedParts)) return
+  throw invalidInput(
+    `The keys of ${label} have a part that is stored as text, whose order may not be that of its values. Nothing was read or written. ` +
+      "Select with `equals` or `prefix`, or encode that part to numbers or a tuple"
+  )
 }
 
 /**
  * Returns the range of stored keys under `items`. Throws `StoreError` (`InvalidInput`) if a bound is not a valid key.
  */
-export const rangeOf = <K>(items: Key, key: KeyOf<K>, range: Range<K> | undefined): Commit.Range => {
+export const rangeOf = <K>(items: Key, key: KeyOf<K>, range: Range<K> | undefined): SelectedRange => {
   let start = items
   let end = prefixEnd(items)
   if (range === undefined) return { start, end }
+  if (key.unorderedParts > 0) checkOrder(key, range)
   const startAtLeast = (bound: Key) => void (bound > start && (start = bound))
   const endAtMost = (bound: Key) => void (bound < end && (end = bound))
-  if (range.prefix !== undefined) {
-    const prefix = key.encodePrefix(items, range.prefix)
+  const within = (prefix: Key) => {
     startAtLeast(prefix)
     endAtMost(prefixEnd(prefix))
   }
+  if ("equals" in range) {
+    if (range.equals === undefined)
+      throw invalidInput(`\`equals\` is undefined, which is no key of ${key.label}. Nothing was read or written`)
+    within(key.encode(items, range.equals))
+  }
+  if (range.prefix !== undefined) within(key.encodePrefix(items, range.prefix))
   if (range.from !== undefined) startAtLeast(key.encode(items, range.from))
   if (range.after !== undefined) startAtLeast(prefixEnd(key.encode(items, range.after)))
   if (range.until !== undefined) endAtMost(key.encode(items, range.until))
   if (range.through !== undefined) endAtMost(prefixEnd(key.encode(items, range.through)))
   const limit = range.limit === undefined ? undefined : wholeNumber("The limit of a range", range.limit)
-  return { start, end, limit, reverse: range.reverse }
+  const offset = range.offset === undefined ? 0 : wholeNumber("The offset of a range", range.offset)
+  if (offset === 0 || limit === 0) return { start, end, limit, reverse: range.reverse }
+  return {
+    start,
+    end,
+    limit: limit && Math.min(offset + limit, Number.MAX_SAFE_INTEGER),
+    reverse: range.reverse,
+    offset
+  }
 }

@@ -17,7 +17,7 @@ import type * as Fiber from "effect/Fiber"
 import type * as Request from "effect/Request"
 import type { RequestResolver } from "effect/RequestResolver"
 import * as Stream from "effect/Stream"
-import type { NoExcessProperties } from "effect/Types"
+import type { KnownOptions } from "../backend/input/knownOptions.ts"
 import type { NoPromise } from "../backend/input/promises.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import type { Version } from "../core/commits/Version.ts"
@@ -159,11 +159,11 @@ export const transactWith: {
    * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
    * ```
    */
-  <A, E, R, const O extends NoExcessProperties<Options, O>>(
+  <A, E, R, const O extends KnownOptions<Options, O>>(
     self: Effect.Effect<A, E, R> & NoPromise<A>,
     options: O
   ): Effect.Effect<A, E | StoreError | RetryError<O> | TimeoutError<O>, StoreOf<O> | Needs<R, StoreOf<O>>>
-  <const O extends NoExcessProperties<Options, O>>(
+  <const O extends KnownOptions<Options, O>>(
     options: O
   ): <A, E, R>(
     self: Effect.Effect<A, E, R> & NoPromise<A>
@@ -184,7 +184,7 @@ export const transactWith: {
  * - Conflicts: as `transact`.
  * - Cost: as `transact`.
  */
-export const versioned = <A, E, R, const O extends NoExcessProperties<Options, O> = {}>(
+export const versioned = <A, E, R, const O extends KnownOptions<Options, O> = {}>(
   self: Effect.Effect<A, E, R> & NoPromise<A>,
   options?: O
 ): Effect.Effect<
@@ -363,7 +363,7 @@ export const fn: {
    * ```
    */
   (name: string): Fn<{}>
-  <const O extends NoExcessProperties<Omit<Options, "label">, O>>(name: string, options: O): Fn<O>
+  <const O extends KnownOptions<Omit<Options, "label">, O>>(name: string, options: O): Fn<O>
 } = (name: string, options?: Omit<Options, "label">): Fn<any> => {
   const all: Options = { ...options, label: name }
   const store = all.store ?? Store

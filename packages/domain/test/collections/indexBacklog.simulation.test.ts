@@ -46,7 +46,7 @@ for (const wrap of [false, true]) {
       const results = yield* numbers.by.same.results({ from: 6_999 })
       expect(results.map(([key]) => key)).toEqual([6_999, ...unreadable])
       yield* plain.removeMany(unreadable)
-      expect(yield* numbers.by.same.get(6_999)).toEqual([[6_999, { n: 6_999 }]])
+      expect(yield* numbers.by.same.entries({ equals: 6_999 })).toEqual([[6_999, { n: 6_999 }]])
       yield* fill(10_000)
       expect((yield* Effect.flip(numbers.set(-2, { n: 16_999 }))).reason._tag).toBe("NotUnique")
       yield* fill(20_000)
@@ -70,7 +70,7 @@ const observed = (onRead: (request: ReadRequest, reply: ReadReply) => Effect.Eff
 it("contain all changes of their own transaction", () =>
   Effect.gen(function* () {
     yield* numbers.set(-1, { n: -1 })
-    const changeAndRead = Effect.andThen(fill(0), numbers.by.same.get(6_999))
+    const changeAndRead = Effect.andThen(fill(0), numbers.by.same.entries({ equals: 6_999 }))
     expect(yield* Tx.transact(changeAndRead)).toEqual([[6_999, { n: 6_999 }]])
     expect(yield* numbers.size).toBe(7_001)
   }).pipe(Effect.provide(Store.layer(MemoryBackend.layer({ limits: { requestWrites: 30_000 } }))), Effect.runPromise))
@@ -82,7 +82,7 @@ it("read the entries of another program in parts", async () => {
     yield* numbers.set(-1, { n: -1 })
     yield* fill(0)
     most = 0
-    expect(yield* numbers.by.same.get(6_999)).toEqual([[6_999, { n: 6_999 }]])
+    expect(yield* numbers.by.same.entries({ equals: 6_999 })).toEqual([[6_999, { n: 6_999 }]])
     expect(most).toBeLessThan(1_000)
   }).pipe(Effect.provide(Store.layer(counting)), Effect.runPromise)
 })
@@ -104,7 +104,7 @@ it("are built of entries that are together too large for one message", async () 
   )
   await Effect.gen(function* () {
     for (let i = 0; i < 300; i += 50) yield* plain.setMany(Array.from({ length: 50 }, (_, j) => [i + j, { n: i + j }]))
-    expect(yield* numbers.by.same.get(299)).toEqual([[299, { n: 299 }]])
+    expect(yield* numbers.by.same.entries({ equals: 299 })).toEqual([[299, { n: 299 }]])
   }).pipe(Effect.provide(Store.layer(small)), Effect.runPromise)
 })
 
@@ -118,7 +118,7 @@ it("go on after another program has written entries that are together too large 
     yield* texts.set(0, "first")
     const others = DMap.make("texts", options)
     for (let i = 100; i < 200; i++) yield* others.set(i, `${i}${"x".repeat(1_000)}`)
-    expect((yield* texts.by.start.get("199")).map(([key]) => key)).toEqual([199])
+    expect((yield* texts.by.start.entries({ equals: "199" })).map(([key]) => key)).toEqual([199])
     yield* others.set(200, `200${"x".repeat(1_000)}`)
     expect((yield* Effect.flip(texts.set(1, "200"))).reason._tag).toBe("NotUnique")
   }).pipe(

@@ -52,7 +52,9 @@ const findMisread = (random: Prng.Prng, old: Plan, next: Plan, tries: number): s
   for (let i = 0; i < tries; i++) {
     const value = drawValue(random)
     const read = readAs(writer, reader, value)
-    if (read !== exactText(value)) return `${exactText(value)} reads as ${read}`
+    // A struct may become a class, and back.
+    if (read.replaceAll("class {", "{") !== exactText(value).replaceAll("class {", "{"))
+      return `${exactText(value)} reads as ${read}`
   }
   return undefined
 }
@@ -218,6 +220,8 @@ describe("the rule of compatible schemas", () => {
       [S.Literals(["a", "b"]), S.Literals(["b", "a", "c"])],
       [S.TaggedUnion({ A: { n: S.Int } }), S.TaggedUnion({ A: { n: S.Int }, B: { s: S.String } })],
       [S.NonEmptyString, S.String],
+      [S.Struct(One.fields), One],
+      [S.Array(One), S.Array(S.Struct(One.fields))],
       [S.Int.check(S.isBetween({ minimum: 1, maximum: 5 })), S.Int.check(S.isBetween({ minimum: 0, maximum: 9 }))],
       [User, S.Struct({ id: S.Number, name: S.String })],
       [S.Literals(["a", "b"]), S.String],
@@ -253,6 +257,7 @@ describe("the rule of compatible schemas", () => {
       [S.String.check(S.isMaxLength(9)), S.String.check(S.isMaxLength(8)), "is new"],
       [User, S.Struct({ id: S.Int, title: S.String, nick: S.optionalKey(S.String) }), "value.name: the field is gone"],
       [S.String, S.NonEmptyString, "is new, and stored values may fail it"],
+      [S.Struct(One.fields), One.check(S.makeFilter(({ a }) => a > 0)), "is new, and stored values may fail it"],
       [S.String, S.Number, "was String, is Number"],
       [S.Literals(["a", "b"]), S.Literals(["a"]), '"b" is gone'],
       [S.Date, S.DateTimeUtc, "Date"],

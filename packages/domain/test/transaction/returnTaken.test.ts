@@ -56,7 +56,7 @@ describe("items of a caller that was interrupted before its result arrived", () 
       yield* map.set(1, 7)
       // Not unique, because this process does not know the index.
       yield* DMap.make("unique", options).set(2, 7)
-      yield* map.by.value.get(7)
+      yield* map.by.value.entries({ equals: 7 })
       for (const [between, left] of [
         [Effect.void, [1, 2]],
         [Effect.andThen(map.remove(2), map.set(3, 7)), [3]]
@@ -65,7 +65,7 @@ describe("items of a caller that was interrupted before its result arrived", () 
         yield* between
         yield* Operation.make(Store, "requeue", (tx) => requeueTaken(tx, untold))
         assert.deepStrictEqual(
-          (yield* map.by.value.get(7)).map(([key]) => key),
+          (yield* map.by.value.entries({ equals: 7 })).map(([key]) => key),
           [...left]
         )
         assert.strictEqual(yield* map.size, left.length)

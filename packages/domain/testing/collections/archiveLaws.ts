@@ -170,7 +170,7 @@ export const archiveLaws: ReadonlyArray<Law> = [
       for (const importing of [map, withoutIndex]) {
         yield* importText([importing], text, true)
         assert.equal((yield* Effect.flip(map.set(3, 7))).reason._tag, "NotUnique")
-        assert.equal((yield* map.by.value.get(7)).length, 2)
+        assert.equal((yield* map.by.value.entries({ equals: 7 })).length, 2)
       }
     })
   },

@@ -98,7 +98,7 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
         const key = random.below(10)
         const write = random.chance(0.2) ? writer.remove(key) : writer.set(key, randomUser())
         const wanted = of(randomUser())
-        const find: Effect.Effect<unknown, StoreError, Store> = map.by.email.get(wanted)
+        const find: Effect.Effect<unknown, StoreError, Store> = map.by.email.entries({ equals: wanted })
         const found = yield* random.chance(0.3) ? Tx.transact(Effect.andThen(write, find)) : Effect.andThen(write, find)
         const expected = (yield* plain.entries()).filter(([, user]) => of(user) === wanted)
         assert.deepEqual(found, expected, `step ${step}. Replay: WEFT_SEED=${random.seed}`)
@@ -111,14 +111,14 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
     run: Effect.gen(function* () {
       const { cents, euros } = pricesOf("changed-migration", Cents)
       yield* euros.set("tea", { price: 3 })
-      assert.deepEqual(yield* keysOf(cents.by.price.get(300)), ["tea"])
-      assert.deepEqual(yield* cents.by.price.get(3), [])
+      assert.deepEqual(yield* keysOf(cents.by.price.entries({ equals: 300 })), ["tea"])
+      assert.deepEqual(yield* cents.by.price.entries({ equals: 3 }), [])
       yield* euros.set("rope", { price: 7 })
       assert.deepEqual(yield* keysOf(euros.by.price.entries()), ["tea", "rope"])
       assert.equal(yield* reasonOf(cents.set("salt", { price: 700, currency: "EUR" })), "NotUnique")
 
       yield* cents.set("salt", { price: 100, currency: "EUR" })
-      assert.equal(yield* reasonOf(euros.by.price.get(1)), "Undecodable")
+      assert.equal(yield* reasonOf(euros.by.price.entries({ equals: 1 })), "Undecodable")
       assert.equal(yield* reasonOf(euros.by.price.page({ limit: 1 })), "Undecodable")
       assert.equal(yield* reasonOf(euros.set("soap", { price: 1 })), "Undecodable")
       const results = yield* euros.by.price.results({ from: 7 })
@@ -147,8 +147,8 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
         [[true, "ready"]]
       )
       // An old process that still runs is fenced off, so it can't build its index again.
-      assert.equal(yield* reasonOf(euros.by.price.get(3)), "SchemaMismatch")
-      assert.deepEqual(yield* keysOf(withoutMigration.by.price.get(300)), ["tea"])
+      assert.equal(yield* reasonOf(euros.by.price.entries({ equals: 3 })), "SchemaMismatch")
+      assert.deepEqual(yield* keysOf(withoutMigration.by.price.entries({ equals: 300 })), ["tea"])
       yield* DMap.dropUnusedIndexes(withoutMigration)
       assert.deepEqual(yield* DMap.storedIndexes(withoutMigration), stored)
       assert.deepEqual(yield* Migrations.check([withoutMigration]), [])
@@ -183,7 +183,8 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
       yield* newer.set(2, { email: "ada", phone: "1" })
       yield* older.set(3, { email: "ada" })
       assert.deepEqual(yield* cellsOf(name, null, "todo"), [])
-      for (const { by } of [older, newer]) assert.deepEqual(yield* keysOf(by.email.get("ada")), [1, 2, 3])
+      for (const { by } of [older, newer])
+        assert.deepEqual(yield* keysOf(by.email.entries({ equals: "ada" })), [1, 2, 3])
       assert.equal((yield* DMap.storedIndexes(newer)).length, 1)
     })
   },
@@ -198,11 +199,17 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
       yield* before.set(1, { email: "Ada" })
       assert.equal(yield* reasonOf(early.by.email.entries()), "SchemaMismatch")
       const late = usersOf(name, { of: lowerCase })
-      assert.match((yield* Effect.flip(late.by.email.get("ada"))).message, /SchemaMismatch.*`version: 2`/)
+      assert.match(
+        (yield* Effect.flip(late.by.email.entries({ equals: "ada" }))).message,
+        /SchemaMismatch.*`version: 2`/
+      )
       assert.deepEqual(yield* problemsOf(late), ["changed"])
       yield* late.set(2, { email: "Bob" })
       assert.deepEqual(yield* keysOf(before.by.email.entries()), [1, 2])
-      assert.deepEqual(yield* keysOf(usersOf(name, { of: lowerCase, version: 2 }).by.email.get("ada")), [1])
+      assert.deepEqual(
+        yield* keysOf(usersOf(name, { of: lowerCase, version: 2 }).by.email.entries({ equals: "ada" })),
+        [1]
+      )
     })
   },
   {
@@ -230,16 +237,17 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
       assert.deepEqual(yield* Migrations.check([after()], { maxIndexEntries: 500 }), [])
 
       // A process needs no check to notice it, and leaves the index as it is.
-      assert.equal(yield* reasonOf(after().by.email.get("ada")), "SchemaMismatch")
+      assert.equal(yield* reasonOf(after().by.email.entries({ equals: "ada" })), "SchemaMismatch")
       assert.equal(yield* reasonOf(after().set(1_000, { email: "ada" })), "SchemaMismatch")
 
       const mended = after()
       yield* Migrations.migrate(mended)
-      assert.deepEqual(yield* keysOf(mended.by.email.get("ada")), [530])
+      assert.deepEqual(yield* keysOf(mended.by.email.entries({ equals: "ada" })), [530])
       assert.equal(yield* reasonOf(mended.set(1_000, { email: "ADA" })), "NotUnique")
       assert.equal((yield* cellsOf(name, null, "by")).length, 560)
       // Processes with the other `of` must not miss the entry in turn.
-      for (const old of [running, before()]) assert.equal(yield* reasonOf(old.by.email.get("Ada")), "SchemaMismatch")
+      for (const old of [running, before()])
+        assert.equal(yield* reasonOf(old.by.email.entries({ equals: "Ada" })), "SchemaMismatch")
     })
   },
   {
@@ -258,9 +266,9 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
       // Before its verification, a process only leaves a note.
       yield* reworded().set(1_000, { email: "new" })
       assert.equal((yield* cellsOf(name, null, "todo")).length, 1)
-      assert.deepEqual(yield* keysOf(reworded().by.email.get("new")), [1_000])
+      assert.deepEqual(yield* keysOf(reworded().by.email.entries({ equals: "new" })), [1_000])
       calls = 0
-      assert.deepEqual(yield* keysOf(reworded().by.email.get("7")), [7])
+      assert.deepEqual(yield* keysOf(reworded().by.email.entries({ equals: "7" })), [7])
       assert.ok(calls < 200, `${calls} calls of \`of\``)
     })
   },
@@ -297,7 +305,7 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
       assert.deepEqual(yield* problemsOf(unique), ["unbuilt"])
       const log = yield* logsOf(Effect.flip(unique.set(1_000, { email: "518" })))
       assert.match(log, /unique index "email" .* same key for entries 0 and 519/)
-      assert.deepEqual(yield* keysOf(unique.by.email.get("0")), [0, 519])
+      assert.deepEqual(yield* keysOf(unique.by.email.entries({ equals: "0" })), [0, 519])
       assert.deepEqual(yield* problemsOf(unique), ["flawed"])
       yield* unique.remove(0)
       assert.deepEqual(yield* problemsOf(unique), [])
@@ -307,7 +315,7 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
       const plain = DMap.make(name, { key: Schema.Int, value: User })
       const writes = Effect.forEach([1_001, 1_002], (key) => plain.set(key, { email: "twice" }))
       assert.match(yield* logsOf(writes), /^[^\n]* unique index "email", which this process does not declare[^\n]*$/)
-      assert.deepEqual(yield* keysOf(unique.by.email.get("twice")), [1_001, 1_002])
+      assert.deepEqual(yield* keysOf(unique.by.email.entries({ equals: "twice" })), [1_001, 1_002])
       assert.deepEqual(yield* problemsOf(unique), ["flawed"])
     })
   },
@@ -342,7 +350,7 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
       const old = usersOf(name, { unique: true })
       const next = usersOf(name, { of: lowerCase, version: 2 })
       yield* old.setMany(Array.from({ length: 1_100 }, (_, i) => [i, { email: `A${i}` }] as const))
-      yield* next.by.email.get("a1")
+      yield* next.by.email.entries({ equals: "a1" })
       const dropped = yield* DMap.dropUnusedIndexes(next)
       assert.deepEqual(
         dropped.map(({ version }) => version),
@@ -352,7 +360,7 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
       yield* next.set(2_000, { email: "Bob" })
       assert.deepEqual(yield* cellsOf(name, null, "todo"), [])
       assert.equal(yield* reasonOf(old.set(2_001, { email: "Bob" })), "NotUnique")
-      assert.deepEqual(yield* keysOf(old.by.email.get("A1099")), [1_099])
+      assert.deepEqual(yield* keysOf(old.by.email.entries({ equals: "A1099" })), [1_099])
 
       yield* DMap.dropUnusedIndexes(DMap.make(name, { key: Schema.Int, value: User }))
       assert.equal((yield* cellsOf(name, null)).length, 1, "only the size is left")
@@ -392,7 +400,10 @@ export const indexChangeTimeLaws: ReadonlyArray<Law> = [
       yield* users.set(1, { email: "ada" })
       yield* DMap.make(name, { key: Schema.Int, value: User }).set(1, { email: "bob" })
       const before = yield* cellsOf(name)
-      const both = Effect.all([keysOf(users.by.email.get("ada")), keysOf(users.by.email.get("bob"))])
+      const both = Effect.all([
+        keysOf(users.by.email.entries({ equals: "ada" })),
+        keysOf(users.by.email.entries({ equals: "bob" }))
+      ])
       assert.deepEqual(yield* Tx.transact(both), [[], [1]])
       assert.deepEqual(yield* cellsOf(name), before)
     })

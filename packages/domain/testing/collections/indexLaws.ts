@@ -184,7 +184,7 @@ const laws: ReadonlyArray<Law> = [
         errors,
         Array.from({ length: 19 }, () => "NotUnique")
       )
-      const [[key]] = (yield* users.by.email.get("ada")) as [readonly [number, User]]
+      const [[key]] = (yield* users.by.email.entries({ equals: "ada" })) as [readonly [number, User]]
       // The entry itself may be set again, and its key is free once it is gone.
       yield* users.set(key, user("ada"))
       yield* Tx.transact(Effect.andThen(users.remove(key), users.set(100, user("ada"))))
@@ -203,7 +203,7 @@ const laws: ReadonlyArray<Law> = [
         return yield* Effect.flip(users.set(1, ada))
       })
       assert.equal((yield* Tx.transact(setBoth)).reason._tag, "NotUnique")
-      assert.deepEqual(yield* users.by.email.get("ada"), [[2, ada]])
+      assert.deepEqual(yield* users.by.email.entries({ equals: "ada" }), [[2, ada]])
       assert.deepEqual(yield* users.entries(), [[2, ada]])
     })
   },
@@ -219,11 +219,11 @@ const laws: ReadonlyArray<Law> = [
       // A program that starts now finds both, and can mend them.
       const later = makeUserMaps("indexed-mixed").users
       assert.deepEqual(
-        (yield* later.by.email.get("ada")).map(([key]) => key),
+        (yield* later.by.email.entries({ equals: "ada" })).map(([key]) => key),
         [1, 3]
       )
       yield* later.set(3, { email: "bob", tags: [] })
-      assert.deepEqual(yield* later.by.email.get("ada"), [[1, ada]])
+      assert.deepEqual(yield* later.by.email.entries({ equals: "ada" }), [[1, ada]])
     })
   },
   {
@@ -294,7 +294,7 @@ const laws: ReadonlyArray<Law> = [
       yield* users.set(1, { email: "ada", tags: [] })
       const meta = encode(["indexed-replaced", null])
       yield* Operation.make(Store, "replace", (tx) => tx.deleteRange(meta, prefixEnd(meta)))
-      assert.equal((yield* users.by.email.get("ada")).length, 1)
+      assert.equal((yield* users.by.email.entries({ equals: "ada" })).length, 1)
     })
   },
   {
@@ -311,7 +311,7 @@ const laws: ReadonlyArray<Law> = [
       yield* users.set(0, { email: "", role: "user" })
       yield* newer.set(1, ada)
       assert.equal((yield* Effect.flip(users.set(2, { email: "ada", role: "user" }))).reason._tag, "NotUnique")
-      assert.equal((yield* Effect.flip(users.by.email.get("ada"))).reason._tag, "Undecodable")
+      assert.equal((yield* Effect.flip(users.by.email.entries({ equals: "ada" }))).reason._tag, "Undecodable")
       const results = yield* users.by.email.results()
       assert.deepEqual(
         results.map(([id, { _tag }]) => [id, _tag]),
@@ -322,7 +322,7 @@ const laws: ReadonlyArray<Law> = [
       )
       // The older version comes first to what one without the index has written.
       yield* withoutIndexes.set(3, bob)
-      assert.equal((yield* Effect.flip(users.by.email.get("bob"))).reason._tag, "Undecodable")
+      assert.equal((yield* Effect.flip(users.by.email.entries({ equals: "bob" }))).reason._tag, "Undecodable")
       assert.deepEqual(yield* newer.by.email.entries({ from: "a" }), [
         [1, ada],
         [3, bob]
@@ -339,10 +339,10 @@ const laws: ReadonlyArray<Law> = [
       yield* before.set("ada", 1)
       yield* DMap.make("indexed-newer-key", newer).set("eve", 2)
       yield* before.set("bob", 3)
-      assert.deepEqual(yield* before.by.value.get(3), [["bob", 3]])
+      assert.deepEqual(yield* before.by.value.entries({ equals: 3 }), [["bob", 3]])
       // This one must build its index first.
       const later = DMap.indexed("indexed-newer-key", { ...older, indexes: { later: value } })
-      assert.deepEqual(yield* later.by.later.get(1), [["ada", 1]])
+      assert.deepEqual(yield* later.by.later.entries({ equals: 1 }), [["ada", 1]])
     })
   }
 ]

@@ -358,7 +358,10 @@ const migrateLaws: ReadonlyArray<Law> = [
       yield* gives(rewritten(DMap.indexed("law-migrate-index", { key, ...during, indexes })), 2)
       yield* gives(rewritten(DRef.make(ref.name, { ...during, initial: cents(0) })), 1)
       const map = DMap.indexed("law-migrate-index", { key, ...after, indexes })
-      const both = Effect.all([map.by.price.get(100), DRef.make(ref.name, { ...after, initial: cents(0) }).get])
+      const both = Effect.all([
+        map.by.price.entries({ equals: 100 }),
+        DRef.make(ref.name, { ...after, initial: cents(0) }).get
+      ])
       yield* gives(both, [[["long", cents(1)]], cents(1)])
       yield* TestClock.adjust("1 hour")
       yield* gives(both, [[], cents(0)])

@@ -12,6 +12,7 @@ import * as Shape from "@weft/domain/core/values/Shape"
 import type * as DMap from "@weft/domain/DMap"
 import { Description, InspectMaps, JsonCodec, toJsonBy } from "@weft/domain/internal"
 import type { Bounds, Part } from "@weft/domain/Key"
+import { inAnyOrder } from "@weft/domain/internal/client"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
@@ -39,7 +40,7 @@ const ownOf = (stored: StoredMap) =>
     const [key, value] = [description.key as AnySchema, description.value as AnySchema]
     const map = handle as DMap.DMap<Part, unknown> & { readonly by?: Indexes }
     const entry: StoredMap = { ...stored, handle: map, key, value, toJson: toJsonBy(value), readOnly: undefined }
-    return { entry, by: map.by ?? {}, keys: indexes as Readonly<Record<string, AnySchema>> }
+    return { entry, by: map.by ?? {}, indexes }
   })
 
 const parse = (text: string): unknown =>
@@ -58,14 +59,14 @@ const boundsOf = (schema: AnySchema, text: string): Bounds<any> | undefined => {
     Schema.decodeUnknownOption(JsonCodec.of(each as AnySchema))(json)
   const typed = (each: Schema.Constraint) => Option.orElse(decode(each, parse(text)), () => decode(each, text))
   if (SchemaAST.isArrays(ast)) {
-    const partAt = (i: number) => Schema.toEncoded(Schema.make<AnySchema>(ast.elements[i] ?? ast.rest[0] ?? ast))
+    const partAt = (i: number) => Schema.make<AnySchema>(ast.elements[i] ?? ast.rest[0] ?? ast)
     const given = parse(text)
     const parts = Option.all(
       Array.isArray(given) ? given.map((part, i) => decode(partAt(i), part)) : [typed(partAt(0))]
     )
     return Option.getOrUndefined(Option.map(parts, (prefix) => ({ prefix })))
   }
-  return Option.getOrUndefined(Option.map(typed(schema), (key) => ({ from: key, through: key })))
+  return Option.getOrUndefined(Option.map(typed(schema), (key) => ({ equals: key })))
 }
 
 interface Found {
@@ -94,7 +95,8 @@ const byKey = ({ handle, key }: StoredMap): Finder => ({
   // Not `page`, which fails if one value can't be read.
   page: Effect.fnUntraced(function* (bounds, cursor) {
     const after = cursor === undefined ? undefined : yield* fromId<any>(key!, cursor)
-    const entries = yield* handle.results({ ...bounds, after, limit: pageRows + 1 })
+    const range = { ...bounds, after, limit: pageRows + 1, [inAnyOrder]: true }
+    const entries = yield* handle.results(range)
     const found = entries.slice(0, pageRows).map(([key, value]) => ({ key, value }))
     return { found, next: entries.length > pageRows ? JSON.stringify(toJsonBy(key)(found.at(-1)!.key)) : undefined }
   })
@@ -120,9 +122,7 @@ const byStoredIndex = ({ handle }: StoredMap, { key, name, page }: InspectMaps.I
       // The map's own Schema has decoded it.
       const at = entryKey as Part
       const cells = { [`by ${name}`]: cellOf(toJsonBy(key)(indexKey), false) }
-      return Effect.map(handle.results({ from: at, through: at }), (found) =>
-        found.map(([key, value]) => ({ key, value, cells }))
-      )
+      return Effect.map(handle.results({ equals: at }), (found) => found.map(([key, value]) => ({ key, value, cells })))
     })
     const warning = entries.some(({ mayBeStale }) => mayBeStale)
       ? `Some of these entries have changed since they were indexed, and may no longer match. Compare them with "by ${name}".`
@@ -147,7 +147,7 @@ export const findEntries = Effect.fnUntraced(function* (
   const indexes =
     own === undefined
       ? (yield* InspectMaps.indexesOf(stored.handle)).map((index) => byStoredIndex(stored, index))
-      : Object.entries(own.by).map(([name, index]) => byOwnIndex(name, index, own.keys[name]!))
+      : Object.entries(own.by).map(([name, index]) => byOwnIndex(name, index, own.indexes[name]!.key as AnySchema))
   const finders = [byKey(entry), ...indexes].filter(
     (each, i, all) => !all.slice(0, i).some(({ by }) => isSame(by, each.by))
   )

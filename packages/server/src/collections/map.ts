@@ -3,8 +3,16 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
-import type { DMap, MapIndex, MapTotal, SetOptions } from "@weft/domain/DMap"
-import { boundFields, failIfMissing, ifBounded, removeByKeys, unlessUndefined } from "@weft/domain/internal/client"
+import type { DMap, MapIndex, MapTotal, SetOptions, UniqueIndex } from "@weft/domain/DMap"
+import {
+  boundFields,
+  failIfMissing,
+  ifBounded,
+  removeByIndex,
+  removeByKeys,
+  removeFirstByIndex,
+  unlessUndefined
+} from "@weft/domain/internal/client"
 import type { Range } from "@weft/domain/Key"
 import { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
@@ -184,39 +192,73 @@ const mapHandle = <K, V>({ listen, name, send }: Stub<MapTable<K, V>>, { known }
   }
 }
 
+/** What both kinds of index have. */
+type AnyIndex<I, K, V, R> = Omit<MapIndex<I, K, V, R>, "get">
+
 /** The operations of the index `N` are `by.N` and so on. */
-const indexTable = <I, K, V>(h: MapIndex<I, K, V, any>, i: Wire<I>, k: Wire<K>, v: Wire<V>) => {
+const indexTable = <I, K, V>(map: DMap<K, V, any>, h: AnyIndex<I, K, V, any>, i: Wire<I>, k: Wire<K>, v: Wire<V>) => {
   const { entry, page, results } = listsOf(k, v)
   const range = { range: omittable(rangeOf(i)) }
   return {
     by: rpc("read", range, Schema.Array(entry), (p) => h.entries(p.range)),
+    keysBy: rpc("read", range, Schema.Array(k), (p) => h.keys(p.range)),
+    countBy: rpc("read", range, Schema.Int, (p) => h.count(p.range)),
     resultsBy: rpc("read", range, results, (p) => h.results(p.range)),
     pageBy: rpc("read", atPage(i), page, (p) => h.page(pageOf(p))),
+    /** One step of `removeRange`. */
+    removeBy: rpc("write", { range: rangeOf(i), limit: Schema.Int }, Schema.Tuple([Schema.Int, Schema.Int]), (p) =>
+      ifBounded(p.range, removeFirstByIndex(h, map, { ...p.range, limit: p.limit }))
+    ),
     followBy: feed(range, followedIndexOf(k, v), (p) => h.follow(p.range), Fields.fromStart)
   }
 }
 
+const uniqueTable = <I, K, V>(h: UniqueIndex<I, K, V, any>, i: Wire<I>, k: Wire<K>, v: Wire<V>) => ({
+  getBy: rpc("read", { key: i }, Schema.Option(Schema.Tuple([k, v])), (p) => h.get(p.key))
+})
+
 type IndexTable<I, K, V> = ReturnType<typeof indexTable<I, K, V>>
+type UniqueTable<I, K, V> = IndexTable<I, K, V> & ReturnType<typeof uniqueTable<I, K, V>>
 
 const indexHandle = <I, K, V>({ listen, send }: Stub<IndexTable<I, K, V>>): MapIndex<I, K, V, Remote> => ({
   entries: (range) => send("by", { range }),
-  get: (key) => unlessUndefined("get", { key }, ["key"], send("by", { range: { from: key, through: key } })),
+  get: (key) => send("by", { range: { equals: key } }),
+  keys: (range) => send("keysBy", { range }),
+  count: (range) => send("countBy", { range }),
   results: (range) => send("resultsBy", { range }),
   page: ({ cursor, untilCursor, ...range }) => send("pageBy", { range, cursor, untilCursor }),
+  removeRange: (range) =>
+    ifBounded(
+      range,
+      removeByIndex((limit) => send("removeBy", { range, limit }))
+    ),
   follow: (range) => listen("followBy", { range })
 })
 
-type IndexTables<By> = {
-  readonly [T in `${keyof IndexTable<never, never, never>}.${keyof By & string}`]: T extends `${infer O}.${infer N}`
-    ? By[N & keyof By] extends MapIndex<infer I, infer K, infer V, any>
-      ? IndexTable<I, K, V>[O & keyof IndexTable<I, K, V>]
+const uniqueHandle = <I, K, V>(stub: Stub<UniqueTable<I, K, V>>): UniqueIndex<I, K, V, Remote> => ({
+  ...indexHandle<I, K, V>(stub as Stub<any>),
+  get: (key) => stub.send("getBy", { key })
+})
+
+/** The table and the client's handle of an index. */
+type IndexTypes<H> =
+  H extends UniqueIndex<infer I, infer K, infer V, any>
+    ? Types<UniqueTable<I, K, V>, UniqueIndex<I, K, V, Remote>, never>
+    : H extends MapIndex<infer I, infer K, infer V, any>
+      ? Types<IndexTable<I, K, V>, MapIndex<I, K, V, Remote>, never>
       : never
+
+type IndexTables<By> = {
+  readonly [
+    T in {
+      [N in keyof By & string]: `${keyof IndexTypes<By[N]>["table"] & string}.${N}`
+    }[keyof By & string]
+  ]: T extends `${infer O}.${infer N extends keyof By & string}`
+    ? IndexTypes<By[N]>["table"][O & keyof IndexTypes<By[N]>["table"]]
     : never
 }
 
-type RemoteIndexes<By> = {
-  readonly [N in keyof By]: By[N] extends MapIndex<infer I, infer K, infer V, any> ? MapIndex<I, K, V, Remote> : never
-}
+type RemoteIndexes<By> = { readonly [N in keyof By]: IndexTypes<By[N]>["client"] }
 
 /** The operations of the total `N` are `totals.N` and `totalsAt.N`. */
 const totalTable = <I>(h: MapTotal<I, any>, i: Wire<I>) => {
@@ -265,22 +307,28 @@ export interface MapKind extends KindTypes {
 
 /** Joins the tables of all indexes, or of all totals. Each operation gets the name of its index or total as a suffix. */
 const partsOf = (
-  keys: CollectionSchemas["indexes"] = {},
-  tableOf: (name: string, key: Wire<unknown>) => Table,
-  handleOf: (stub: Stub<any>) => unknown
+  declared: CollectionSchemas["indexes"] = {},
+  tableOf: (name: string, key: Wire<unknown>, isUnique: boolean) => Table,
+  handleOf: (stub: Stub<any>, isUnique: boolean) => unknown
 ) => {
-  const calls = Object.entries(keys).flatMap(([name, key]) =>
-    Object.entries(tableOf(name, wire(key))).map(([operation, call]) => [`${operation}.${name}`, call] as const)
+  const isUnique = (name: string) => declared[name]!.unique === true
+  const calls = Object.entries(declared).flatMap(([name, { key }]) =>
+    Object.entries(tableOf(name, wire(key), isUnique(name))).map(
+      ([operation, call]) => [`${operation}.${name}`, call] as const
+    )
   )
   const handle = (stub: Stub<any>, name: string) =>
-    handleOf({
-      ...stub,
-      send: (operation, payload): Effect.Effect<any, any, Remote> => stub.send(`${operation}.${name}`, payload),
-      listen: (operation, payload): Stream.Stream<any, any, Remote> => stub.listen(`${operation}.${name}`, payload)
-    })
+    handleOf(
+      {
+        ...stub,
+        send: (operation, payload): Effect.Effect<any, any, Remote> => stub.send(`${operation}.${name}`, payload),
+        listen: (operation, payload): Stream.Stream<any, any, Remote> => stub.listen(`${operation}.${name}`, payload)
+      },
+      isUnique(name)
+    )
   return {
     table: Object.fromEntries(calls),
-    client: (stub: Stub<any>) => Object.fromEntries(Object.keys(keys).map((name) => [name, handle(stub, name)]))
+    client: (stub: Stub<any>) => Object.fromEntries(Object.keys(declared).map((name) => [name, handle(stub, name)]))
   }
 }
 
@@ -289,7 +337,14 @@ export const mapKind = collectionKind<MapKind>(["DMap"], (handle, schemas) => {
   const table = mapTable(handle, k, v)
   const fields = new KnownFields(v)
   if ((schemas.indexes ?? schemas.totals) === undefined) return { table, client: (stub) => mapHandle(stub, fields) }
-  const by = partsOf(schemas.indexes, (name, i) => indexTable(handle?.by[name], i, k, v), indexHandle)
+  const by = partsOf(
+    schemas.indexes,
+    (name, i, isUnique) => ({
+      ...indexTable(handle, handle?.by[name], i, k, v),
+      ...(isUnique && uniqueTable(handle?.by[name], i, k, v))
+    }),
+    (stub, isUnique) => (isUnique ? uniqueHandle : indexHandle)(stub)
+  )
   const totals = partsOf(schemas.totals, (name, i) => totalTable(handle?.totals[name], i), totalHandle)
   return {
     table: { ...table, ...by.table, ...totals.table },

@@ -7,10 +7,12 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
 import * as SchemaIssue from "effect/SchemaIssue"
+import * as SchemaParser from "effect/SchemaParser"
 import { type Key, KeyError, type Part, Stamp } from "@weft/domain/core/keys/Key"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { decode } from "@weft/domain/core/keys/KeyDecode"
 import type { Change, Difference, Followed, Snapshot } from "@weft/domain/Changes"
+import { firstPartsOf } from "@weft/domain/internal/client"
 import type { Range } from "@weft/domain/Key"
 import { StoreError } from "@weft/domain/StoreError"
 
@@ -33,21 +35,29 @@ export const wire = <A>(schema: Schema.Constraint): Wire<A> => schema as unknown
 /**
  * The beginning of a key as one string, so that a bigint stays a bigint and bytes stay bytes. A page without ranges
  * needs no codec of keys, and a bundler leaves that out only if this is a function.
+ *
+ * The first parts of a tuple may have types that only their Schema can encode, such as times. They are sent as JSON, which
+ * begins with a character that no encoded key does.
  */
-const prefixSchema = (): Wire<Part> =>
-  wire(
+const prefixSchema = (key: Schema.Constraint): Wire<unknown> => {
+  const asJson = () => Schema.fromJsonString(Schema.toCodecJson(firstPartsOf(key.ast) ?? Schema.Never))
+  const isPrefix = (input: unknown): input is unknown => typeof input === "string" || Array.isArray(input)
+  return wire(
     Schema.String.pipe(
-      Schema.decodeTo(
-        Schema.declare((input): input is Part => typeof input === "string" || Array.isArray(input), {
-          identifier: "Prefix"
-        }),
-        {
-          decode: SchemaGetter.transformEffect((text: string) => attempt(text, () => decode(text)[0]!)),
-          encode: SchemaGetter.transformEffect((prefix: Part) => attempt(prefix, (): Key => encode([prefix])))
-        }
-      )
+      Schema.decodeTo(Schema.declare(isPrefix, { identifier: "Prefix" }), {
+        decode: SchemaGetter.transformEffect((text: string) =>
+          text.startsWith("[") ? SchemaParser.decodeEffect(asJson())(text) : attempt(text, () => decode(text)[0])
+        ),
+        encode: SchemaGetter.transformEffect((prefix: unknown) =>
+          Effect.catchEager(
+            attempt(prefix, (): Key => encode([prefix as Part])),
+            (issue) => Effect.mapError(SchemaParser.encodeEffect(asJson())(prefix), () => issue)
+          )
+        )
+      })
     )
   )
+}
 
 type StampTuple = readonly [version: number, index: number, tag?: number]
 
@@ -82,12 +92,14 @@ export const rangeOf = <K>(key: Typed<K>): Wire<Range<K>> => {
   const bound = Schema.optional(wire<K>(key))
   return wire(
     Schema.Struct({
+      equals: bound,
       from: bound,
       after: bound,
       until: bound,
       through: bound,
-      prefix: Schema.optional(prefixSchema()),
+      prefix: Schema.optional(prefixSchema(key)),
       limit: Schema.optional(Schema.Int),
+      offset: Schema.optional(Schema.Int),
       reverse: Schema.optional(Schema.Boolean)
     })
   )

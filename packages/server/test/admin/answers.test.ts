@@ -194,14 +194,14 @@ describe("an entry", () => {
         assert.include(yield* whyNot(edit({ age: 31 })), "changed since you opened it")
         if (!isOwn) assert.include(yield* whyNot(find("new")), "a search could miss entries")
         assert.deepStrictEqual(
-          (yield* people.by.email.get("new@example.org")).map(([id, { age }]) => [id, age]),
+          (yield* people.by.email.entries({ equals: "new@example.org" })).map(([id, { age }]) => [id, age]),
           [[7, 30]]
         )
         const [now, before] = [yield* find("new"), yield* find("p7@")]
         assert.deepStrictEqual([now.rows.length, now.warning], [1, undefined])
         if (isOwn) assert.isEmpty(before.rows)
         else assert.include(before.warning, "may no longer match")
-        assert.isEmpty(yield* people.by.email.get("p7@example.org"))
+        assert.isEmpty(yield* people.by.email.entries({ equals: "p7@example.org" }))
       }).pipe(Effect.scoped, Effect.provide(served({ collections: isOwn ? [people] : [] })))
     })
   }

@@ -36,10 +36,12 @@ export interface Description {
   readonly value?: Schema.Constraint | undefined
   /** `DStruct`: Schemas of the fields. */
   readonly fields?: Readonly<Record<string, Schema.Constraint>> | undefined
-  /** `DMap.indexed`: Schemas of the index keys. */
-  readonly indexes?: Readonly<Record<string, Schema.Constraint>> | undefined
-  /** `DMap.indexed`: Schemas of the keys of the totals. */
-  readonly totals?: Readonly<Record<string, Schema.Constraint>> | undefined
+  /** `DMap.indexed`: its indexes, each with the Schema of its keys. */
+  readonly indexes?:
+    | Readonly<Record<string, { readonly key: Schema.Constraint; readonly unique?: boolean | undefined }>>
+    | undefined
+  /** `DMap.indexed`: its totals, each with the Schema of its keys. */
+  readonly totals?: Readonly<Record<string, { readonly key: Schema.Constraint }>> | undefined
   /** `DMap`: checks, completes and drops its indexes. */
   readonly indexUpkeep?: IndexUpkeep | undefined
   /** `DQueue` and `DPriorityQueue`: where the items are. */

@@ -44,8 +44,8 @@ export class KeyedCollection<K, V> {
 
   /** A range with the limit 0 has no first item. */
   protected firstItem(tx: TxView, range: Range<K> | undefined): Item | undefined {
-    const cells = rangeOf(this.base.items, this.key, range)
-    return Items.liveItems(this.base, tx, { ...cells, limit: Math.min(cells.limit ?? 1, 1) })[0]
+    const { end, limit = Infinity, offset = 0, reverse, start } = rangeOf(this.base.items, this.key, range)
+    return Items.liveItems(this.base, tx, { start, end, limit: Math.min(limit, offset + 1), reverse })[offset]
   }
 
   readonly has = (key: K) =>

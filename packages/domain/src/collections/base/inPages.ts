@@ -7,6 +7,7 @@ import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range } from "../../core/commits/Commit.ts"
 import { type Key, successor } from "../../core/keys/Key.ts"
+import type { SelectedRange } from "../../schema/KeyRange.ts"
 import { pageItems } from "../../store/scan.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { countWork } from "../../transaction/run/countWork.ts"
@@ -69,12 +70,17 @@ export class RangePage {
     }
   }
 
-  /** Returns the rows of this page. `find` must fill the limit of its range, unless that has no more rows. */
-  read<R extends { readonly key: Key }>(range: Range, find: (page: Range) => ReadonlyArray<R>): ReadonlyArray<R> {
+  /** Returns the rows of this page behind the offset. `find` must fill the limit of its range, unless that has no more rows. */
+  read<R extends { readonly key: Key }>(
+    range: SelectedRange,
+    find: (page: Range) => ReadonlyArray<R>
+  ): ReadonlyArray<R> {
     const rows = find(this.within(range))
     const isLast = rows.length < pageItems || range.limit === (this.#earlierRows ?? 0) + pageItems
     this.lastKey = isLast ? undefined : rows.at(-1)!.key
-    return isLast || this.#earlierRows !== undefined ? rows : []
+    if (!isLast && this.#earlierRows === undefined) return []
+    const skipped = (range.offset ?? 0) - (this.#earlierRows ?? 0)
+    return skipped > 0 ? rows.slice(skipped) : rows
   }
 }
 

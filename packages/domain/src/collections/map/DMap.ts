@@ -29,11 +29,13 @@ import type { Key } from "../../core/keys/Key.ts"
 import type { Value } from "../../core/values/Value.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
 import { type Check, KeyOf } from "../../schema/Key.ts"
+import { hasOrder } from "../../schema/keyOrder.ts"
 import { type Bounds, type Range, rangeOf } from "../../schema/KeyRange.ts"
 import type { Migration } from "../../schema/SchemaRegistry.ts"
 import type { Store } from "../../store/Store.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
+import { transact } from "../../transaction/run/runTransaction.ts"
 import {
   type Collection as CollectionOf,
   codecOf,
@@ -46,6 +48,7 @@ import { checkFeatures } from "../base/features.ts"
 import { forPages, rangeOperation } from "../base/inPages.ts"
 import * as Items from "../base/Items.ts"
 import { KeyedCollection } from "../base/KeyedCollection.ts"
+import { byFields, type IndexKey } from "./fieldKeys.ts"
 import { formatEntry } from "./IndexCells.ts"
 import { indexHandle } from "./indexReads.ts"
 import { IndexUpkeep } from "./indexUpkeep.ts"
@@ -53,8 +56,9 @@ import { failIfMissing } from "./KeyNotFound.ts"
 import { type Declarations, MapIndexes } from "./MapIndexes.ts"
 import type {
   DMap,
+  IndexOf,
   IndexOptions,
-  MapIndex,
+  Keyed,
   MapTotal,
   PageOptions,
   StoredIndex,
@@ -75,6 +79,7 @@ export type {
   StoredIndex,
   Total,
   TotalOptions,
+  UniqueIndex,
   Versioned
 } from "./MapTypes.ts"
 import { eviction } from "../../due/reminders.ts"
@@ -127,15 +132,19 @@ type CheckIndexed<S extends Schema.Constraint> = [S["DecodingServices"] | S["Enc
   ? unknown
   : "A map whose values need services to encode or decode can't have indexes"
 
+/** `IS` and `TS` have the `fields` or the `key` of each index and total, and `US` the `unique` of each index. */
 export interface IndexedOptions<
   KS extends Schema.Constraint,
   VS extends Schema.Constraint,
   Id,
-  IS extends Readonly<Record<string, Schema.Constraint>>,
-  TS extends Readonly<Record<string, Schema.Constraint>> = Record<never, never>
+  IS,
+  TS = Record<never, never>,
+  US = Record<never, never>
 > extends MakeOptions<KS, VS, Id> {
   readonly value: VS & CheckIndexed<VS>
-  readonly indexes?: { readonly [N in keyof IS]: IndexOptions<IS[N], KS["Type"], VS["Type"]> }
+  readonly indexes?: { readonly [N in keyof IS]: IndexOptions<IS[N], KS["Type"], VS["Type"]> } & {
+    readonly [N in keyof US]: { readonly unique?: US[N] }
+  }
   /** Counts and sums by key. Their names must differ from those of the indexes. */
   readonly totals?: { readonly [N in keyof TS]: TotalOptions<TS[N], KS["Type"], VS["Type"]> }
 }
@@ -148,8 +157,8 @@ export interface IndexedOptions<
  * for them, too. A map with totals refuses a time to live: this function throws `RangeError` for the map's, and a write
  * with its own fails with `InvalidInput`.
  *
- * **Changes.** The store records how each index was built. It is built anew if you change its `key`, `unique` or
- * `version`, or add a migration to the map. A compatible change of the values, such as a new optional field, keeps it.
+ * **Changes.** The store records how each index was built. It is built anew if you change its `fields`, `key`, `unique`
+ * or `version`, or add a migration to the map. A compatible change of the values, such as a new optional field, keeps it.
  * So does deleting a migration.
  *
  * **Builds.** The first read of a new index builds it, in steps of 500 entries, and logs its progress. If the index is
@@ -164,18 +173,19 @@ export interface IndexedOptions<
  *
  * @example
  * ```ts run
- * import { Effect, Schema } from "effect"
+ * import { Effect, Option, Schema } from "effect"
  * import { DMap, Store } from "@weft/domain"
  *
  * const users = DMap.indexed("users", {
  *   key: Schema.Int,
  *   value: Schema.Struct({ email: Schema.String }),
- *   indexes: { email: { key: Schema.String, of: (user) => [user.email], unique: true } }
+ *   indexes: { email: { fields: ["email"], unique: true } }
  * })
  *
  * const program = Effect.gen(function* () {
  *   yield* users.set(1, { email: "ada@example.org" })
- *   console.log(yield* users.by.email.get("ada@example.org")) // => [ [ 1, { email: 'ada@example.org' } ] ]
+ *   const found = yield* users.by.email.get("ada@example.org")
+ *   console.log(Option.getOrNull(found)) // => [ 1, { email: 'ada@example.org' } ]
  *   console.log(yield* Effect.isFailure(users.set(2, { email: "ada@example.org" }))) // => true
  * })
  *
@@ -185,32 +195,45 @@ export interface IndexedOptions<
 export const indexed = <
   KS extends Schema.Constraint,
   VS extends Schema.Constraint,
-  const IS extends Readonly<Record<string, Schema.Constraint>> = Record<never, never>,
+  const IS = Record<never, never>,
   Id = Store,
-  const TS extends Readonly<Record<string, Schema.Constraint>> = Record<never, never>
+  const TS = Record<never, never>,
+  const US = Record<never, never>
 >(
   name: string,
-  options: IndexedOptions<KS, VS, Id, IS, TS>
+  options: IndexedOptions<KS, VS, Id, IS, TS, US>
 ): DMap<KS["Type"], VS["Type"], Id> & {
-  readonly by: { readonly [N in keyof IS]: MapIndex<IS[N]["Type"], KS["Type"], VS["Type"], Id> }
-  readonly totals: { readonly [N in keyof TS]: MapTotal<TS[N]["Type"], Id> }
+  readonly by: {
+    readonly [N in keyof IS]: IndexOf<US[N & keyof US], IndexKey<IS[N], VS["Type"]>, KS["Type"], VS["Type"], Id>
+  }
+  readonly totals: { readonly [N in keyof TS]: MapTotal<IndexKey<TS[N], VS["Type"]>, Id> }
 } => {
   checkFeatures("DMap.indexed", options, ["indexes", "migrations", "timeToLive", "totals"])
-  const { indexes, map } = build<KS["Type"], VS["Type"]>(name, options, options)
-  const by = mapValues<unknown, unknown>(options.indexes ?? {}, (_, name) => indexHandle(indexes, name))
-  const totals = mapValues<unknown, unknown>(options.totals ?? {}, (_, name) => totalHandle(indexes, name))
+  const resolve = (kind: string, given: object = {}) =>
+    mapValues(given as Record<string, any>, (each, own) =>
+      withKeys(each, options.value, `${kind} ${JSON.stringify(own)} of map ${JSON.stringify(name)}`)
+    )
+  const declared = { indexes: resolve("index", options.indexes), totals: resolve("total", options.totals) }
+  const { indexes, map } = build<KS["Type"], VS["Type"]>(name, options, declared)
+  const by = mapValues(declared.indexes, ({ unique }, name) => indexHandle(map, indexes, name, unique === true))
+  const totals = mapValues(declared.totals, (_, name) => totalHandle(indexes, name))
   // The casts are right: there is a handle for each index and total of the options, under the same name.
-  return Object.assign(map, {
-    by: by as Record<keyof IS, MapIndex<any, any, any, any>>,
-    totals: totals as Record<keyof TS, MapTotal<any, any>>
-  })
+  return Object.assign(map, { by: by as Record<keyof IS, any>, totals: totals as Record<keyof TS, MapTotal<any, any>> })
 }
 
 const mapValues = <A, B>(record: Readonly<Record<string, A>>, f: (value: A, name: string) => B): Record<string, B> =>
   Object.fromEntries(Object.entries(record).map(([name, value]) => [name, f(value, name)]))
 
-const keySchemasOf = (declared: Readonly<Record<string, { readonly key: Schema.Constraint }>> = {}) =>
-  mapValues(declared, ({ key }) => key)
+/** Gives an index or a total by fields its `key` and `of`. Throws `RangeError`. */
+const withKeys = (given: IndexOptions<any, any, any>, value: Schema.Constraint, label: string): Keyed<any, any> => {
+  const { fields, key, of } = given
+  if (fields === undefined && key !== undefined && of !== undefined) return { ...given, key, of }
+  if (fields === undefined || (key ?? of) !== undefined)
+    throw new RangeError(`The ${label} needs either \`fields\`, or \`key\` and \`of\``)
+  const derived = byFields(value, fields, label)
+  if (hasOrder(derived.key.ast)) return { ...given, ...derived }
+  throw new RangeError(`The ${label} has a field whose type has no order. Declare it by \`key\` and \`of\``)
+}
 
 const upkeepOf = (map: { readonly name: string }): Effect.Effect<IndexUpkeep, StoreError> => {
   const upkeep = Description.of(map)?.indexUpkeep
@@ -285,8 +308,8 @@ const build = <K, V>(name: string, options: MakeOptions<any, any, any>, declared
       store,
       key: options.key,
       value,
-      indexes: declared && keySchemasOf(declared.indexes),
-      totals: declared && keySchemasOf(declared.totals),
+      indexes: declared?.indexes,
+      totals: declared?.totals,
       indexUpkeep: new IndexUpkeep(indexes)
     }),
     indexes
@@ -336,7 +359,20 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
     })
 
   readonly setMany = (entries: Iterable<readonly [K, V]>, options?: SetOptions) => {
-    const written = forPages(this.base, "setMany", Array.from(entries), (tx, given) => {
+    const all = Array.from(entries)
+    const written = this.#setMany(all, options)
+    if (all.length < 2 || !this.#indexes.declared.some(({ definition }) => definition.isUnique)) return written
+    // An entry may take a unique key that a later one gives up. That is rare, so only then the old entries are removed first.
+    const afterRemoval = Effect.gen({ self: this }, function* () {
+      yield* this.removeMany(all.map(([key]) => key))
+      yield* this.#setMany([...new Map(all.map((entry) => [this.cellKey(entry[0]), entry])).values()], options)
+    })
+    const again = transact(afterRemoval, this.base.store, { label: `${this.name}.setMany` })
+    return Effect.catchReason(written, "StoreError", "NotUnique", () => again)
+  }
+
+  #setMany(entries: ReadonlyArray<readonly [K, V]>, options: SetOptions | undefined) {
+    const written = forPages(this.base, "setMany", entries, (tx, given) => {
       const writes = this.base.values.convertAll(given, ([key, value]) => {
         const cellKey = this.cellKey(key)
         return makePair(cellKey, this.base.values.encode(tx, value, cellKey))

@@ -23,7 +23,7 @@ import { limitsOf } from "../../transaction/kernel/refusals.ts"
 import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import { type Collection, isExpiredNow, presenceMarker } from "../base/Collection.ts"
 import { IndexKeys } from "./IndexKeys.ts"
-import type { IndexOptions } from "./MapTypes.ts"
+import type { Keyed } from "./MapTypes.ts"
 
 /** Most stale cells that one read removes. */
 const maxRemovedCells = 500
@@ -102,11 +102,11 @@ export class IndexCells<K, V> {
    */
   isVerified = false
   readonly #entryKey: KeyOf<K>
-  readonly #options: IndexOptions<any, K, V>
+  readonly #options: Keyed<K, V>
   readonly #indexKeys: IndexKeys
   readonly #computed = new WeakMap<TxView, Map<Key, { value: Value; found: Result.Result<EntryCells, StoreError> }>>()
 
-  constructor(base: Collection<V>, entryKey: KeyOf<K>, generation: Generation, options: IndexOptions<any, K, V>) {
+  constructor(base: Collection<V>, entryKey: KeyOf<K>, generation: Generation, options: Keyed<K, V>) {
     this.id = generation.id
     this.name = generation.name
     this.isUnique = generation.isUnique

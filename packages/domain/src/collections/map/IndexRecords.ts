@@ -23,10 +23,12 @@ import { decodeString, encodeString } from "../../core/values/ValueCodec.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { getUsuallyAbsent } from "../../transaction/reads/guesses.ts"
 import type { Collection } from "../base/Collection.ts"
-import type { TotalOptions } from "./MapTypes.ts"
+import type { Keyed } from "./MapTypes.ts"
 
 /** Everything that decides which index cells a stored entry has, except the code of `of` and of migrations. */
 export interface Definition extends Pick<Generation, "name" | "version" | "isUnique" | "isTotal"> {
+  /** Set for an index by fields, which has no `of` of the user. */
+  readonly fields?: ReadonlyArray<string> | undefined
   readonly key: Shape.Shape
   readonly value: Shape.Shape
   /** The Schemas that migrations convert from, also those that have left the application. */
@@ -67,6 +69,7 @@ const fits = (stored: Definition, own: Definition): boolean =>
   stored.version === own.version &&
   stored.isUnique === own.isUnique &&
   stored.isTotal === own.isTotal &&
+  JSON.stringify(stored.fields) === JSON.stringify(own.fields) &&
   Shape.equal(stored.key, own.key) &&
   includesAll(stored.migrations, own.migrations) &&
   includesAll(own.migrations, stored.migrations) &&
@@ -78,7 +81,7 @@ type DeclaredDefinition = Omit<Definition, "value" | "migrations" | "verifiedCod
 /** An index or a total that this process declares. */
 export interface Declared<K, V> {
   readonly definition: DeclaredDefinition
-  readonly options: TotalOptions<any, K, V>
+  readonly options: Keyed<K, V>
   /** The fingerprint of `of`, of `sum` and of the migrations. */
   readonly code: number
 }

@@ -18,6 +18,7 @@ import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import * as Shape from "../../core/values/Shape.ts"
 import type { Value } from "../../core/values/Value.ts"
 import type { KeyOf } from "../../schema/Key.ts"
+import { sortable } from "../../schema/keyOrder.ts"
 import { inSmallSteps } from "../../store/StepLimit.ts"
 import type { FirstReads } from "../../transaction/kernel/OperationSpec.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
@@ -30,7 +31,7 @@ import { holdersOf, type IndexCells } from "./IndexCells.ts"
 import * as Entries from "./indexEntries.ts"
 import { type Declared, IndexRecords } from "./IndexRecords.ts"
 import { codeOf, verifyIfNewCode } from "./indexVerification.ts"
-import type { IndexOptions, TotalOptions } from "./MapTypes.ts"
+import type { Keyed } from "./MapTypes.ts"
 import { openCells, TotalCounters } from "./TotalCells.ts"
 
 /**
@@ -44,8 +45,8 @@ const entriesPerReport = 50_000
 
 /** The indexes and totals in the options of a map. */
 export interface Declarations<K, V> {
-  readonly indexes?: Readonly<Record<string, IndexOptions<any, K, V>>> | undefined
-  readonly totals?: Readonly<Record<string, TotalOptions<any, K, V>>> | undefined
+  readonly indexes?: Readonly<Record<string, Keyed<K, V>>> | undefined
+  readonly totals?: Readonly<Record<string, Keyed<K, V>>> | undefined
 }
 
 /** What this process uses in one store. */
@@ -71,12 +72,12 @@ export class MapIndexes<K, V> {
     this.records = new IndexRecords(base)
     const declare = (
       name: string,
-      options: TotalOptions<any, K, V>,
+      options: Keyed<K, V>,
       kind: Pick<Generation, "isTotal" | "isUnique">
     ): Declared<K, V> => ({
       options,
       code: codeOf([
-        options.of,
+        ...(options.fields ? [] : [options.of]),
         ...(options.sum ? [options.sum] : []),
         ...base.registration.migrations.map(({ up }) => up)
       ]),
@@ -87,7 +88,8 @@ export class MapIndexes<K, V> {
           options.version ?? 1
         ),
         ...kind,
-        key: Shape.of(options.key)
+        fields: options.fields,
+        key: Shape.of(sortable(options.key))
       }
     })
     this.declared = [

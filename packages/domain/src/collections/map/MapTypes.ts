@@ -13,6 +13,7 @@ import type { Bounds, Range } from "../../schema/KeyRange.ts"
 import type { Store } from "../../store/Store.ts"
 import type * as Changes from "../base/Changes.ts"
 import type { SetOptions } from "../base/Collection.ts"
+import type { FieldName, IndexKey } from "./fieldKeys.ts"
 import type { KeyNotFound } from "./KeyNotFound.ts"
 
 /** A value and the version of the commit that wrote it. Pass the version to `compareAndSet`. */
@@ -22,7 +23,7 @@ export interface Versioned<out V> {
 }
 
 /** Selects one page of a range. Pass the same bounds and `reverse` for all pages. */
-export interface PageOptions<K> extends Range<K> {
+export interface PageOptions<K> extends Omit<Range<K>, "offset"> {
   /** Most entries of the page, at least 1. With `untilCursor`, the page may have up to 4 times as many. */
   readonly limit: number
   /** `next` or `previous` of another page. Without it, you get the first page. */
@@ -168,7 +169,8 @@ export interface DMap<in out K, in out V, out R = Store> {
    */
   readonly getAndSet: (key: K, value: V, options?: SetOptions) => Effect.Effect<Option.Option<V>, StoreError, R>
   /**
-   * Sets all entries or none, like `set`. If a key occurs twice, its last entry counts.
+   * Sets all entries or none, like `set`. If a key occurs twice, its last entry counts. A unique index is checked for the
+   * result, so entries can swap their unique keys.
    *
    * - Conflicts: as `set`, for each key.
    * - Cost: 1 write per key. With an index or a time to live, also 1 read per key.
@@ -522,17 +524,23 @@ export interface DMap<in out K, in out V, out R = Store> {
   readonly follow: (range?: Bounds<K>) => Stream.Stream<Changes.Followed<K, V>, StoreError, R>
 }
 
-/** Declares an index. */
-export interface IndexOptions<S extends Schema.Constraint, K, V> {
-  /** Schema of the index keys. If you change it, the index is built anew. */
-  readonly key: S & Check<S>
+/** Declares an index, either by `fields`, or by `key` and `of`. `D` is what you give as `fields` or `key`. */
+export interface IndexOptions<D, K, V> {
+  /**
+   * The fields to index. One field gives keys of its type, and several give tuples. A dot leads into a struct, as in
+   * `"address.city"`. One of the fields may be an array, which gives a key for each element. An entry is left out if one of
+   * the fields is absent, `undefined`, `null` or `None`. If you change them, the index is built anew.
+   */
+  readonly fields?: D & NoInfer<readonly [FieldName<V>, ...ReadonlyArray<FieldName<V>>]>
+  /** Schema of the keys that `of` returns. If you change it, the index is built anew. */
+  readonly key?: D & NoInfer<D extends Schema.Constraint ? Check<D> : Schema.Constraint>
   /**
    * Returns the index keys of an entry: usually one, several for a list of tags, none to leave it out. The result must
    * depend on nothing but the entry. If it throws or returns an invalid key, such as `NaN`, the entry can't be set. One
    * that is stored already makes the reads of this index fail with `Undecodable`, except `results`, until you change or
    * remove it. If the index is unique, so do the writes of new keys. `Migrations.check` lists such entries.
    */
-  readonly of: (value: V, key: K) => ReadonlyArray<S["Type"]>
+  readonly of?: (value: V, key: K) => ReadonlyArray<NoInfer<IndexKey<D, V>>>
   /**
    * A whole number, 1 by default. Raise it when `of` returns other keys for a stored entry than before, also if the
    * cause is a corrected migration, or a new optional field that `of` now uses. Then the index is built anew.
@@ -565,7 +573,7 @@ export interface IndexOptions<S extends Schema.Constraint, K, V> {
  */
 export interface MapIndex<in out I, in out K, in out V, out R = Store> {
   /**
-   * Returns the entries with this index key. At most one if the index is unique, and always was.
+   * Returns the entries with this index key.
    *
    * - Conflicts: writers that add or remove this index key, and writers of the entries returned.
    * - Cost: 1 range, and 1 read per entry.
@@ -578,7 +586,7 @@ export interface MapIndex<in out I, in out K, in out V, out R = Store> {
    * const orders = DMap.indexed("orders", {
    *   key: Schema.Int,
    *   value: Schema.Struct({ customer: Schema.String }),
-   *   indexes: { customer: { key: Schema.String, of: (order) => [order.customer] } }
+   *   indexes: { customer: { fields: ["customer"] } }
    * })
    *
    * const program = Effect.gen(function* () {
@@ -592,10 +600,10 @@ export interface MapIndex<in out I, in out K, in out V, out R = Store> {
   readonly get: (key: I) => Effect.Effect<ReadonlyArray<readonly [K, V]>, StoreError, R>
   /**
    * Returns entries in the order of their index keys. An entry with several of them occurs several times. `after` skips
-   * all entries with that index key, so use `page` to read in parts.
+   * all entries with that index key, so use `page` or `offset` to read in parts.
    *
    * - Conflicts: writers that add or remove an index key in the range, and writers of the entries returned.
-   * - Cost: 1 range, and 1 read per entry.
+   * - Cost: 1 range of `offset` + `limit` index cells, and 1 read per entry returned.
    *
    * @example
    * ```ts run
@@ -618,9 +626,53 @@ export interface MapIndex<in out I, in out K, in out V, out R = Store> {
    */
   readonly entries: (range?: Range<I>) => Effect.Effect<ReadonlyArray<readonly [K, V]>, StoreError, R>
   /**
+   * Returns the keys of the entries that `entries` would return. Does not decode the values.
+   *
+   * - Conflicts: writers that add or remove an index key in the range, up to the last key returned.
+   * - Cost: 1 range of `offset` + `limit` index cells. It reads no entry, unless the map has entries with a time to live.
+   */
+  readonly keys: (range?: Range<I>) => Effect.Effect<ReadonlyArray<K>, StoreError, R>
+  /**
+   * Returns how many entries `entries` would return. Pass a `limit` to count only so far, as for "99+".
+   *
+   * - Conflicts: as `keys`.
+   * - Cost: as `keys`, so it grows with the count. A total counts at a fixed cost.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { DMap, Store } from "@weft/domain"
+   *
+   * const posts = DMap.indexed("posts", {
+   *   key: Schema.Int,
+   *   value: Schema.Struct({ tags: Schema.Array(Schema.String) }),
+   *   indexes: { tag: { fields: ["tags"] } }
+   * })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* posts.setMany([[1, { tags: ["tea"] }], [2, { tags: ["rum"] }], [3, { tags: ["rum", "tea"] }]])
+   *   console.log(yield* posts.by.tag.count({ equals: "tea" })) // => 2
+   *   console.log(yield* posts.by.tag.keys({ equals: "tea", offset: 1 })) // => [ 3 ]
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
+   */
+  readonly count: (range?: Range<I>) => Effect.Effect<number, StoreError, R>
+  /**
+   * Removes the entries with an index key within bounds, such as `{ equals: "ada" }`, and returns how many.
+   *
+   * Inside a transaction it removes all or none, and the limits of a commit apply. Outside, and over RPC, it removes up to
+   * 1,024 entries at a time. Others may see the range partly removed, and the rest remains if you interrupt the call.
+   *
+   * - Errors: `InvalidInput` without a bound, or with one that is `undefined`.
+   * - Conflicts: as `keys`, and writers of the entries, in the range or in the part that a step removes.
+   * - Cost: `keys`, and `removeMany` of the map. That decodes each entry, to find its other index cells.
+   */
+  readonly removeRange: (bounds: Bounds<I>) => Effect.Effect<number, StoreError, R>
+  /**
    * Returns the entries like `entries`, but if this process cannot read a value, only that value is a failure. Those
-   * whose index keys are unknown for this reason come last, whatever the bounds and the limit. For one index key, pass
-   * it as `from` and `through`.
+   * whose index keys are unknown for this reason come last, whatever the bounds and the limit.
    *
    * - Conflicts: writers that add or remove an index key in the range, and writers of the entries returned.
    * - Cost: 1 range, and 1 read per entry.
@@ -670,15 +722,26 @@ export interface MapIndex<in out I, in out K, in out V, out R = Store> {
   readonly follow: (range?: Range<I>) => Stream.Stream<Changes.Snapshot<K, V> | Changes.Difference<K, V>, StoreError, R>
 }
 
-/** Declares a total: how many entries have each key, and the sum of their amounts. */
-export interface TotalOptions<S extends Schema.Constraint, K, V> {
-  /** Schema of the keys. If you change it, the total is built anew. For one total of the whole map, use `Schema.Null`. */
-  readonly key: S & Check<S>
+/** An index in which each key has at most one entry. */
+export interface UniqueIndex<in out I, in out K, in out V, out R = Store> extends Omit<MapIndex<I, K, V, R>, "get"> {
   /**
-   * Returns the keys under which an entry counts: usually one, several for a list of tags, none to leave it out. The
-   * rules of an index's `of` apply.
+   * Returns the entry with this index key, or `None`.
+   *
+   * - Errors: `NotUnique` if several entries have the key (see `unique`). `entries({ equals: key })` returns them all.
+   * - Conflicts: writers that add or remove this index key, and writers of the entry.
+   * - Cost: 1 index cell, and 1 read.
    */
-  readonly of: (value: V, key: K) => ReadonlyArray<S["Type"]>
+  readonly get: (key: I) => Effect.Effect<Option.Option<readonly [K, V]>, StoreError, R>
+}
+
+/** The handle of an index whose option `unique` has the type `U`. */
+export type IndexOf<U, I, K, V, R> = U extends true ? UniqueIndex<I, K, V, R> : MapIndex<I, K, V, R>
+
+/**
+ * Declares a total: how many entries have each key, and the sum of their amounts. Its keys are declared as those of an
+ * index. For one total of the whole map, use `key: Schema.Null` and `of: () => [null]`.
+ */
+export interface TotalOptions<D, K, V> extends Pick<IndexOptions<D, K, V>, "fields" | "key" | "of"> {
   /**
    * Returns the amount that an entry adds to the sum of each of its keys. It must depend on nothing but the entry. A
    * write fails with `InvalidInput` if the amount or a sum would not be a safe integer. Without it, all sums are 0.
@@ -686,6 +749,14 @@ export interface TotalOptions<S extends Schema.Constraint, K, V> {
   readonly sum?: ((value: V, key: K) => number) | undefined
   /** A whole number, 1 by default. Raise it when `of` or `sum` returns something else for a stored entry, as for an index. */
   readonly version?: number | undefined
+}
+
+/** An index or a total with its `key` and `of`. If it has `fields`, both are derived from these. */
+export interface Keyed<K, V>
+  extends Pick<IndexOptions<any, K, V>, "unique">, Pick<TotalOptions<any, K, V>, "sum" | "version"> {
+  readonly fields?: ReadonlyArray<string> | undefined
+  readonly key: Schema.Constraint
+  readonly of: (value: V, key: K) => ReadonlyArray<unknown>
 }
 
 /** The number of the entries with one key, and the sum of their amounts. */
@@ -718,7 +789,7 @@ export interface MapTotal<in out I, out R = Store> {
    * const orders = DMap.indexed("orders", {
    *   key: Schema.Int,
    *   value: Schema.Struct({ customer: Schema.String, cents: Schema.Int }),
-   *   totals: { sales: { key: Schema.String, of: (order) => [order.customer], sum: (order) => order.cents } }
+   *   totals: { sales: { fields: ["customer"], sum: (order) => order.cents } }
    * })
    *
    * const program = Effect.gen(function* () {

@@ -22,7 +22,7 @@ import type { KeyOf } from "../../schema/Key.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
 import type { Collection } from "../base/Collection.ts"
 import { cannotIndex, type EntryCells, IndexCells, type IndexedEntry } from "./IndexCells.ts"
-import type { Total, TotalOptions } from "./MapTypes.ts"
+import type { Keyed, Total } from "./MapTypes.ts"
 
 /** The encoded keys of an entry in their order, each followed by the entry's encoded amount. */
 type Share = string
@@ -99,9 +99,9 @@ const amountsOf = (share: Share): ReadonlyMap<Key, number> => {
 /** One generation of a total. Each of the `EntryCells` is the key of a count, followed by the entry's encoded amount. */
 class TotalCells<K, V> extends IndexCells<K, V> {
   readonly #counters: TotalCounters
-  readonly #sum: TotalOptions<any, K, V>["sum"]
+  readonly #sum: Keyed<K, V>["sum"]
 
-  constructor(base: Collection<V>, entryKey: KeyOf<K>, generation: Generation, options: TotalOptions<any, K, V>) {
+  constructor(base: Collection<V>, entryKey: KeyOf<K>, generation: Generation, options: Keyed<K, V>) {
     super(base, entryKey, generation, options)
     this.#counters = new TotalCounters(base.meta, generation)
     this.#sum = options.sum
@@ -175,5 +175,5 @@ export const openCells = <K, V>(
   base: Collection<V>,
   entryKey: KeyOf<K>,
   generation: Generation,
-  options: TotalOptions<any, K, V>
+  options: Keyed<K, V>
 ): IndexCells<K, V> => new (generation.isTotal === true ? TotalCells : IndexCells)(base, entryKey, generation, options)

@@ -1,24 +1,27 @@
-/** The reads of an index: `get`, `entries`, `results`, `page` and `follow`. */
+/** The operations of an index. */
 import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import { isDenial } from "../../backend/errors.ts"
+import { ifBounded } from "../../backend/selections.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import type { Reads } from "../../core/commits/Reads.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { scheduleEviction } from "../../due/scheduleEviction.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
-import { type Range, rangeOf } from "../../schema/KeyRange.ts"
+import { type Range, rangeOf, type SelectedRange } from "../../schema/KeyRange.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
-import { attemptOf } from "../../transaction/run/runTransaction.ts"
+import { attemptOf, transact } from "../../transaction/run/runTransaction.ts"
 import { outdatedIndex } from "../base/Collection.ts"
 import { inPages, type RangePage } from "../base/inPages.ts"
+import { removeByIndex, removeFirstByIndex } from "../base/removeByKeys.ts"
 import { followIndex, type Row } from "./followIndex.ts"
 import type { IndexCells, Match } from "./IndexCells.ts"
 import { catchUp, firstNotes, maxIndexWrites, mayBelongTo, type UnreadableEntry } from "./indexEntries.ts"
 import { rangeWithin } from "./IndexRecords.ts"
 import type { MapIndexes } from "./MapIndexes.ts"
-import type { MapIndex } from "./MapTypes.ts"
+import type { DMap, MapIndex, UniqueIndex } from "./MapTypes.ts"
 import { planPage } from "./pages.ts"
 
 /**
@@ -32,7 +35,7 @@ type Plan = { readonly cells: CellRange } | { readonly keys: ReadonlyArray<Key> 
 
 /** The plan for one page of a range. */
 interface PagePlan {
-  readonly range: CellRange
+  readonly range: SelectedRange
   readonly page: RangePage
   readonly cells: CellRange
 }
@@ -113,7 +116,7 @@ export const readRange = <K, V, A>(
   indexes: MapIndexes<K, V>,
   name: string,
   label: string,
-  cellsOf: (index: IndexCells<K, V>) => CellRange,
+  cellsOf: (index: IndexCells<K, V>) => SelectedRange,
   run: (reading: Reading<K, V>) => ReadonlyArray<A>
 ): Effect.Effect<ReadonlyArray<A>, StoreError, any> =>
   inPages(indexes.base, `${name}.${label}`, (page) => {
@@ -125,7 +128,12 @@ export const readRange = <K, V, A>(
   })
 
 /** Makes the handle of an index. */
-export const indexHandle = <K, V>(indexes: MapIndexes<K, V>, name: string): MapIndex<any, K, V, any> => {
+export const indexHandle = <K, V>(
+  map: DMap<K, V, any>,
+  indexes: MapIndexes<K, V>,
+  name: string,
+  isUnique: boolean
+): MapIndex<any, K, V, any> | UniqueIndex<any, K, V, any> => {
   const { base, key } = indexes
   const keyOf = (cellKey: string) => key.decode(cellKey, base.items.length)
   const entriesOf = (tx: TxView, matches: ReadonlyArray<Match>) =>
@@ -158,8 +166,22 @@ export const indexHandle = <K, V>(indexes: MapIndexes<K, V>, name: string): MapI
   }
   const results = (reading: Reading<K, V>) => rows(reading).map(([, { key, value }]) => [key, value] as const)
   const within = (range: Range<any> | undefined) => (index: IndexCells<K, V>) => rangeOf(index.cells, index.key, range)
-  return {
+  const cells = ({ index, plan: { page, range }, tx }: Reading<K, V>) =>
+    page.read(range, (some) => index.matches(tx, some))
+  const handle: MapIndex<any, K, V, any> = {
     get: (at) => readRange(indexes, name, "get", (index) => rangeWithin(index.key.encode(index.cells, at)), entries),
+    keys: (range) =>
+      readRange(indexes, name, "keys", within(range), (reading) => cells(reading).map(({ item }) => keyOf(item.key))),
+    count: (range) => Effect.map(readRange(indexes, name, "count", within(range), cells), ({ length }) => length),
+    removeRange: (bounds) => {
+      const atomically = <A>(body: Effect.Effect<A, StoreError, any>) =>
+        transact(body, base.store, { label: `${base.name}.${name}.removeRange` })
+      const steps = removeByIndex((limit) => atomically(removeFirstByIndex(handle, map, { ...bounds, limit })))
+      return ifBounded(
+        bounds,
+        Effect.withFiber((fiber) => (attemptOf(fiber) === undefined ? steps : atomically(steps)))
+      )
+    },
     entries: (range) => readRange(indexes, name, "entries", within(range), entries),
     results: (range) => readRange(indexes, name, "results", within(range), results),
     follow: (range) => {
@@ -175,4 +197,7 @@ export const indexHandle = <K, V>(indexes: MapIndexes<K, V>, name: string): MapI
       })
     }
   }
+  return isUnique
+    ? { ...handle, get: (at) => Effect.map(handle.get(at), ([entry]) => Option.fromUndefinedOr(entry)) }
+    : handle
 }

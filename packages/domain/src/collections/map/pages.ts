@@ -7,6 +7,7 @@ import * as Result from "effect/Result"
 import { invalidInput } from "../../backend/errors.ts"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import { fromBytes, type Key, maxKeyBytes, successor, toBytes } from "../../core/keys/Key.ts"
+import type { SelectedRange } from "../../schema/KeyRange.ts"
 import type { Page, PageOptions } from "./MapTypes.ts"
 
 /** A map or an index, as paging reads it. */
@@ -64,11 +65,15 @@ const behind = ({ end, start }: CellRange, position: Position | undefined, isDow
 /** Plans the read of one page of a range, in the order of the range. Throws `StoreError` (`InvalidInput`). */
 export const planPage = (
   source: PageSource,
-  range: CellRange,
+  range: SelectedRange,
   { cursor, untilCursor }: Pick<PageOptions<unknown>, "cursor" | "untilCursor">
 ): PageRead => {
   const { limit = 0, reverse = false } = range
   if (limit < 1) throw invalidInput(`A page of the ${source.label} needs a \`limit\` of at least 1. Nothing was read`)
+  if (range.offset !== undefined)
+    throw invalidInput(
+      `A page of the ${source.label} takes no \`offset\`. Nothing was read. Pass a cursor, or call \`entries\``
+    )
   const from = cursor === undefined ? undefined : decodeCursor(cursor, source)
   const until = untilCursor === undefined || untilCursor === "end" ? undefined : decodeCursor(untilCursor, source)
   const isDown = from?.isDown ?? reverse

@@ -6,7 +6,7 @@
  * migration draws a *line* between the shapes before it and those after it. No value is read across that line
  * unconverted, in either direction. The store remembers the line after the migration has left the code.
  */
-import type { Shape } from "./Shape.ts"
+import { isClassShape, type Shape } from "./Shape.ts"
 import { differences } from "./ShapeDifference.ts"
 
 /** A shape and the number of its schema. `Infinity` if the store has none for it. */
@@ -136,6 +136,8 @@ export const withoutNewFields = (stored: Shape, own: Shape): Shape => {
     const of = stored.of.map((shape, i) => paired(shape, own.of[i]))
     return { ...stored, of, encoded: stored.encoded && paired(stored.encoded, own.encoded) }
   }
+  if (isClassShape(stored) && own.t === "struct") return { ...stored, encoded: withoutNewFields(stored.encoded, own) }
+  if (stored.t === "struct" && isClassShape(own)) return withoutNewFields(stored, own.encoded)
   if (stored.t !== "coded" || own.t !== "coded") return stored
   return { ...stored, type: paired(stored.type, own.type), encoded: paired(stored.encoded, own.encoded) }
 }

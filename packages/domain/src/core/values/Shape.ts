@@ -183,6 +183,10 @@ export const oneOf = "oneOf"
 /** Whether `Schema.Class` or one of its like has made the Schema. */
 export const isClass = (ast: SchemaAST.Declaration): boolean => ast.annotations?.["~constructor"] !== undefined
 
+/** Whether a shape is that of such a class. Its encoded side is its struct. */
+export const isClassShape = (shape: Shape): shape is ShapeOf<"coded"> & { readonly type: { readonly id: "class" } } =>
+  shape.t === "coded" && shape.type.t === "declared" && shape.type.id === "class"
+
 const declaredShape = (ast: SchemaAST.Declaration, path: Path): ShapeOf<"declared"> => {
   if (isClass(ast) && representationOf(ast.annotations) === undefined) return { t: "declared", id: "class", of: [] }
   const id = representationOf(ast.annotations) ?? String(ast.annotations?.["identifier"] ?? "anonymous")

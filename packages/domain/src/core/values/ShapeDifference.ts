@@ -7,7 +7,7 @@
  * number without an error. `docs/internals/COLLECTIONS.md` has the rules as a table, and `shapes.simulation.test.ts` checks them
  * against the codec.
  */
-import { cellPath, equal, type Field, oneOf, type Shape, type ShapeOf } from "./Shape.ts"
+import { cellPath, equal, type Field, isClassShape, oneOf, type Shape, type ShapeOf } from "./Shape.ts"
 import { checksOfLiteral, newChecks } from "./ShapeChecks.ts"
 import { mayGetMark, withoutRepeats } from "./ShapeJson.ts"
 import { kindOf, Layouts, maxRowFields, numberLayout } from "./ShapeLayout.ts"
@@ -31,7 +31,7 @@ export const differences = (old: Shape, next: Shape, path = "value"): ReadonlyAr
 }
 
 /**
- * Like `differences`, for values that travel as JSON (`JsonCodec.ts`). No layout counts there, and a class is its struct.
+ * Like `differences`, for values that travel as JSON (`JsonCodec.ts`). No layout counts there.
  * A field that `read` lacks is no difference either: the reader skips it, or refuses the values that have it.
  */
 export const jsonDifferences = (written: Shape, read: Shape, path: string): ReadonlyArray<string> => {
@@ -154,15 +154,17 @@ class Comparison {
 
   /** Compares two shapes that are no unions. */
   #compareMembers(old: Shape, next: Shape, position: Position, path: string): void {
-    if (this.#isJson && old.t === "coded" && isClass(old) && next.t === "struct")
-      return this.#compare(old.encoded, next, position, path)
-    if (this.#isJson && next.t === "coded" && isClass(next) && old.t === "struct")
+    // A class has the bytes and the JSON of its struct.
+    if (isClassShape(old) && next.t === "struct") return this.#compare(old.encoded, next, position, path)
+    if (isClassShape(next) && old.t === "struct") {
+      this.#compareChecks([], checksOf(next.type), path)
       return this.#compare(old, next.encoded, position, path)
+    }
     if (old.t === "struct" && next.t === "struct") this.#compareStructs(old, next, position, path)
     else if (old.t === "array" && next.t === "array") this.#compareArrays(old, next, position, path)
     else if (old.t === "coded" && next.t === "coded" && old.storedAs === next.storedAs) {
       this.#compare(old.type, next.type, "free", path)
-      this.#compare(old.encoded, next.encoded, position, isClass(old) ? path : `${path} (stored)`)
+      this.#compare(old.encoded, next.encoded, position, isClassShape(old) ? path : `${path} (stored)`)
     } else if (old.t === "declared" && next.t === "declared" && isSameType(old, next)) {
       const inner = position === "free" || old.encoded !== undefined ? "free" : "other"
       old.of.forEach((shape, i) => this.#compare(shape, next.of[i]!, inner, `${path}<${i}>`))
@@ -300,8 +302,6 @@ class Comparison {
 const selectorAdvice = (members: ReadonlyArray<Shape>): string =>
   ": a union of several types or of tagged members has other bytes" +
   (members.some((member) => kindOf(member) === "Undefined") ? ". `Schema.optionalKey` keeps them" : "")
-
-const isClass = ({ type }: ShapeOf<"coded">): boolean => type.t === "declared" && type.id === "class"
 
 const isSameType = (old: ShapeOf<"declared">, next: ShapeOf<"declared">): boolean =>
   old.id === next.id && old.of.length === next.of.length && (old.encoded === undefined) === (next.encoded === undefined)

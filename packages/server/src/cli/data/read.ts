@@ -7,6 +7,7 @@ import * as Stream from "effect/Stream"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
+import { firstPartsOf } from "@weft/domain/internal/client"
 import type { Part } from "@weft/domain/Key"
 import { wholeValue } from "../../admin/contents.ts"
 import type { EntryOf } from "../../admin/Viewer.ts"
@@ -87,10 +88,7 @@ type Bounds = Command.Command.Config.Infer<typeof bounds>
 /** Reads the first parts of a tuple as its keys are printed. For all other keys, the text itself is the prefix. */
 const prefixOf = ({ ast }: Schema.Constraint, text: string) => {
   if (ast._tag !== "Arrays") return Effect.succeed(text)
-  const elements = ast.elements.map((each) => Schema.optionalKey(Schema.make<Schema.Codec<Part>>(each)))
-  const [rest] = ast.rest.map((each) => Schema.make<Schema.Codec<Part>>(each))
-  const parts = rest === undefined ? Schema.Tuple(elements) : Schema.TupleWithRest(Schema.Tuple(elements), [rest])
-  return Effect.map(fromText("prefix", parts, text), (found) => found as ReadonlyArray<Part>)
+  return Effect.map(fromText("prefix", firstPartsOf(ast), text), (found) => found as ReadonlyArray<Part>)
 }
 
 const keysOf = (schema: Schema.Codec<unknown, unknown> | undefined, { after, from, until }: Bounds) =>

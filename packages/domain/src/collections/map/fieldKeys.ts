@@ -1,0 +1,120 @@
+/**
+ * Derives the keys of an index from the names of fields: their type, their Schema, and the function that reads them. Clients
+ * of a server use this too, so it imports nothing of the engine.
+ */
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import * as SchemaAST from "effect/SchemaAST"
+import { isClass } from "../../core/values/Shape.ts"
+import { copy } from "../../schema/astCopies.ts"
+import type { Sortable } from "../../schema/Key.ts"
+import { isString, membersOf, schemaOf, typeIdOf } from "../../schema/keyParts.ts"
+
+type AST = SchemaAST.AST
+
+type Present<A> =
+  A extends Option.Option<infer B> ? (A extends Option.None<B> ? never : NonNullable<B>) : NonNullable<A>
+
+type Elements<A> = A extends ReadonlyArray<infer E> ? (number extends A["length"] ? Present<E> : A) : A
+
+/** The names of the fields that an index can have. A dot leads into a struct, up to three levels deep. */
+export type FieldName<V, Depth extends ReadonlyArray<unknown> = []> = Depth["length"] extends 3
+  ? never
+  : V extends Sortable | ReadonlyArray<unknown> | Function
+    ? never
+    : {
+        [N in keyof V & string]: [Elements<Present<V[N]>>] extends [Sortable]
+          ? N
+          : `${N}.${FieldName<Present<V[N]>, [...Depth, unknown]>}`
+      }[keyof V & string]
+
+type At<V, Name> = V extends unknown
+  ? Name extends keyof V
+    ? Elements<Present<V[Name]>>
+    : Name extends `${infer N extends keyof V & string}.${infer Rest}`
+      ? At<Present<V[N]>, Rest>
+      : never
+  : never
+
+/** The type of the keys of an index. `D` is its `key`, or its `fields`. Several fields give a tuple. */
+export type IndexKey<D, V> = D extends Schema.Constraint
+  ? D["Type"]
+  : D extends readonly [infer Name]
+    ? At<V, Name>
+    : { readonly [I in keyof D]: At<V, D[I]> }
+
+/** Returns the types that a field can have if it has a value. */
+const presentOf = (ast: AST): ReadonlyArray<AST> =>
+  membersOf(ast).flatMap((member) => {
+    if (member._tag === "Null" || member._tag === "Undefined") return []
+    const isWrapper = member._tag === "Declaration" && (isClass(member) || typeIdOf(member) === "effect/schema/Option")
+    return isWrapper ? presentOf(member.typeParameters[0]!) : [member]
+  })
+
+const typesAt = (ast: AST, path: ReadonlyArray<string>): ReadonlyArray<AST> =>
+  presentOf(ast).flatMap((member) => {
+    if (path.length === 0) return [member]
+    const field = member._tag === "Objects" ? member.propertySignatures.find(({ name }) => name === path[0]) : undefined
+    return field === undefined ? [] : typesAt(field.type, path.slice(1))
+  })
+
+const isList = (ast: AST): ast is SchemaAST.Arrays => ast._tag === "Arrays" && ast.rest.length > 0
+
+/**
+ * Returns the Schema of a type without its checks and literals. So a bound may be any value of the type, and a wider check
+ * or a new literal keeps the index.
+ */
+const widen = (ast: AST): ReadonlyArray<AST> => {
+  const primitives = { string: Schema.String, number: Schema.Number, boolean: Schema.Boolean, bigint: Schema.BigInt }
+  const ofLiteral = (literal: unknown) => primitives[typeof literal as keyof typeof primitives].ast
+  if (ast._tag === "Enum") return ast.enums.map(([, literal]) => ofLiteral(literal))
+  if (ast._tag === "Literal") return [ofLiteral(ast.literal)]
+  if (isString(ast)) return [Schema.String.ast]
+  const primitive = Object.values(primitives).find((each) => each.ast._tag === ast._tag)
+  return [primitive?.ast ?? copy(ast, { checks: undefined, context: undefined })]
+}
+
+/** One field of an index. */
+interface Field {
+  readonly path: ReadonlyArray<string>
+  readonly isList: boolean
+  readonly schema: Schema.Constraint
+}
+
+const fieldOf = (value: AST, name: string, label: string): Field => {
+  const path = name.split(".")
+  const types = typesAt(value, path)
+  if (types.length === 0)
+    throw new RangeError(`The ${label} names ${JSON.stringify(name)}, which is no field of the values`)
+  const single = types.flatMap((type) => (isList(type) ? [...type.elements, ...type.rest].flatMap(presentOf) : [type]))
+  // Several members of a union may have a field of the same type.
+  const distinct = new Map(single.flatMap(widen).map((type) => [typeIdOf(type) || type, schemaOf(type)]))
+  const members = [...distinct.values()]
+  return { path, isList: types.some(isList), schema: members.length === 1 ? members[0]! : Schema.Union(members) }
+}
+
+const unwrap = (value: unknown): unknown => (Option.isOption(value) ? Option.getOrUndefined(value) : value)
+
+const valuesOf = ({ isList, path }: Field, value: unknown): ReadonlyArray<unknown> => {
+  let found: any = unwrap(value)
+  for (const name of path) found = unwrap(found?.[name])
+  const all: ReadonlyArray<unknown> = isList && Array.isArray(found) ? found.map(unwrap) : [found]
+  return all.filter((each) => each !== undefined && each !== null)
+}
+
+/**
+ * Returns `key` and `of` for an index by fields. `label` names the index. Throws `RangeError` for an unknown field, and for
+ * two arrays, whose combinations could be far more than an entry has elements.
+ */
+export const byFields = (value: Schema.Constraint, names: ReadonlyArray<string>, label: string) => {
+  const fields = names.map((name) => fieldOf(SchemaAST.toType(value.ast), name, label))
+  if (fields.length === 0 || fields.filter((field) => field.isList).length > 1)
+    throw new RangeError(`The ${label} needs one or more \`fields\`, of which at most one is an array`)
+  if (fields.length === 1) return { key: fields[0]!.schema, of: (entry: unknown) => valuesOf(fields[0]!, entry) }
+  const of = (entry: unknown) =>
+    fields.reduce<ReadonlyArray<ReadonlyArray<unknown>>>(
+      (keys, field) => keys.flatMap((parts) => valuesOf(field, entry).map((part) => [...parts, part])),
+      [[]]
+    )
+  return { key: Schema.Tuple(fields.map(({ schema }) => schema)), of }
+}

@@ -1,0 +1,139 @@
+/**
+ * Makes keys sort by their value. A store sorts the encoded parts, and a Schema's own encoding may have another order: as
+ * text, 100 comes before 9. So a part whose type has a known order is stored in a form with that order, whatever its Schema
+ * encodes it to.
+ */
+import * as BigDecimal from "effect/BigDecimal"
+import * as Effect from "effect/Effect"
+import * as Schema from "effect/Schema"
+import * as SchemaAST from "effect/SchemaAST"
+import * as SchemaGetter from "effect/SchemaGetter"
+import * as SchemaParser from "effect/SchemaParser"
+import * as SchemaTransformation from "effect/SchemaTransformation"
+import { changed, copy, mapOrSame } from "./astCopies.ts"
+import { isString, membersOf, schemaOf, typeIdOf } from "./keyParts.ts"
+
+type AST = SchemaAST.AST
+
+const complement = (digits: string): string => digits.replace(/\d/g, (digit) => String(9 - Number(digit)))
+
+/**
+ * A decimal as its sign, its exponent and its digits. For a negative one, both are turned around. Its digits then end with
+ * a character above all digits, so that -1.2 sorts after -1.25.
+ */
+const Decimal = Schema.Tuple([Schema.Int, Schema.Int, Schema.String.check(Schema.isPattern(/^\d+~?$/))]).pipe(
+  Schema.decodeTo(
+    Schema.BigDecimal,
+    SchemaTransformation.transform({
+      decode: ([sign, exponent, text]) => {
+        const digits = sign < 0 ? complement(text.slice(0, -1)) : text
+        return BigDecimal.make(BigInt(sign) * BigInt(digits), digits.length - (sign === 0 ? 1 : sign * exponent))
+      },
+      encode: (decimal): readonly [number, number, string] => {
+        const { scale, value } = BigDecimal.normalize(decimal)
+        const digits = String(value).replace("-", "")
+        if (value === 0n) return [0, 0, digits]
+        return value > 0n ? [1, digits.length - scale, digits] : [-1, scale - digits.length, `${complement(digits)}~`]
+      }
+    })
+  )
+)
+
+/** The encodings that keep the order of a declared type. The first one is the default. */
+const forms: Readonly<Record<string, ReadonlyArray<Schema.Constraint>>> = {
+  "effect/schema/Date": [Schema.DateFromMillis],
+  "effect/schema/DateTimeUtc": [Schema.DateTimeUtcFromMillis],
+  "effect/schema/Duration": [Schema.DurationFromMillis, Schema.DurationFromNanos],
+  "effect/schema/BigDecimal": [Decimal]
+}
+
+const isStamp = (ast: AST): boolean => ast.annotations?.["identifier"] === "Stamp"
+
+/** Whether the values of a Schema have a known order. Its transformations don't count. */
+export const hasOrder = (ast: AST): boolean => {
+  switch (ast._tag) {
+    case "Declaration":
+      return typeIdOf(ast) in forms || typeIdOf(ast) === "effect/schema/Uint8Array" || isStamp(ast)
+    case "Union":
+      return ast.types.every(hasOrder)
+    case "Arrays":
+      return [...ast.elements, ...ast.rest].every(hasOrder)
+    default:
+      return ["Null", "Boolean", "Number", "BigInt", "String", "TemplateLiteral", "Literal", "Enum"].includes(ast._tag)
+  }
+}
+
+/** The Schema's own transformation may normalize a key, for example to lower case. So the key still passes it both ways. */
+const normalizing = (ast: AST) => {
+  const [encode, decode] = [SchemaParser.encodeEffect(schemaOf(ast)), SchemaParser.decodeEffect(schemaOf(ast))]
+  return SchemaTransformation.makeTransformation({
+    decode: SchemaGetter.passthrough(),
+    encode: SchemaGetter.transformEffect((key: unknown) => Effect.flatMapEager(encode(key), decode))
+  })
+}
+
+const rewrite = (ast: AST): AST => {
+  const known = forms[typeIdOf(ast)]?.map((form) => form.ast.encoding![0])
+  if (ast.encoding !== undefined) {
+    const last = ast.encoding.at(-1)!
+    const isKnown = known?.some(({ transformation }) => transformation === last.transformation) === true
+    if (isKnown && ast.encoding.length === 1 && last.to.encoding === undefined) return ast
+    if (!hasOrder(ast)) return copy(ast, { encoding: ast.encoding.with(-1, changed(last, { to: rewrite(last.to) })) })
+    const type = SchemaAST.toType(ast)
+    return copy(type, { encoding: [new SchemaAST.Link(rewrite(type), normalizing(ast))] })
+  }
+  switch (ast._tag) {
+    case "Declaration":
+      // An optional element of a tuple must be optional on both sides.
+      return known
+        ? copy(ast, { encoding: [copy(known[0]!, { to: copy(known[0]!.to, { context: ast.context }) })] })
+        : ast
+    case "Union":
+      return changed(ast, { types: mapOrSame(ast.types, rewrite) })
+    case "Arrays":
+      return changed(ast, { elements: mapOrSame(ast.elements, rewrite), rest: mapOrSame(ast.rest, rewrite) })
+    case "Suspend":
+      return new SchemaAST.Suspend(() => rewriteOnce(ast.thunk()), ast.annotations, ast.checks, undefined, ast.context)
+    default:
+      return ast
+  }
+}
+
+const rewritten = new WeakMap<AST, AST>()
+
+/** A recursive Schema must come back to the same node, or its shape would have no end. */
+const rewriteOnce = (ast: AST): AST => {
+  if (!rewritten.has(ast)) rewritten.set(ast, rewrite(ast))
+  return rewritten.get(ast)!
+}
+
+/** Returns a Schema of the same keys, whose encoded form is what the store gets. */
+export const sortable = ({ ast }: Pick<Schema.Constraint, "ast">): Schema.Codec<unknown, unknown> =>
+  schemaOf(rewriteOnce(ast))
+
+/**
+ * Whether a part is of another type, such as a version or an IP address, and is stored as text. The order of the text is
+ * rarely that of the values. If such a type encodes to numbers or tuples, these are taken for its order.
+ */
+const isUnordered = (ast: AST, seen = new Set<AST>()): boolean => {
+  if (seen.has(ast) || hasOrder(ast)) return false
+  seen.add(ast)
+  if (ast.encoding === undefined) {
+    const parts = ast._tag === "Arrays" ? [...ast.elements, ...ast.rest] : membersOf(ast)
+    return parts.some((part) => isUnordered(part, seen))
+  }
+  const { to } = ast.encoding.at(-1)!
+  return isUnordered(to, seen) || (typeIdOf(ast) !== "effect/schema/Option" && membersOf(to).some(isString))
+}
+
+/** Returns how many parts a prefix needs, so that the keys with it sort by value. Usually 0, and at most `Infinity`. */
+export const unorderedParts = (ast: AST): number =>
+  Math.max(
+    0,
+    ...membersOf(ast).map((member) => {
+      if (!isUnordered(member)) return 0
+      if (member._tag !== "Arrays" || member.encoding !== undefined) return Infinity
+      const lacksOrder = (part: AST) => isUnordered(part)
+      return member.rest.some(lacksOrder) ? Infinity : member.elements.findLastIndex(lacksOrder) + 1
+    })
+  )

@@ -1,0 +1,45 @@
+/** Takes the Schema of a key apart. Clients of a server use this too, so it imports nothing of the engine. */
+import * as Schema from "effect/Schema"
+import * as SchemaAST from "effect/SchemaAST"
+
+type AST = SchemaAST.AST
+
+/** The type `Check` has ensured that the Schema of a key needs no services. */
+export const schemaOf = (ast: AST): Schema.Codec<unknown, unknown> => Schema.make(ast)
+
+/** Names one of Effect's declared types, such as "effect/schema/Date". Empty for all other Schemas. */
+export const typeIdOf = (ast: AST): string =>
+  (ast._tag === "Declaration" && (ast.annotations?.["representation"] as { id?: string } | undefined)?.id) || ""
+
+/**
+ * Returns the members of a union, also of nested unions, or else the Schema itself. A Schema with a transformation is
+ * not split.
+ */
+export const membersOf = (ast: AST): ReadonlyArray<AST> => {
+  if (ast.encoding !== undefined) return [ast]
+  if (ast._tag === "Suspend") return membersOf(ast.thunk())
+  return ast._tag === "Union" ? ast.types.flatMap(membersOf) : [ast]
+}
+
+export const isString = (ast: AST): boolean =>
+  ast._tag === "String" ||
+  ast._tag === "TemplateLiteral" ||
+  (ast._tag === "Literal" && typeof ast.literal === "string") ||
+  (ast._tag === "Enum" && ast.enums.some(([, value]) => typeof value === "string"))
+
+/** A key of another type, such as a struct, may encode to a tuple. A tuple that is transformed as a whole has no prefix. */
+const tuplesOf = (ast: AST): ReadonlyArray<SchemaAST.Arrays> =>
+  membersOf(ast).flatMap((member) => {
+    if (member.encoding === undefined) return member._tag === "Arrays" ? [member] : []
+    return member._tag === "Arrays" ? [] : tuplesOf(member.encoding.at(-1)!.to)
+  })
+
+/** Returns the Schema of the first parts of keys, or `undefined` if no key is a tuple. */
+export const firstPartsOf = (ast: AST): Schema.Codec<unknown, unknown> | undefined => {
+  const tuples = tuplesOf(ast).map(({ elements, rest }) => {
+    const optional = elements.map((element) => Schema.optionalKey(schemaOf(element)).ast)
+    const further = rest.length > 1 ? [Schema.Union(rest.map(schemaOf)).ast] : rest
+    return schemaOf(new SchemaAST.Arrays(false, optional, further))
+  })
+  return tuples.length > 1 ? Schema.Union(tuples) : tuples[0]
+}
