@@ -287,6 +287,9 @@ export const collectionRows: ReadonlyArray<Row> = [
     joins: {
       get: (h) => h.by.n.get(1),
       entries: (h) => h.by.n.entries(),
+      keys: (h) => h.by.n.keys(),
+      count: (h) => h.by.n.count(),
+      removeRange: (h) => h.by.n.removeRange({ from: 0 }),
       results: (h) => h.by.n.results(),
       page: (h) => h.by.n.page({ limit: 9 })
     },

@@ -32,6 +32,8 @@ import { followLaws } from "./collections/followLaws.ts"
 import { idleLaws } from "./collections/idleLaws.ts"
 import { indexChangeTimeLaws } from "./collections/indexChangeLaws.ts"
 import { indexLaws } from "./collections/indexLaws.ts"
+import { indexUseLaws } from "./collections/indexUseLaws.ts"
+import { orderLaws } from "./collections/orderLaws.ts"
 import { interruptionLaws } from "./collections/interruptionLaws.ts"
 import { listenLaws } from "./collections/listenLaws.ts"
 import { liveLaws, liveTimeLaws } from "./collections/liveLaws.ts"
@@ -104,6 +106,8 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...streamLaws,
       ...longCallLaws,
       ...indexLaws,
+      ...indexUseLaws,
+      ...orderLaws,
       ...listenLaws,
       ...liveLaws,
       ...versionLaws

@@ -296,11 +296,11 @@ describe("value codec", () => {
   })
 
   it("refuses a key that would read back as another, because both would be one entry", () => {
-    const keys = new KeyOf(Schema.Union([Schema.String, Schema.FiniteFromString]), "users")
-    expect(keys.decode(keys.encode(key, "7"), key.length)).toBe("7")
-    expect(reasonOf(() => keys.encode(key, 7))).toMatchObject({
+    const keys = new KeyOf(Schema.Union([Schema.Int, Schema.Date]), "users")
+    expect(keys.decode(keys.encode(key, 7), key.length)).toBe(7)
+    expect(reasonOf(() => keys.encode(key, new Date(7)))).toMatchObject({
       _tag: "InvalidInput",
-      message: expect.stringContaining(`read back as "7"`)
+      message: expect.stringContaining("read back as 7")
     })
   })
 

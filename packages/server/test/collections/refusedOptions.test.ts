@@ -38,6 +38,7 @@ const callsOf = ({ jobs, map, queue, set, topic }: typeof local | Collections.Cl
   Effect.scoped<void, StoreError, any>(jobs.declareSchedules([], missing)),
   map.takeFirst({ prefix: missing }),
   map.by.text.get(missing),
+  map.by.text.removeRange({ equals: missing }),
   set.takeFirst({ through: missing }),
   queue.removeDeadLetters(missing),
   queue.retryDeadLetters(missing),

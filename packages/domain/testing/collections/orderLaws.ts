@@ -1,0 +1,174 @@
+/** Tests for two orders that a program can see: that of keys, and that of the fields of a value. */
+import { strict as assert } from "node:assert"
+import * as BigDecimal from "effect/BigDecimal"
+import * as DateTime from "effect/DateTime"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Result from "effect/Result"
+import * as Schema from "effect/Schema"
+import * as SchemaTransformation from "effect/SchemaTransformation"
+import * as Stream from "effect/Stream"
+import * as Archive from "../../src/admin/archive/Archive.ts"
+import type { StoreError } from "../../src/backend/StoreError.ts"
+import * as DSet from "../../src/collections/DSet.ts"
+import * as DMap from "../../src/collections/map/DMap.ts"
+import type { Store } from "../../src/store/Store.ts"
+import { exactText } from "../schemas/exactText.ts"
+import type { Law } from "./concurrentLaws.ts"
+
+const decimals = ["-100", "-12", "-1.25", "-1.2", "-0.05", "0", "0.001", "1.2", "1.25", "9", "10", "100"].map(
+  BigDecimal.fromStringUnsafe
+)
+const numbers = [-10, -9, 2, 9, 10, 100]
+/** Before the year 0 and after 9999, the ISO text has a sign. */
+const millis = [-1e14, -9e13, 0, 1e12, 1e15]
+const times = millis.map((each) => DateTime.makeUnsafe(each))
+const negated = SchemaTransformation.transform({ decode: (n: number) => -n, encode: (n: number) => -n })
+
+/** Schemas of keys, each with some keys in the order of their values. */
+const ascending: Readonly<Record<string, readonly [Schema.Codec<any, any>, ReadonlyArray<unknown>]>> = {
+  BigDecimal: [Schema.BigDecimal, decimals],
+  BigDecimalFromString: [Schema.BigDecimalFromString, decimals],
+  BigIntFromString: [Schema.BigIntFromString, numbers.map(BigInt)],
+  FiniteFromString: [Schema.FiniteFromString, numbers],
+  DateTimeUtc: [Schema.DateTimeUtc, times],
+  DateTimeUtcFromString: [Schema.DateTimeUtcFromString, times],
+  DateFromString: [Schema.DateFromString, millis.map((each) => new Date(each))],
+  DurationFromString: [Schema.DurationFromString, [9, 10, 100].map(Duration.millis)],
+  StringFromBase64: [Schema.StringFromBase64, ["a", "z", "é", "€"]],
+  "a transformation of one's own": [Schema.Finite.pipe(Schema.decode(negated)), numbers],
+  "an Option": [Schema.OptionFromNullOr(Schema.FiniteFromString), [Option.none(), ...numbers.map(Option.some)]],
+  "a union": [Schema.NullOr(Schema.FiniteFromString), [null, ...numbers]],
+  "a tuple": [Schema.Tuple([Schema.String, Schema.BigIntFromString]), numbers.map((n) => ["a", BigInt(n)])],
+  "an optional part": [Schema.Tuple([Schema.Int, Schema.optionalKey(Schema.Date)]), [[1], [1, new Date(9)], [2]]],
+  "a template": [Schema.TemplateLiteralParser(["n", Schema.FiniteFromString]), [2, 9, 10].map((n) => ["n", n])]
+}
+
+const fields = { customer: Schema.String, net: Schema.Number, tax: Schema.Number, note: Schema.optional(Schema.String) }
+const Invoice = Schema.Struct(fields)
+class InvoiceClass extends Schema.Class<InvoiceClass>("Invoice")(fields) {}
+const invoice = { customer: "c", net: 100, tax: 19, note: "n" }
+
+interface Tree {
+  readonly net: number
+  readonly tax: number
+  readonly parts: ReadonlyArray<Tree>
+}
+const Tree: Schema.Codec<Tree> = Schema.Struct({
+  net: Schema.Number,
+  tax: Schema.Number,
+  parts: Schema.Array(Schema.suspend(() => Tree))
+})
+
+/** Schemas of values, each with a value whose fields are in the declared order. */
+const declared: ReadonlyArray<readonly [Schema.Codec<any, any>, unknown]> = [
+  [Invoice, invoice],
+  [InvoiceClass, new InvoiceClass(invoice)],
+  [Schema.Struct({ ...fields, at: Schema.Date }), { ...invoice, at: new Date(0) }],
+  [Schema.Struct({ ...fields, count: Schema.Int }), { ...invoice, count: 1 }],
+  [Schema.Array(Invoice), [invoice, invoice]],
+  [Schema.Tuple([Schema.String, Schema.NullOr(Invoice)]), ["a", invoice]],
+  [Schema.Record(Schema.String, Schema.Option(Invoice)), { a: Option.some(invoice) }],
+  [Schema.Result(Schema.String, Invoice), Result.fail(invoice)],
+  [Schema.TaggedUnion({ Draft: { tax: Schema.Number }, Sent: fields }), { _tag: "Sent", ...invoice }],
+  [Tree, { net: 1, tax: 2, parts: [{ net: 3, tax: 4, parts: [] }] }]
+]
+
+export const orderLaws: ReadonlyArray<Law> = [
+  {
+    name: "keys of maps and indexes sort by their value, whatever their Schema encodes them to",
+    run: Effect.gen(function* () {
+      for (const [name, [schema, keys]] of Object.entries(ascending)) {
+        const key = schema as Schema.Codec<unknown, string>
+        const map = DMap.indexed(`sorted ${name}`, {
+          key,
+          value: Schema.Int,
+          indexes: { own: { key, of: (_, own) => [own] } }
+        })
+        yield* map.setMany(keys.map((each, i) => [each, i] as const).toReversed())
+        assert.equal(exactText(yield* map.keys()), exactText(keys), name)
+        for (const source of [map, map.by.own]) {
+          const found = yield* source.entries({ after: keys[0], through: keys.at(-2) })
+          assert.deepEqual(
+            found.map(([, i]) => i),
+            [...keys.keys()].slice(1, -1),
+            name
+          )
+        }
+      }
+    })
+  },
+  {
+    name: "a key is normalized by its Schema, and equal decimals are one key, also after an export",
+    run: Effect.gen(function* () {
+      const Lower = Schema.String.pipe(Schema.decode(SchemaTransformation.toLowerCase()))
+      const options = { value: Schema.Tuple([Lower, Schema.BigDecimalFromString]) }
+      const set = DSet.make("normalized", options)
+      yield* set.add(["Ada", BigDecimal.make(150n, 2)])
+      yield* set.add(["ADA", BigDecimal.make(15n, 1)])
+      const lines = yield* Stream.runCollect(Archive.export([set]))
+      yield* Stream.runDrain(Archive.import([set], Stream.fromIterable(lines), { replace: true }))
+      assert.equal(exactText(yield* set.values({ prefix: ["aDa"] })), '[["ada", BigDecimal(1.5)]]')
+    })
+  },
+  {
+    name: "a range that needs the order of another type is refused, if that type is stored as text",
+    run: Effect.gen(function* () {
+      const [nine, ten] = ["1.9.0", "1.10.0"].map((text) => Schema.decodeSync(Schema.SemVerFromString)(text))
+      const versions = DSet.make("versions", { value: Schema.SemVerFromString })
+      const builds = DSet.make("builds", { value: Schema.Tuple([Schema.SemVerFromString, Schema.Int]) })
+      yield* Effect.all([versions.add(nine!), versions.add(ten!), builds.add([ten!, 1]), builds.add([ten!, 2])])
+      const refused: ReadonlyArray<Effect.Effect<unknown, StoreError, Store>> = [
+        versions.values({ from: nine }),
+        versions.first({ reverse: true }),
+        versions.removeRange({ until: nine }),
+        builds.values({ after: [nine!, 0] })
+      ]
+      for (const read of refused) assert.match((yield* Effect.flip(read)).message, /InvalidInput.*stored as text/)
+      assert.equal((yield* versions.values({ equals: ten! })).length, 1)
+      assert.deepEqual(yield* builds.values({ prefix: [ten!], after: [ten!, 1] }), [[ten, 2]])
+    })
+  },
+  {
+    name: "a prefix has the types of the first parts of its key",
+    run: Effect.gen(function* () {
+      const visits = DSet.make("typed-prefix", { value: Schema.Tuple([Schema.DateTimeUtcFromMillis, Schema.String]) })
+      for (const time of times) yield* visits.add([time, "a"])
+      assert.deepEqual(yield* visits.values({ prefix: [times[2]!] }), [[times[2], "a"]])
+      // @ts-expect-error A number is the encoded form of the first part.
+      assert.equal((yield* Effect.flip(visits.values({ prefix: [0] }))).reason._tag, "InvalidInput")
+    })
+  },
+  {
+    name: "fields come back in their declared order, for the writer and for others",
+    run: Effect.gen(function* () {
+      for (const [i, [value, given]] of declared.entries()) {
+        const open = () => DMap.make(`declared-${i}`, { key: Schema.Int, value })
+        const writer = open()
+        yield* writer.set(1, given)
+        for (const map of [writer, open()]) assert.equal(JSON.stringify(yield* map.values()), JSON.stringify([given]))
+      }
+    })
+  },
+  {
+    name: "a struct becomes a class without a migration and keeps its indexes, and both releases write",
+    run: Effect.gen(function* () {
+      const options = { key: Schema.Int, indexes: { net: { fields: ["net"] } } } as const
+      class Later extends Schema.Class<Later>("Invoice")({ ...fields, paid: Schema.optionalKey(Schema.Boolean) }) {}
+      const structs = DMap.indexed("becomes-class", { ...options, value: Invoice })
+      const classes = DMap.indexed("becomes-class", { ...options, value: InvoiceClass })
+      yield* structs.set(1, invoice)
+      yield* classes.set(2, new InvoiceClass(invoice))
+      yield* DMap.indexed("becomes-class", { ...options, value: Later }).set(3, new Later({ ...invoice, paid: true }))
+      yield* structs.update(2, (old) => ({ ...old, net: 100 }))
+      assert.deepEqual(yield* structs.values(), [invoice, invoice, invoice])
+      const found = yield* classes.by.net.get(100)
+      assert.deepEqual(
+        found.map(([, each]) => each),
+        Array(3).fill(new InvoiceClass(invoice))
+      )
+      assert.equal((yield* DMap.storedIndexes(classes)).length, 1)
+    })
+  }
+]
