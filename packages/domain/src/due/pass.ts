@@ -21,7 +21,7 @@ interface Layout {
   readonly remove: (expired: ReadonlyArray<Key>) => void
   /** The prefix of the index cells, and the key of the item that one of them belongs to. */
   readonly indexCells: Key
-  readonly itemOf: (indexCell: Key) => Key
+  readonly itemOf: (indexCell: Item) => Key
 }
 
 interface Pass {
@@ -59,9 +59,15 @@ const removeItems = (tx: TxView, layout: Layout, pass: Pass, limit: number): Pas
 
 const removeIndexCells = (tx: TxView, layout: Layout, pass: Pass, limit: number): Pass => {
   const { cells, from } = pageOf(tx, layout.indexCells, pass, limit)
-  const items = cells.map(({ key }) => layout.itemOf(key))
+  const items = cells.map(layout.itemOf)
   tx.prefetch(items, [])
-  for (const [i, { key }] of cells.entries()) if (tx.get(items[i]!) === undefined) tx.delete(key)
+  const left = cells.filter((_, i) => tx.get(items[i]!) === undefined).map(({ key }) => key)
+  // Another item may take over the cell of a unique key, so each cell is read before it is removed.
+  tx.prefetch(left, [])
+  for (const key of left) {
+    const value = tx.get(key)
+    if (value !== undefined && tx.get(layout.itemOf({ key, value })) === undefined) tx.delete(key)
+  }
   return from === undefined ? { ...pass, phase: "done" } : { ...pass, from }
 }
 

@@ -11,6 +11,7 @@ import { evictCounters } from "../collections/counters/evictCounters.ts"
 import { MapIndexes } from "../collections/map/MapIndexes.ts"
 import { QueueCells } from "../collections/queue/QueueCells.ts"
 import { Retention } from "../collections/topic/Retention.ts"
+import { indexCellsPrefix, splitIndexCell } from "../core/commits/Generations.ts"
 import { type Key, prefixEnd } from "../core/keys/Key.ts"
 import { encodePart, stampLength } from "../core/keys/KeyCodec.ts"
 import { decode, decodePart } from "../core/keys/KeyDecode.ts"
@@ -43,18 +44,13 @@ const sweepMap: Sweep = (tx, { index, items, meta, name }, limit) => {
   // A removal decodes no key, so any Schema will do.
   const indexes = new MapIndexes(base, new KeyOf(Schema.String, name))
   if (indexes.records.list(tx).length === 0) return Items.evictSome(base, tx, limit)
-  const indexCells = meta + encodePart("by")
   return continuePass(tx, base, limit, {
     items: index,
     isOrdered: true,
     expiryOf: ({ key }) => decodePart(key, index.length).part as number,
     remove: (expired) => Items.evictExpired(base, tx, expired.length),
-    indexCells,
-    itemOf: (key) => {
-      const afterName = decodePart(key, indexCells.length).next
-      const afterGeneration = decodePart(key, afterName).next
-      return items + key.slice(decodePart(key, afterGeneration).next)
-    }
+    indexCells: indexCellsPrefix(meta),
+    itemOf: (cell) => items + splitIndexCell(cell, decodePart(cell.key, meta.length).next).entrySuffix
   })
 }
 
@@ -84,7 +80,7 @@ const sweepTuples: Sweep = (tx, base, limit) => {
       new ShardedCapacity(base.meta + encodePart("capacity")).release(tx, stored.length)
     },
     indexCells: base.index,
-    itemOf: (key) => base.items + key.slice(-stampLength)
+    itemOf: ({ key }) => base.items + key.slice(-stampLength)
   })
   return Math.min(next, nextInFlight(tx, base.meta + encodePart("flight"), limit))
 }

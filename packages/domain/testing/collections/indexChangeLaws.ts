@@ -8,13 +8,15 @@ import * as Migrations from "../../src/admin/migrate/Migrations.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
 import * as Description from "../../src/collections/base/Description.ts"
 import * as DMap from "../../src/collections/map/DMap.ts"
-import { type Part, prefixEnd } from "../../src/core/keys/Key.ts"
+import { indexCellsPrefix } from "../../src/core/commits/Generations.ts"
+import { type Key, type Part, prefixEnd } from "../../src/core/keys/Key.ts"
 import { encode } from "../../src/core/keys/KeyCodec.ts"
 import { Store } from "../../src/store/Store.ts"
 import * as Operation from "../../src/transaction/run/Operation.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import * as Prng from "../Prng.ts"
 import { isFullScale } from "../scale.ts"
+import { until } from "../until.ts"
 import type { Law } from "./concurrentLaws.ts"
 
 const User = Schema.Struct({ email: Schema.String })
@@ -35,13 +37,17 @@ const keysOf = <K, R>(read: Effect.Effect<ReadonlyArray<readonly [K, unknown]>, 
 export const reasonOf = <A, R>(self: Effect.Effect<A, StoreError, R>) =>
   Effect.match(self, { onFailure: ({ reason }) => reason._tag, onSuccess: () => "none" })
 
-/** The keys and versions of all cells that begin with these parts. */
-export const cellsOf = (...parts: ReadonlyArray<Part>) => {
-  const start = encode(parts)
-  return Operation.make(Store, "cells", (tx) =>
+const cellsBelow = (start: Key) =>
+  Operation.make(Store, "cells", (tx) =>
     tx.range({ start, end: prefixEnd(start) }).map(({ key }) => [key, tx.versionOf(key)])
   )
-}
+
+/** The keys and versions of all cells that begin with these parts. */
+export const cellsOf = (...parts: ReadonlyArray<Part>) => cellsBelow(encode(parts))
+
+/** The number of cells in all indexes of a map. */
+export const indexCellsOf = (name: string) =>
+  Effect.map(cellsBelow(indexCellsPrefix(encode([name, null]))), ({ length }) => length)
 
 const logsOf = <A, E, R>(self: Effect.Effect<A, E, R>) =>
   Effect.suspend(() => {
@@ -229,39 +235,19 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
       assert.match(`${found?.severity} ${found?.message}`, /^error .*other keys for entry 530/)
       assert.deepEqual(yield* Migrations.check([after()], { maxIndexEntries: 500 }), [])
 
-      // A process needs no check to notice it, and leaves the index as it is.
-      assert.equal(yield* reasonOf(after().by.email.get("ada")), "SchemaMismatch")
+      // A process needs no check to notice it, but does so only in the background. Those after it know at once.
+      const noticing = after()
+      yield* until(reasonOf(noticing.by.email.get("ada")), (reason) => reason === "SchemaMismatch")
+      yield* until(reasonOf(after().by.email.get("ada")), (reason) => reason === "SchemaMismatch")
       assert.equal(yield* reasonOf(after().set(1_000, { email: "ada" })), "SchemaMismatch")
 
       const mended = after()
       yield* Migrations.migrate(mended)
       assert.deepEqual(yield* keysOf(mended.by.email.get("ada")), [530])
       assert.equal(yield* reasonOf(mended.set(1_000, { email: "ADA" })), "NotUnique")
-      assert.equal((yield* cellsOf(name, null, "by")).length, 560)
+      assert.equal(yield* indexCellsOf(name), 560)
       // Processes with the other `of` must not miss the entry in turn.
       for (const old of [running, before()]) assert.equal(yield* reasonOf(old.by.email.get("Ada")), "SchemaMismatch")
-    })
-  },
-  {
-    name: "index change: an `of` with another text and the same keys is compared with all entries once",
-    run: Effect.gen(function* () {
-      const name = "changed-text"
-      let calls = 0
-      const reworded = () =>
-        usersOf(name, {
-          of: ({ email }) => {
-            calls++
-            return [email]
-          }
-        })
-      yield* usersOf(name).setMany(Array.from({ length: 510 }, (_, i) => [i, { email: `${i}` }] as const))
-      // Before its verification, a process only leaves a note.
-      yield* reworded().set(1_000, { email: "new" })
-      assert.equal((yield* cellsOf(name, null, "todo")).length, 1)
-      assert.deepEqual(yield* keysOf(reworded().by.email.get("new")), [1_000])
-      calls = 0
-      assert.deepEqual(yield* keysOf(reworded().by.email.get("7")), [7])
-      assert.ok(calls < 200, `${calls} calls of \`of\``)
     })
   },
   {
@@ -348,7 +334,7 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
         dropped.map(({ version }) => version),
         [1]
       )
-      assert.equal((yield* cellsOf(name, null, "by")).length, 1_100)
+      assert.equal(yield* indexCellsOf(name), 1_100)
       yield* next.set(2_000, { email: "Bob" })
       assert.deepEqual(yield* cellsOf(name, null, "todo"), [])
       assert.equal(yield* reasonOf(old.set(2_001, { email: "Bob" })), "NotUnique")
@@ -371,7 +357,13 @@ export const indexChangeTimeLaws: ReadonlyArray<Law> = [
       const older = DMap.make(name, options)
       const read = Tx.transact(Effect.all([keysOf(users.by.email.entries()), keysOf(users.totals.uses.entries())]))
       yield* users.set(1, { email: "ada" })
-      const { length } = yield* cellsOf(name)
+      // Marks stay until a read needs to be rid of them.
+      const cells = Effect.zipWith(
+        cellsOf(name),
+        cellsOf(name, null, "stale"),
+        (all, marks) => all.length - marks.length
+      )
+      const length = yield* cells
       const later = Effect.all([TestClock.withLive(Effect.sleep(1)), TestClock.adjust(100)])
       // The first change leaves notes. The second leaves only a stale cell and an empty counter.
       for (const change of [
@@ -379,8 +371,8 @@ export const indexChangeTimeLaws: ReadonlyArray<Law> = [
         Effect.andThen(users.set(2, { email: "cy" }), older.remove(2))
       ]) {
         yield* change
-        assert.ok((yield* cellsOf(name)).length > length)
-        while ((yield* cellsOf(name)).length > length) assert.deepEqual(yield* Effect.tap(read, later), [[1], ["bob"]])
+        assert.ok((yield* cells) > length)
+        while ((yield* cells) > length) assert.deepEqual(yield* Effect.tap(read, later), [[1], ["bob"]])
       }
     })
   },

@@ -19,7 +19,7 @@ import * as Tx from "../../src/transaction/Tx.ts"
 import * as Prng from "../Prng.ts"
 import { isFullScale } from "../scale.ts"
 import type { Law } from "./concurrentLaws.ts"
-import { indexChangeLaws } from "./indexChangeLaws.ts"
+import { cellsOf, indexCellsOf, indexChangeLaws } from "./indexChangeLaws.ts"
 import { pageLaws } from "./pageLaws.ts"
 import { totalLaws } from "./totalLaws.ts"
 
@@ -260,12 +260,15 @@ const laws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "an index that no program declares any more keeps nothing of new entries that are removed",
+    name: "an index that no program declares any more keeps only marks of new entries that are removed",
     run: Effect.gen(function* () {
       const { withoutIndexes, users } = makeUserMaps("indexed-abandoned")
       yield* users.set(0, { email: "", tags: [] })
-      const meta = encode(["indexed-abandoned", null])
-      const cells = Operation.make(Store, "cells", (tx) => tx.range({ start: meta, end: prefixEnd(meta) }).length)
+      const cells = Effect.zipWith(
+        cellsOf("indexed-abandoned", null),
+        cellsOf("indexed-abandoned", null, "stale"),
+        (all, marks) => all.length - marks.length
+      )
       const before = yield* cells
       for (const key of [1, 2, 3]) {
         yield* withoutIndexes.set(key, { email: "", tags: [] })
@@ -278,13 +281,12 @@ const laws: ReadonlyArray<Law> = [
     name: "an index keeps nothing of what a program without it has removed or replaced, once it was read",
     run: Effect.gen(function* () {
       const { withoutIndexes, users } = makeUserMaps("indexed-removed")
-      const by = encode(["indexed-removed", null, "by", "tag"])
-      const cells = Operation.make(Store, "cells", (tx) => tx.range({ start: by, end: prefixEnd(by) }).length)
       for (const key of [1, 2, 3]) yield* users.set(key, { email: `${key}`, tags: [7] })
       yield* withoutIndexes.remove(1)
       yield* withoutIndexes.set(2, { email: "", tags: [] })
       assert.equal((yield* users.by.tag.get(7)).length, 1)
-      assert.equal(yield* cells, 1)
+      assert.equal((yield* users.by.email.entries()).length, 2)
+      assert.equal(yield* indexCellsOf("indexed-removed"), 3)
     })
   },
   {

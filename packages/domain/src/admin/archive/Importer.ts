@@ -226,7 +226,7 @@ export class Importer {
           if (cells.length > 0) tx.deleteRange(cells.at(-1)!.key, span.end)
           return cells.length === limit
         })
-        if (base.registration.description.kind === "DMap") new IndexRecords(base).abandonTotals(tx, !hasMore)
+        if (base.registration.description.kind === "DMap") new IndexRecords(base).abandon(tx, !hasMore)
         return hasMore
       })
     return Effect.asVoid(Effect.repeat(inSmallSteps(maxClearedCells, step), { while: (hasMore) => hasMore }))

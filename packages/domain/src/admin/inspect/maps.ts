@@ -6,9 +6,7 @@ import * as Description from "../../collections/base/Description.ts"
 import { IndexRecords, rangeWithin } from "../../collections/map/IndexRecords.ts"
 import type { Page, PageOptions } from "../../collections/map/MapTypes.ts"
 import { planPage } from "../../collections/map/pages.ts"
-import { cellPrefix } from "../../core/commits/Generations.ts"
-import type { Key } from "../../core/keys/Key.ts"
-import { decodePart } from "../../core/keys/KeyDecode.ts"
+import { cellPrefix, splitIndexCell } from "../../core/commits/Generations.ts"
 import { fits } from "../../core/values/Lineage.ts"
 import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { mismatchOf } from "../../schema/Comparison.ts"
@@ -66,19 +64,16 @@ export const indexesOf = (map: object): Effect.Effect<ReadonlyArray<Index>, Stor
             if (records.stateOf(inner, id) !== "ready" || inner.range(notes).length > 0)
               throw isBehind(base.name, label)
             const found = pageOf(inner.range(cells))
-            const entryCell = (cell: Key) => base.items + cell.slice(decodePart(cell, prefix.length).next)
+            const rows = found.entries.map((cell) => ({ cell: cell.key, ...splitIndexCell(cell, prefix.length) }))
             inner.prefetch(
-              found.entries.flatMap(({ key: cell }) => [cell, entryCell(cell)]),
+              rows.flatMap(({ cell, entrySuffix }) => [cell, base.items + entrySuffix]),
               []
             )
-            const entries = found.entries.map(({ key: cell }) => {
-              const { next } = decodePart(cell, prefix.length)
-              return {
-                indexKey: indexKey.decode(cell.slice(0, next), prefix.length),
-                entryKey: entryKey.decode(cell, next),
-                mayBeStale: inner.versionOf(entryCell(cell)) > inner.versionOf(cell)
-              }
-            })
+            const entries = rows.map(({ cell, entrySuffix }) => ({
+              indexKey: indexKey.decode(cell, prefix.length),
+              entryKey: entryKey.decode(base.items + entrySuffix, base.items.length),
+              mayBeStale: inner.versionOf(base.items + entrySuffix) > inner.versionOf(cell)
+            }))
             return { ...found, entries }
           })
         return [{ name, isUnique, key, page }]

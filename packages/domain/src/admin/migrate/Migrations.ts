@@ -21,10 +21,12 @@ import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { Collection } from "../../collections/base/Collection.ts"
 import * as Description from "../../collections/base/Description.ts"
-import { type Verification, type VerificationOptions, thenYield } from "../../collections/map/indexVerification.ts"
+import { thenYield } from "../../collections/map/indexPass.ts"
+import type { Verification, VerificationOptions } from "../../collections/map/indexVerification.ts"
 import { catchUpOf } from "../../jobs/inbox/handles.ts"
 import { mismatchOf } from "../../schema/Comparison.ts"
 import { Store } from "../../store/Store.ts"
+import { thenPause } from "../../store/thenPause.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import { onlyOutside } from "../../transaction/run/onlyOutside.ts"
 import { despiteOutages, patiently } from "../../transaction/run/patiently.ts"
@@ -32,7 +34,7 @@ import { dropInSteps, type DropProgress, resetInSteps } from "./drop.ts"
 import { inboxMismatches } from "./inboxMismatches.ts"
 import { removeUnreadableInSteps } from "./removeUnreadable.ts"
 import { replaceIfEmpty } from "./replaceIfEmpty.ts"
-import { type MigrateProgress, Rewriter, thenPause } from "./rewrite.ts"
+import { type MigrateProgress, Rewriter } from "./rewrite.ts"
 
 export type { DropProgress } from "./drop.ts"
 export type { IndexProgress } from "../../collections/map/indexVerification.ts"
@@ -75,7 +77,7 @@ export interface MigrateOptions<E, R> extends VerificationOptions<E, R> {
  * the values, it compares each index with all entries, as `check` does, and builds one anew that lacks any. At the end it
  * drops the indexes that were built for the old Schema.
  *
- * Other processes go on meanwhile, and no write of theirs is lost. After each step it pauses three times as long as the
+ * Other processes go on meanwhile, and no write of theirs is lost. After each step it pauses as long as the
  * step took, and it loses every conflict. You can interrupt it, kill it, or run it in several processes. The next call skips
  * what is done.
  *
@@ -94,7 +96,7 @@ export interface MigrateOptions<E, R> extends VerificationOptions<E, R> {
  * - `Unavailable`: old values keep appearing. An outage is no error: it waits for the store.
  *
  * - Conflicts: writers of the values of a step. The step gives way to them.
- * - Cost: reads the collection twice, and once more for each index. Writes each old value once.
+ * - Cost: reads the collection twice, once more to build its new indexes, and once more to compare all. Writes each old value once.
  *
  * @example
  * ```ts run
@@ -300,7 +302,7 @@ const mismatchesOf = Effect.fnUntraced(function* <E, R>(collection: Named, verif
  *
  * - Errors: `Unavailable`, `Overloaded` or `Denied` if the store does not answer or refuses. A mismatch is no error.
  * - Conflicts: none for others, because it only reads.
- * - Cost: one read for each collection, and the whole map for each index. If you have deleted a migration without
+ * - Cost: one read for each collection, and the whole of each map that has indexes. If you have deleted a migration without
  *   `migrate`, it also reads the collection up to its first old value.
  *
  * @example

@@ -23,11 +23,11 @@ import {
 import { keysOf } from "../../schema/valueCells.ts"
 import { type KeySpan } from "../../store/scan.ts"
 import { inSmallSteps } from "../../store/StepLimit.ts"
+import { thenPause } from "../../store/thenPause.ts"
 import type { StoreKey, StoreShape } from "../../transaction/engine/StoreKey.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import { movedAway, refuseIfMoved } from "../move/refuseIfMoved.ts"
-import { thenPause } from "./rewrite.ts"
 
 /** How far `drop` is. */
 export interface DropProgress {

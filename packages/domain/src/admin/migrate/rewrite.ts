@@ -6,8 +6,6 @@
  * written behind its position, and an item moves there if it returns to its queue. So it looks again, until the whole
  * collection has no old value at one version. Then it retires the old schemas.
  */
-import * as Clock from "effect/Clock"
-import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
@@ -20,6 +18,7 @@ import { format } from "../../core/keys/KeyDecode.ts"
 import { isFenced, raiseGeneration } from "../../schema/generation.ts"
 import { readPage } from "../../schema/valueCells.ts"
 import { scan } from "../../store/scan.ts"
+import { thenPause } from "../../store/thenPause.ts"
 import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
 import type { Opening } from "../../transaction/kernel/OperationSpec.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
@@ -47,22 +46,6 @@ const valueErrors: ReadonlyArray<string> = ["Undecodable", "InvalidInput", "Limi
 
 /** One attempt, so a step never gets priority over the writers that it conflicts with. */
 const oneAttempt = { retry: RetryPolicy.times(0), escalate: false } as const
-
-/**
- * The pause after a step, as a multiple of the time that the step took. A step takes longer on a busy store, because it
- * waits for the other writers. So it delays only few of their commits.
- */
-const pauseFactor = 3n
-
-/** Runs a step, then leaves the store to others. */
-export const thenPause = <A, E, R>(step: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
-  Effect.gen(function* () {
-    const start = yield* Clock.monotonicTimeNanos
-    const result = yield* step
-    const nanos = (yield* Clock.monotonicTimeNanos) - start
-    yield* nanos > 0n ? Effect.sleep(Duration.nanos(pauseFactor * nanos)) : Effect.yieldNow
-    return result
-  })
 
 /** One call of `migrate`. */
 export class Rewriter<E, R> {

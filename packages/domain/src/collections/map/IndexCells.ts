@@ -1,40 +1,54 @@
 /**
  * The cells of one generation of an index. The key of each cell has an index key, and then the key of an entry. So the
- * cells are in the order of the index keys.
+ * cells are in the order of the index keys. In a unique index the entry's key is in the value instead, so a check reads one
+ * key. Only a duplicate has the longer form there, and a record of its flaw.
  *
- * The invariant: each entry has all its index cells, or a *note* that it has changed. A writer that doesn't use this
- * generation only adds the note, and leaves the cells of the old value. Such cells are *stale*, so readers compare each
- * cell with its entry.
+ * The invariants: each entry has all its index cells, or a *note* that it has changed. A writer that can't compute the
+ * cells of the old value leaves them. Such cells are *stale*, and the entry of each has a *mark* (`Generations.ts`).
  */
 import * as Result from "effect/Result"
 import { notUnique, schemaMismatch, undecodable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
-import { cellPrefix, type Generation } from "../../core/commits/Generations.ts"
-import { uniqueMarker } from "../../core/commits/TakenItems.ts"
+import {
+  cellPrefix,
+  type Generation,
+  markOf,
+  markStale,
+  ownerIn,
+  ownerValue,
+  splitIndexCell
+} from "../../core/commits/Generations.ts"
 import { type Key, type Part, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { decodePart, format, formatPart } from "../../core/keys/KeyDecode.ts"
 import type { Value } from "../../core/values/Value.ts"
 import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { expiryOf, hasSameContent } from "../../core/values/ValueMetadata.ts"
+import { hasExpired } from "../../due/renewals.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
 import { KeyOf } from "../../schema/Key.ts"
-import { limitsOf } from "../../transaction/kernel/refusals.ts"
+import { keyTooLong, limitsOf } from "../../transaction/kernel/refusals.ts"
 import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import { type Collection, isExpiredNow, presenceMarker } from "../base/Collection.ts"
+import { decodeOnce } from "./decodeOnce.ts"
 import { IndexKeys } from "./IndexKeys.ts"
+import { rangeWithin } from "./IndexRecords.ts"
 import type { IndexOptions } from "./MapTypes.ts"
 
 /** Most stale cells that one read removes. */
 const maxRemovedCells = 500
 
-/**
- * How many cells of one unique key are read at first. Usually there is at most one, but stale cells may lie before it.
- */
+/** How many cells of a unique key with duplicates are read at first. */
 const holdersPerRead = 4
 
 /** Most index cells of one entry that `compare` looks for. */
 const maxComparedCells = 4
+
+/** Most marks that a read fetches. If there are more, it compares all its cells with their entries. */
+const maxReadMarks = 256
+
+/** How far the clocks of two processes may differ before a comparison takes that for a missing unique key. */
+const maxSkewMillis = 1_000
 
 /** The index cells of an entry, without the key of the entry. */
 export type EntryCells = ReadonlySet<Key>
@@ -45,6 +59,8 @@ const noCells: EntryCells = new Set()
 export interface IndexedEntry {
   readonly entrySuffix: Key
   readonly found: Result.Result<EntryCells, StoreError>
+  /** Whether the entry is there, and has not expired. */
+  readonly isLive: boolean
 }
 
 /** An index cell that fits its entry. `item` is the entry. */
@@ -54,14 +70,27 @@ export interface Match {
 }
 
 /** An index cell, taken apart. */
-interface Row {
+export interface Row {
   readonly key: Key
   /** The index key. */
   readonly part: Part
+  /** Where the index key ends in `key`. */
+  readonly next: number
   readonly entrySuffix: Key
   /** The key of the entry in the store. */
   readonly cellKey: Key
 }
+
+/**
+ * How an index cell fits its entry:
+ * - `current`: the entry has this index key.
+ * - `trusted`: this process can't compute the entry's keys, so it trusts the process that wrote the cell.
+ * - `expired`, `hidden`: reads skip the cell, but must not remove it. In a hidden entry, a newer release may see other keys.
+ * - `stale`: the entry is gone or has other keys now. The cell can be removed.
+ */
+type Status = "current" | "trusted" | "expired" | "hidden" | "stale"
+
+const counts = (status: Status): boolean => status === "current" || status === "trusted"
 
 /** The key of an entry, for messages. */
 export const formatEntry = (entrySuffix: Key): string => formatPart(decodePart(entrySuffix, 0).part)
@@ -78,29 +107,31 @@ export class IndexCells<K, V> {
   readonly label: string
   readonly key: KeyOf<any>
   readonly base: Collection<V>
-  /** Prefix of the index cells. The index key and the entry's suffix follow it. */
+  /** Prefix of the index cells. The index key follows it. */
   readonly cells: Key
   /**
    * Prefix of the notes. The suffix of an entry follows it, which another process has changed or which could not be
    * indexed.
    */
   readonly changedEntries: Key
+  /** Prefix of the marks. */
+  readonly marks: Key
   /**
    * Prefix of the records of flaws. The suffix of an entry follows it, which shared a unique key when it was indexed.
    */
   readonly flawedEntries: Key
-  /** Key of the cell that says up to which entry a new generation is built. */
-  readonly buildProgress: Key
+  /** Key of the cell that says how far the build is, or later the comparison with new code. */
+  readonly progress: Key
   /**
    * The error for reads, if this process's `of` gives other keys than the `of` that built these cells. This process
    * then neither reads nor updates the cells.
    */
   mismatch: StoreError | undefined = undefined
   /**
-   * Whether this process's code has built these cells, or was compared with all of them (`indexVerification.ts`). Until then this
-   * process neither reads nor updates the cells.
+   * How many entries are known to fit this process's code (`indexVerification.ts`). With `none`, this process neither reads
+   * nor updates the cells.
    */
-  isVerified = false
+  verified: "none" | "sample" | "all" = "none"
   readonly #entryKey: KeyOf<K>
   readonly #options: IndexOptions<any, K, V>
   readonly #indexKeys: IndexKeys
@@ -117,7 +148,8 @@ export class IndexCells<K, V> {
     this.cells = cellPrefix(base.meta, generation.isTotal === true ? "totalCount" : "by", generation)
     this.changedEntries = cellPrefix(base.meta, "todo", generation)
     this.flawedEntries = cellPrefix(base.meta, "flaw", generation)
-    this.buildProgress = cellPrefix(base.meta, "build", generation)
+    this.marks = cellPrefix(base.meta, "stale", generation)
+    this.progress = cellPrefix(base.meta, "build", generation)
     this.#entryKey = entryKey
     this.#options = options
     this.#indexKeys = new IndexKeys((tx, cellKey, value) => this.#partsOf(tx, cellKey, value))
@@ -135,12 +167,14 @@ export class IndexCells<K, V> {
     if (value === undefined) return Result.succeed(noCells)
     const entry = this.#decodeEntry(tx, cellKey, value)
     if (Result.isFailure(entry)) return Result.fail(entry.failure)
-    // The key of an index cell also contains the entry's key, and both together may exceed `keyBytes`. For a stored
-    // entry that is a flaw. A new entry needs no check here, because `TxView.set` refuses its cell.
-    const maxLength = isNew ? Infinity : limitsOf(tx).keyBytes
+    // An index key and the entry's key together may exceed `keyBytes`. For a stored entry that is a flaw. The limit also
+    // holds in a unique index, because the entry may become a duplicate.
+    const maxLength = limitsOf(tx).keyBytes
     try {
       const found = this.encode(...entry.success)
-      if (found.every((cell) => this.keyLengthOf(cell, cellKey) <= maxLength)) return Result.succeed(new Set(found))
+      const long = found.find((cell) => this.keyLengthOf(cell, cellKey) > maxLength)
+      if (long === undefined) return Result.succeed(new Set(found))
+      if (isNew) throw keyTooLong(cellKey, this.keyLengthOf(long, cellKey), maxLength)
       return Result.fail(cannotIndex(cellKey, "its key and its index key are too long together (the limit keyBytes)"))
     } catch (error) {
       if (isNew) throw error
@@ -164,16 +198,6 @@ export class IndexCells<K, V> {
     return this.#options.of.length !== 1
   }
 
-  /** Returns the keys in the store that record the cells of an entry. */
-  storedKeysOf(entrySuffix: Key, cells: EntryCells): ReadonlyArray<Key> {
-    return Array.from(cells, (cell) => cell + entrySuffix)
-  }
-
-  /** Whether one of the `storedKeysOf` of an entry holds what the entry's cells ask for. */
-  isStored(tx: TxView, key: Key, _cells: EntryCells): boolean {
-    return tx.get(key) !== undefined
-  }
-
   /**
    * Like `cellsOf`, for a caller that goes on to read these cells. Its operation runs again after that fetch. If `of` then
    * gave other keys, as with a clock in it, the operation would fetch for ever. So an attempt computes them once.
@@ -195,7 +219,7 @@ export class IndexCells<K, V> {
 
   /** Returns the arguments of `of` for an entry. */
   #decodeEntry(tx: TxView, cellKey: Key, value: Value): Result.Result<readonly [V, K], StoreError> {
-    const read = this.base.values.decodeOrError(tx, value, cellKey)
+    const read = decodeOnce(this.base, tx, cellKey, value)
     if (Result.isFailure(read)) return Result.fail(read.failure)
     const key = tryRead(() => this.#entryKey.decode(cellKey, this.base.items.length))
     // A newer release may have written a key that this process can't decode. If `of` takes only the value, the entry
@@ -228,43 +252,83 @@ export class IndexCells<K, V> {
   // Writes -----------------------------------------------------------------------------------------------------------
 
   /**
-   * Updates the index for the change of one entry. Before it checks unique keys, it calls `catchUp` with the ranges
-   * that it will read. Throws `StoreError` (`NotUnique`).
+   * Updates the index for the change of one entry. Before it checks unique keys, it calls `catchUp` with their cells.
+   * Throws `StoreError` (`NotUnique`).
    */
   update(
     tx: TxView,
     cellKey: Key,
     old: Value | undefined,
     next: Value | undefined,
-    catchUp: (ranges: ReadonlyArray<CellRange>) => void
+    catchUp: (cells: ReadonlyArray<Key>) => void
   ): void {
     const entrySuffix = this.suffixOf(cellKey)
-    const known = this.cellsOf(tx, cellKey, old)
-    // This process can't index the old value, so the entry has a note instead of index cells. The note is deleted with
+    const known = this.isUnique ? this.cellsToRead(tx, cellKey, old) : this.cellsOf(tx, cellKey, old)
+    // This process can't index the old value, so the entry may have a note instead of index cells. The note is deleted with
     // its value, so that an interrupted take can write it back.
     if (Result.isFailure(known)) tx.delete(this.changedEntries + entrySuffix, presenceMarker)
     const before = Result.getOrElse(known, () => noCells)
     const after = Result.getOrThrow(this.cellsOf(tx, cellKey, next, true))
-    const isKnown = old === undefined || !this.#isNewer(tx, old)
+    const isKnown = old === undefined || (Result.isSuccess(known) && !this.#isNewer(tx, old))
+    if (!isKnown) markStale(tx, this.marks, entrySuffix)
     const added = [...after].filter((cell) => !isKnown || !before.has(cell))
     if (this.isUnique && added.length > 0) {
-      catchUp(added.map(holdersOf))
+      catchUp(added)
       for (const cell of added) {
         const other = this.otherHolder(tx, cell, entrySuffix)
         if (other !== undefined) throw this.#notUnique(entrySuffix, other)
       }
     }
-    // The cells are deleted with a value, so that an interrupted take can write them back (`TakenItems.ts`).
-    const held = this.isUnique ? uniqueMarker : presenceMarker
-    for (const cell of before) if (!after.has(cell)) tx.delete(cell + entrySuffix, held)
-    for (const cell of added) tx.set(cell + entrySuffix, presenceMarker)
+    for (const cell of before) if (!after.has(cell)) this.#remove(tx, cell, entrySuffix)
+    for (const cell of added) this.#add(tx, cell, entrySuffix, !isKnown)
+  }
+
+  /** Deletes a cell with its value, so that an interrupted take can write it back (`TakenItems.ts`). */
+  #remove(tx: TxView, cell: Key, entrySuffix: Key): void {
+    if (!this.isUnique) return tx.delete(cell + entrySuffix, presenceMarker)
+    const owner = tx.get(cell)
+    if (owner !== undefined && ownerIn(owner) === entrySuffix) return tx.delete(cell, owner)
+    // The entry is a duplicate, or has only a note, or has lost the key when it expired.
+    if (tx.get(cell + entrySuffix) !== undefined) tx.delete(cell + entrySuffix, presenceMarker)
+  }
+
+  /** Writes a cell. It takes a unique key only from an owner that is stale or has expired, and is else a duplicate. */
+  #add(tx: TxView, cell: Key, entrySuffix: Key, mayBeDuplicate: boolean): void {
+    if (!this.isUnique) return tx.set(cell + entrySuffix, presenceMarker)
+    const value = tx.get(cell)
+    const owner = value && this.#rowOf({ key: cell, value })
+    if (owner?.entrySuffix === entrySuffix) return
+    const status = owner === undefined ? "stale" : this.#statusOf(tx, owner)
+    if (status === "stale" || status === "expired") {
+      tx.set(cell, ownerValue(entrySuffix))
+      if (mayBeDuplicate) tx.delete(cell + entrySuffix)
+    } else {
+      tx.set(cell + entrySuffix, presenceMarker)
+      tx.set(this.flawedEntries + entrySuffix, presenceMarker)
+    }
   }
 
   /** Writes the cells of entries that are stored already, as far as this process can compute them. */
   store(tx: TxView, entries: ReadonlyArray<IndexedEntry>): void {
-    for (const { entrySuffix, found } of entries) {
-      if (Result.isSuccess(found)) for (const cell of found.success) tx.set(cell + entrySuffix, presenceMarker)
+    for (const { entrySuffix, found, isLive } of entries) {
+      for (const cell of Result.getOrElse(found, () => noCells))
+        if (isLive || !this.isUnique || tx.get(cell) === undefined) this.#add(tx, cell, entrySuffix, true)
     }
+  }
+
+  /** The range that tells whether a unique index may have duplicates. */
+  get firstFlaw(): CellRange {
+    return { ...rangeWithin(this.flawedEntries), limit: 1 }
+  }
+
+  #hasDuplicates(tx: TxView): boolean {
+    return tx.range(this.firstFlaw).length > 0
+  }
+
+  /** Fetches what `otherHolder` reads for these cells, apart from the entries. */
+  prefetchHolders(tx: TxView, cells: ReadonlyArray<Key>): void {
+    tx.prefetch(cells, [this.firstFlaw])
+    if (this.#hasDuplicates(tx)) tx.prefetch([], cells.map(holdersOf))
   }
 
   /**
@@ -272,14 +336,18 @@ export class IndexCells<K, V> {
    * entries don't count.
    */
   otherHolder(tx: TxView, cell: Key, entrySuffix: Key): Key | undefined {
+    const among = (cells: ReadonlyArray<Item>) =>
+      cells
+        .map((each) => this.#rowOf(each))
+        .find((row) => row.entrySuffix !== entrySuffix && counts(this.#statusOf(tx, row)))?.entrySuffix
+    if (!this.#hasDuplicates(tx)) {
+      const value = tx.get(cell)
+      return value && among([{ key: cell, value }])
+    }
     for (let range = holdersOf(cell); ;) {
       const found = tx.range(range)
-      for (const { key } of found) {
-        const row = this.#rowOf(key)
-        if (row.entrySuffix === entrySuffix) continue
-        if (this.#statusOf(tx, row, tx.get(row.cellKey)) === "current") return row.entrySuffix
-      }
-      if (found.length < range.limit!) return undefined
+      const other = among(found)
+      if (other !== undefined || found.length < range.limit!) return other
       range = { ...range, start: successor(found.at(-1)!.key), limit: 2 * found.length }
     }
   }
@@ -292,60 +360,93 @@ export class IndexCells<K, V> {
     )
   }
 
-  // Reads ------------------------------------------------------------------------------------------------------------
+  // Records ----------------------------------------------------------------------------------------------------------
 
-  #rowOf(key: Key): Row {
-    const { next, part } = decodePart(key, this.cells.length)
-    const entrySuffix = key.slice(next)
-    return { key, part, entrySuffix, cellKey: this.base.items + entrySuffix }
+  /** Returns the *records* of an entry: strings that say what the store must hold for it, and sort in the store's order. */
+  recordsOf(entrySuffix: Key, cells: EntryCells): ReadonlyArray<Key> {
+    // `join` makes a flat string, which sorts faster and keeps nothing of the entry in memory.
+    return Array.from(cells, (cell) => [cell, entrySuffix].join(""))
   }
 
-  /**
-   * Compares an index cell with `value`, its entry:
-   * - `current`: the entry has this index key. If this process can't compute the entry's keys, it trusts the process
-   *   that wrote the cell.
-   * - `hidden`: reads skip the cell, but must not remove it. The entry has expired, or a newer release may see other
-   *   keys in it.
-   * - `stale`: the entry is gone or has other keys now. The cell can be removed.
-   */
-  #statusOf(
-    tx: TxView,
-    { cellKey, entrySuffix, key, part }: Row,
-    value: Value | undefined
-  ): "current" | "hidden" | "stale" {
-    if (value === undefined) return "stale"
-    if (isExpiredNow(tx, value)) return "hidden"
-    if (this.#indexKeys.includes(tx, cellKey, value, part)) return "current"
-    const found = this.cellsOf(tx, cellKey, value)
-    if (Result.isFailure(found) || found.success.has(key.slice(0, -entrySuffix.length))) return "current"
-    return this.#isNewer(tx, value) ? "hidden" : "stale"
+  /** Returns the cell and the entry's suffix of a record. */
+  #split(record: Key): readonly [Key, Key] {
+    const { next } = decodePart(record, this.cells.length)
+    return [record.slice(0, next), record.slice(next)]
   }
 
-  /**
-   * Checks that this process's `of` agrees with the stored index. Returns `SchemaMismatch` if one of these entries
-   * lacks an index cell and has no note. By the invariant, a different `of` must have indexed that entry.
-   */
-  compare(tx: TxView, entrySuffixes: ReadonlyArray<Key>): StoreError | undefined {
+  /** Writes records while the generation is `building`. Their entries may have changed since, and then have notes and marks. */
+  addRecords(tx: TxView, records: ReadonlyArray<Key>): void {
+    if (!this.isUnique) return records.forEach((record) => tx.set(record, presenceMarker))
+    const pairs = records.map((record) => this.#split(record))
     tx.prefetch(
-      entrySuffixes.map((entrySuffix) => this.base.items + entrySuffix),
+      pairs.map(([cell]) => cell),
       []
     )
-    const expected = entrySuffixes.flatMap((entrySuffix) => {
-      const cellKey = this.base.items + entrySuffix
-      const found = this.cellsToRead(tx, cellKey, tx.get(cellKey))
-      if (Result.isFailure(found)) return []
-      const keys = this.storedKeysOf(entrySuffix, found.success).slice(-maxComparedCells)
-      return keys.map((key) => ({ entrySuffix, key, cells: found.success }))
+    for (const [cell, entrySuffix] of pairs) {
+      const owner = tx.get(cell)
+      if (owner === undefined) tx.set(cell, ownerValue(entrySuffix))
+      // One of the two may be stale. The catch-up after the build compares both with their entries.
+      else if (ownerIn(owner) !== entrySuffix) tx.set(this.changedEntries + entrySuffix, presenceMarker)
+    }
+  }
+
+  /** Returns the suffixes of the entries whose records the store lacks. */
+  lacking(tx: TxView, records: ReadonlyArray<Key>): ReadonlyArray<Key> {
+    const rest = this.isUnique ? this.#withoutOwners(tx, records) : records
+    tx.prefetch(rest, [])
+    return rest.filter((record) => tx.get(record) === undefined).map((record) => this.#split(record)[1])
+  }
+
+  #withoutOwners(tx: TxView, records: ReadonlyArray<Key>): ReadonlyArray<Key> {
+    const pairs = records.map((record) => this.#split(record))
+    tx.prefetch(
+      pairs.map(([cell]) => cell),
+      []
+    )
+    return records.filter((_, i) => {
+      const owner = tx.get(pairs[i]![0])
+      return owner === undefined || ownerIn(owner) !== pairs[i]![1]
     })
+  }
+
+  /**
+   * Returns those of some entries that lack an index cell and have no note. By the invariant, a different `of` must have
+   * indexed them. It looks for at most `maxCells` cells of each.
+   */
+  missingAmong(tx: TxView, entrySuffixes: ReadonlyArray<Key>, maxCells = Infinity): ReadonlyArray<Key> {
+    const { items } = this.base
     tx.prefetch(
-      expected.flatMap(({ entrySuffix, key }) => [key, this.changedEntries + entrySuffix]),
+      entrySuffixes.map((entrySuffix) => items + entrySuffix),
       []
     )
-    const missing = expected.find(
-      ({ cells, entrySuffix, key }) =>
-        !this.isStored(tx, key, cells) && tx.get(this.changedEntries + entrySuffix) === undefined
+    const failed: Array<Key> = []
+    const records = entrySuffixes.flatMap((entrySuffix) => {
+      const value = tx.get(items + entrySuffix)
+      if (value === undefined || this.#mayHaveExpired(tx, value)) return []
+      const found = this.cellsToRead(tx, items + entrySuffix, value)
+      if (Result.isSuccess(found)) return this.recordsOf(entrySuffix, found.success).slice(-maxCells)
+      // If this process can't decode the entry, it trusts the process that could.
+      if (this.canDecode(tx, items + entrySuffix, value)) failed.push(entrySuffix)
+      return []
+    })
+    const suspects = [...new Set([...this.lacking(tx, records), ...failed])]
+    tx.prefetch(
+      suspects.map((entrySuffix) => this.changedEntries + entrySuffix),
+      []
     )
-    return missing && this.differsAt(missing.entrySuffix)
+    return suspects.filter((entrySuffix) => tx.get(this.changedEntries + entrySuffix) === undefined)
+  }
+
+  /** An expired entry loses its unique keys to others, and their clocks may be ahead. */
+  #mayHaveExpired(tx: TxView, value: Value): boolean {
+    const expiry = expiryOf(value)
+    return expiry !== undefined && expiry <= tx.nowMillis() + (this.isUnique ? maxSkewMillis : 0)
+  }
+
+  /** Checks that this process's `of` agrees with the stored index for some entries. Returns `SchemaMismatch` if not. */
+  compare(tx: TxView, entrySuffixes: ReadonlyArray<Key>, maxCells = maxComparedCells): StoreError | undefined {
+    const [missing] = this.missingAmong(tx, entrySuffixes, maxCells)
+    return missing === undefined ? undefined : this.differsAt(missing)
   }
 
   /** Returns the error for an entry whose stored index keys are not those of this process. */
@@ -364,42 +465,126 @@ export class IndexCells<K, V> {
     return Result.isSuccess(this.#decodeEntry(tx, cellKey, value))
   }
 
+  // Reads ------------------------------------------------------------------------------------------------------------
+
+  #rowOf(cell: Item): Row {
+    const { entrySuffix, next, part } = splitIndexCell(cell, this.cells.length)
+    return { key: cell.key, part, next, entrySuffix, cellKey: this.base.items + entrySuffix }
+  }
+
+  #statusOf(tx: TxView, { cellKey, entrySuffix, key, next, part }: Row): Status {
+    const value = tx.get(cellKey)
+    if (value === undefined) return "stale"
+    if (isExpiredNow(tx, value)) return "expired"
+    if (this.isUnique && next < key.length) {
+      // The entry was a duplicate once, and has got the key again since.
+      const owner = tx.get(key.slice(0, next))
+      if (owner !== undefined && ownerIn(owner) === entrySuffix) return "stale"
+    }
+    if (this.#indexKeys.includes(tx, cellKey, value, part)) return "current"
+    const found = this.cellsOf(tx, cellKey, value)
+    if (Result.isFailure(found)) return "trusted"
+    if (found.success.has(key.slice(0, next))) return "current"
+    return this.#isNewer(tx, value) ? "hidden" : "stale"
+  }
+
   /**
-   * Returns the index cells of a range that are `current`, with their entries, up to the range's limit. Leaves out the
-   * entries whose keys are in `skipped`. Removes some of the stale cells that it passes, so that they don't pile up.
-   * Throws `StoreError` (`SchemaMismatch`) if the cells only look stale because `of` has changed.
+   * Returns the index cells of a range that fit their entries, with these entries, up to the range's limit. Leaves out the
+   * entries whose keys are in `skipped`. Throws `StoreError` (`SchemaMismatch`) if cells only look stale because `of` has changed.
    */
   matches(tx: TxView, range: CellRange, skipped?: ReadonlyMap<Key, unknown>): ReadonlyArray<Match> {
+    const statusOf = (row: Row) => (skipped?.has(row.cellKey) === true ? "hidden" : this.#statusOf(tx, row))
+    return this.#find(tx, range, () => true, statusOf).map(({ cellKey, key }) => ({
+      key,
+      item: { key: cellKey, value: tx.get(cellKey)! }
+    }))
+  }
+
+  /** The ranges that `rows` reads besides its own: the marks, and the first expiry time of the map. */
+  get doubts(): readonly [marks: CellRange, firstExpiry: CellRange] {
+    return [
+      { ...rangeWithin(this.marks), limit: maxReadMarks },
+      { ...rangeWithin(this.base.index), limit: 1 }
+    ]
+  }
+
+  /**
+   * Like `matches`, without the entries. It decodes only those that have a mark. It reads the others only while an expired
+   * entry waits for its removal.
+   */
+  rows(tx: TxView, range: CellRange): ReadonlyArray<Row> {
+    const { doubts } = this
+    tx.prefetch([], [...doubts, range])
+    const marks = new Set(tx.range(doubts[0]).map(({ key }) => key.slice(this.marks.length)))
+    const isMarked = (row: Row) => marks.size === maxReadMarks || (marks.size > 0 && marks.has(markOf(row.entrySuffix)))
+    const [first] = tx.range(doubts[1])
+    const hasExpiredEntry =
+      first !== undefined && hasExpired(tx, decodePart(first.key, this.base.index.length).part as number)
+    const statusOf = (row: Row): Status => {
+      if (isMarked(row)) return this.#statusOf(tx, row)
+      return hasExpiredEntry && this.base.getLive(tx, row.cellKey) === undefined ? "expired" : "current"
+    }
+    return this.#find(tx, range, (row) => hasExpiredEntry || isMarked(row), statusOf)
+  }
+
+  /** Returns the rows of a range that count. Removes some of the stale cells that it passes, so that they don't pile up. */
+  #find(tx: TxView, range: CellRange, needsEntry: (row: Row) => boolean, statusOf: (row: Row) => Status): Array<Row> {
     const { limit = Infinity, reverse } = range
-    const out: Array<Match> = []
+    const out: Array<Row> = []
     const stale: Array<Row> = []
     let { end, start } = range
     for (let count = range.limit; out.length < limit; count = Math.max(count, Math.min(2 * count, maxRemovedCells))) {
-      const cells = tx.range({ start, end, limit: count, reverse }).map(({ key }) => this.#rowOf(key))
+      const rows = tx.range({ start, end, limit: count, reverse }).map((cell) => this.#rowOf(cell))
       tx.prefetch(
-        cells.map(({ cellKey }) => cellKey),
+        rows.filter(needsEntry).map(({ cellKey }) => cellKey),
         []
       )
-      for (const row of cells) {
+      for (const row of rows) {
         if (out.length === limit) break
-        if (skipped?.has(row.cellKey) === true) continue
-        const value = tx.get(row.cellKey)
-        const status = this.#statusOf(tx, row, value)
+        const status = statusOf(row)
         if (status === "stale" && stale.length < maxRemovedCells) stale.push(row)
-        if (status === "current") out.push({ key: row.key, item: { key: row.cellKey, value: value! } })
+        if (counts(status)) out.push(row)
       }
-      if (count === undefined || cells.length < count) break
-      if (reverse === true) end = cells.at(-1)!.key
-      else start = successor(cells.at(-1)!.key)
+      if (count === undefined || rows.length < count) break
+      if (reverse === true) end = rows.at(-1)!.key
+      else start = successor(rows.at(-1)!.key)
     }
-    if (stale.length === 0) return out
+    this.#removeStale(tx, stale)
+    return out
+  }
+
+  #removeStale(tx: TxView, stale: ReadonlyArray<Row>): void {
+    if (stale.length === 0) return
     const mismatch = this.compare(
       tx,
       stale.map(({ entrySuffix }) => entrySuffix)
     )
     if (mismatch !== undefined) throw mismatch
-    for (const { key } of stale) tx.delete(key, presenceMarker)
-    return out
+    for (const { key } of stale) tx.delete(key)
+  }
+
+  /**
+   * Removes the stale ones among some cells that the transaction has not read yet. Looks only at those whose entries have
+   * one of the `marks`. Returns the marks that must stay, because this process can't tell whether a cell is stale.
+   */
+  removeMarked(tx: TxView, cells: ReadonlyArray<Item>, marks: ReadonlyMap<Key, unknown>): ReadonlyArray<Key> {
+    const marked = cells.map((cell) => this.#rowOf(cell)).filter(({ entrySuffix }) => marks.has(markOf(entrySuffix)))
+    tx.prefetch(
+      marked.flatMap(({ cellKey, key }) => [key, cellKey]),
+      []
+    )
+    const stale: Array<Row> = []
+    const kept: Array<Key> = []
+    for (const { key } of marked) {
+      const value = tx.get(key)
+      if (value === undefined) continue
+      const row = this.#rowOf({ key, value })
+      const status = this.#statusOf(tx, row)
+      if (status === "stale") stale.push(row)
+      else if (status !== "current") kept.push(markOf(row.entrySuffix))
+    }
+    this.#removeStale(tx, stale)
+    return kept
   }
 }
 

@@ -13,7 +13,7 @@ import {
   generationsOf
 } from "../../core/commits/Generations.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import { type Key, prefixEnd } from "../../core/keys/Key.ts"
+import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { murmur3 } from "../../core/keys/murmur3.ts"
 import * as Lineage from "../../core/values/Lineage.ts"
@@ -33,6 +33,10 @@ export interface Definition extends Pick<Generation, "name" | "version" | "isUni
   readonly migrations: ReadonlyArray<Shape.Shape>
   /** The fingerprints of the code that has built the generation, or was compared with all of it (`codeOf`). */
   readonly verifiedCode?: ReadonlyArray<number> | undefined
+  /** Set while a process writes cells whose code was compared only with a sample. No fingerprint counts meanwhile. */
+  readonly isOnTrial?: true | undefined
+  /** The suffixes of entries that such a process has found missing. Each process compares them at its start. */
+  readonly disputed?: ReadonlyArray<Key> | undefined
   /** Set if `migrate` has built this generation because another one lacked cells. */
   readonly mends?: Mending | undefined
 }
@@ -73,7 +77,7 @@ const fits = (stored: Definition, own: Definition): boolean =>
   (Lineage.fits(stored.value, own.value) || Lineage.fits(own.value, stored.value))
 
 /** The part of a definition that the options of an index give. The rest comes from the map's Schema and migrations. */
-type DeclaredDefinition = Omit<Definition, "value" | "migrations" | "verifiedCode" | "mends">
+type DeclaredDefinition = Pick<Definition, "name" | "version" | "isUnique" | "isTotal" | "key">
 
 /** An index or a total that this process declares. */
 export interface Declared<K, V> {
@@ -81,6 +85,8 @@ export interface Declared<K, V> {
   readonly options: TotalOptions<any, K, V>
   /** The fingerprint of `of`, of `sum` and of the migrations. */
   readonly code: number
+  /** The fingerprint that the next release has, if it only deletes the migrations. */
+  readonly codeWithoutMigrations: number
 }
 
 /** A generation remembers so many fingerprints, the latest ones. */
@@ -185,15 +191,22 @@ export class IndexRecords {
   }
 
   isVerifiedFor(tx: TxView, id: number, code: number): boolean {
-    return this.definitionOf(tx, id)?.verifiedCode?.includes(code) === true
+    const stored = this.definitionOf(tx, id)
+    return stored?.isOnTrial !== true && stored?.verifiedCode?.includes(code) === true
   }
 
-  /** Records that a generation fits this code. Without `code`, forgets all code that it was known to fit. */
-  setVerified(tx: TxView, id: number, code: number | undefined): void {
+  /** Records that a generation fits this code. */
+  setVerified(tx: TxView, id: number, codes: ReadonlyArray<number>): void {
+    const verifiedCode = [...new Set([...(this.definitionOf(tx, id)?.verifiedCode ?? []), ...codes])]
+    this.amend(tx, id, { verifiedCode: verifiedCode.slice(-maxVerifiedCode), isOnTrial: undefined })
+  }
+
+  /** Changes what is known about the code of a generation. Writes nothing if that is no change. */
+  amend(tx: TxView, id: number, change: Pick<Definition, "verifiedCode" | "isOnTrial" | "disputed">): void {
     const stored = this.definitionOf(tx, id)
-    if (stored === undefined || (code !== undefined && this.isVerifiedFor(tx, id, code))) return
-    const verifiedCode = code === undefined ? [] : [...(stored.verifiedCode ?? []), code].slice(-maxVerifiedCode)
-    tx.set(this.#definitionKey(id), jsonValue({ ...stored, verifiedCode }))
+    const next = { ...stored, ...change }
+    if (stored !== undefined && JSON.stringify(next) !== JSON.stringify(stored))
+      tx.set(this.#definitionKey(id), jsonValue(next))
   }
 
   setState(tx: TxView, id: number, state: Generation["state"]): void {
@@ -201,12 +214,11 @@ export class IndexRecords {
   }
 
   /**
-   * For an import that empties the map in steps. Between two steps, the counters of a total no longer fit the entries, and
-   * a reader can't tell. So each step gives up the totals, and the last one removes their records. Readers build them anew.
+   * For an import that empties the map in steps. Between two steps, cells and counters no longer fit the entries, and a
+   * reader can't tell. So each step gives up the generations, and the last one removes their records. Readers build them anew.
    */
-  abandonTotals(tx: TxView, isMapEmpty: boolean): void {
-    for (const { id, isTotal, state } of this.list(tx)) {
-      if (isTotal !== true) continue
+  abandon(tx: TxView, isMapEmpty: boolean): void {
+    for (const { id, state } of this.list(tx)) {
       if (!isMapEmpty && state !== "dropping") this.setState(tx, id, "dropping")
       if (isMapEmpty) this.dropStep(tx, id, 1)
     }
@@ -218,8 +230,9 @@ export class IndexRecords {
     if (generation?.state !== "dropping") return true
     for (const kind of cellKindsOf(generation)) {
       const cells = tx.range({ ...rangeWithin(cellPrefix(this.#base.meta, kind, generation)), limit })
-      for (const { key } of cells) tx.delete(key)
-      if (cells.length > 0) return false
+      if (cells.length === 0) continue
+      tx.deleteRange(cells[0]!.key, successor(cells.at(-1)!.key))
+      return false
     }
     const rest = this.list(tx).filter((each) => each.id !== id)
     if (rest.length === 0) tx.delete(this.listKey)

@@ -3,7 +3,8 @@
  *
  * Processes of different releases may declare different indexes. So every writer reads the list of generations
  * (`IndexRecords.ts`), and updates the generations that it uses. For all others it can't compute the index keys. It
- * only leaves a *note* that the entry has changed, and the next reader of that generation indexes the entry.
+ * only leaves a *note* that the entry has changed, and the next reader of that generation indexes the entry. If the entry
+ * was there before, it also leaves a *mark* that its cells may be stale.
  *
  * A total counts as an index here. Only its cells are different (`TotalCells.ts`).
  */
@@ -13,24 +14,31 @@ import * as Semaphore from "effect/Semaphore"
 import { isDenial, isTooLarge } from "../../backend/errors.ts"
 import { wholeOption } from "../../backend/input/numbers.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { cellKindsOf, cellPrefix, type Generation } from "../../core/commits/Generations.ts"
+import { inBackground } from "../../backend/time/timers.ts"
+import type { Range as CellRange } from "../../core/commits/Commit.ts"
+import { cellKindsOf, cellPrefix, type Generation, markStale } from "../../core/commits/Generations.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import * as Shape from "../../core/values/Shape.ts"
 import type { Value } from "../../core/values/Value.ts"
 import type { KeyOf } from "../../schema/Key.ts"
 import { inSmallSteps } from "../../store/StepLimit.ts"
+import { thenPause } from "../../store/thenPause.ts"
+import { engineIn } from "../../transaction/engine/Engine.ts"
 import type { FirstReads } from "../../transaction/kernel/OperationSpec.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
+import { patiently } from "../../transaction/run/patiently.ts"
 import { attemptOf } from "../../transaction/run/runTransaction.ts"
 import { type ChangedBy, type Collection, isExpiredNow, presenceMarker, outdatedIndex } from "../base/Collection.ts"
 import { buildThenRestart } from "./buildThenRestart.ts"
-import { holdersOf, type IndexCells } from "./IndexCells.ts"
+import type { EntryCells, IndexCells, Row } from "./IndexCells.ts"
 import * as Entries from "./indexEntries.ts"
+import { build, type Work } from "./indexPass.ts"
 import { type Declared, IndexRecords } from "./IndexRecords.ts"
-import { codeOf, verifyIfNewCode } from "./indexVerification.ts"
+import { type Chosen, codeOf, verifyRest, verifySample } from "./indexVerification.ts"
 import type { IndexOptions, TotalOptions } from "./MapTypes.ts"
+import { removeStaleCells } from "./staleCells.ts"
 import { openCells, TotalCounters } from "./TotalCells.ts"
 
 /**
@@ -39,8 +47,11 @@ import { openCells, TotalCounters } from "./TotalCells.ts"
  */
 const sampleItems = 16
 
-/** A build logs its progress each time it has indexed so many more entries. */
-const entriesPerReport = 50_000
+/** Work in the background begins after this time, so that the request which has caused it comes first. */
+const backgroundDelayMillis = 100
+
+/** Beside another release, stale cells keep appearing. So a search for them rests so many times as long as it took. */
+const restFactor = 4n
 
 /** The indexes and totals in the options of a map. */
 export interface Declarations<K, V> {
@@ -53,6 +64,8 @@ interface InStore<K, V> {
   readonly indexes: Map<string, IndexCells<K, V>>
   /** Lets one fiber build at a time. Several fibers would index the same entries, and conflict. */
   readonly builder: Semaphore.Semaphore
+  /** The work that runs in the background. It is `true` if it must run once more. */
+  readonly chores: Map<string, boolean>
 }
 
 /** The indexes of a map. This process may declare none of them. */
@@ -69,17 +82,15 @@ export class MapIndexes<K, V> {
     this.base = base
     this.key = key
     this.records = new IndexRecords(base)
+    const functionsOf = ({ of, sum }: TotalOptions<any, K, V>) => (sum ? [of, sum] : [of])
     const declare = (
       name: string,
       options: TotalOptions<any, K, V>,
       kind: Pick<Generation, "isTotal" | "isUnique">
     ): Declared<K, V> => ({
       options,
-      code: codeOf([
-        options.of,
-        ...(options.sum ? [options.sum] : []),
-        ...base.registration.migrations.map(({ up }) => up)
-      ]),
+      code: codeOf([...functionsOf(options), ...base.registration.migrations.map(({ up }) => up)]),
+      codeWithoutMigrations: codeOf(functionsOf(options)),
       definition: {
         name,
         version: wholeOption(
@@ -107,7 +118,7 @@ export class MapIndexes<K, V> {
   }
 
   /**
-   * Verifies and completes all indexes, or one total, outside the caller's transaction. That transaction then restarts, to
+   * Completes all indexes, or one total, outside the caller's transaction. That transaction then restarts, to
    * see them. The build of a total fails if a sum overflows. That must not stop other reads, so each total is on its own.
    */
   catchUp(total?: string): Effect.Effect<void, StoreError, any> {
@@ -138,7 +149,11 @@ export class MapIndexes<K, V> {
   }
 
   #inStore(store: object): InStore<K, V> {
-    const known = this.#byStore.get(store) ?? { indexes: new Map(), builder: Semaphore.makeUnsafe(1) }
+    const known = this.#byStore.get(store) ?? {
+      indexes: new Map(),
+      builder: Semaphore.makeUnsafe(1),
+      chores: new Map()
+    }
     this.#byStore.set(store, known)
     return known
   }
@@ -155,8 +170,37 @@ export class MapIndexes<K, V> {
     // of the build.
     if (index === undefined || this.records.stateOf(tx, index.id) !== "ready") throw outdatedIndex
     if (index.mismatch !== undefined) throw index.mismatch
-    if (!index.isVerified) throw outdatedIndex
+    if (index.verified === "none") throw outdatedIndex
     return index
+  }
+
+  /** Returns the `rows` of an index that is `ready` and caught up. If there are marks, it has them removed in the background. */
+  rows(tx: TxView, index: IndexCells<K, V>, range: CellRange): ReadonlyArray<Row> {
+    const rows = index.rows(tx, range)
+    if (index.verified === "all" && tx.range(index.doubts[0]).length > 0)
+      this.#inBackground(tx, index.marks, thenPause(removeStaleCells(this, index, thenPause), restFactor))
+    return rows
+  }
+
+  /** Runs work until it ends or fails, or the store closes. If work of this name is running, that runs again afterwards. */
+  #inBackground(tx: TxView, name: string, work: Work<void>): void {
+    const { chores } = this.#inStore(tx.store)
+    const isRunning = chores.has(name)
+    chores.set(name, true)
+    if (isRunning) return
+    const engine = engineIn(tx)
+    const { store } = this.base
+    const run = Effect.gen(function* () {
+      while (chores.get(name) === true) {
+        yield* Effect.sleep(backgroundDelayMillis)
+        chores.set(name, false)
+        yield* Effect.ignore(patiently(store, work))
+      }
+      chores.delete(name)
+    })
+    const shape = { capabilities: engine.backend.capabilities, engine }
+    // The cast is right: an indexed map needs no service but the store.
+    engine.fork(inBackground(Effect.provideService(run, store, shape) as Effect.Effect<void>))
   }
 
   /**
@@ -193,12 +237,12 @@ export class MapIndexes<K, V> {
       const index = by === "import" ? undefined : this.usedIn(tx, generation.name)
       const isUsed = index?.id === generation.id && index.mismatch === undefined
       if (isUsed && by === "migrate") continue
-      if (isUsed && index.isVerified) {
-        index.update(tx, cellKey, before, after, (ranges) => {
-          tx.prefetch([], [Entries.firstNotes(index), ...ranges])
+      if (isUsed && index.verified !== "none" && generation.state === "ready") {
+        index.update(tx, cellKey, before, after, (cells) => {
+          tx.prefetch(cells, [Entries.firstNotes(index), index.firstFlaw])
           this.#catchUpExcept(tx, index, cellKey)
         })
-      } else this.#noteChange(tx, generation, cellKey, after === undefined)
+      } else this.#noteChange(tx, generation, cellKey, before, after)
     }
   }
 
@@ -222,11 +266,23 @@ export class MapIndexes<K, V> {
     return [...cellKeys, this.records.listKey, ...this.#sharesOf(totals, cellKeys)]
   }
 
-  /** Fetches the shares of entries that are about to be removed. Each would otherwise cost a round trip. */
+  /** Returns the unique indexes that this process uses. */
+  #uniqueIn(tx: TxView): ReadonlyArray<IndexCells<K, V>> {
+    return this.declared.flatMap(({ definition: { isUnique, name } }) => (isUnique && this.usedIn(tx, name)) || [])
+  }
+
+  /** Returns the cells that the stored values of some entries have in unique indexes. A change reads who owns these. */
+  #storedUniqueCells(tx: TxView, cellKeys: ReadonlyArray<Key>): ReadonlyArray<Key> {
+    return this.#uniqueIn(tx).flatMap((index) =>
+      cellKeys.flatMap((cellKey) => cellsIn(index.cellsToRead(tx, cellKey, tx.get(cellKey))))
+    )
+  }
+
+  /** Fetches the shares and unique cells of entries that are about to be removed. Each would otherwise cost a round trip. */
   prefetchRemovals(tx: TxView, cellKeys: ReadonlyArray<Key>): void {
     if (cellKeys.length === 0) return
     const totals = this.#listToWrite(tx).filter(({ isTotal, state }) => isTotal === true && state !== "dropping")
-    if (totals.length > 0) tx.prefetch(this.#sharesOf(totals, cellKeys), [])
+    tx.prefetch([...this.#sharesOf(totals, cellKeys), ...this.#storedUniqueCells(tx, cellKeys)], [])
   }
 
   /** Whether the map has no index at all, neither in this process nor in the store. */
@@ -244,19 +300,18 @@ export class MapIndexes<K, V> {
   }
 
   /**
-   * Fetches in one round trip all that writing these values will read: the old values, their shares, the list of
-   * generations, and the holders of their unique keys.
+   * Fetches in one round trip what writing these values will read: the old values, their shares, the list of generations,
+   * and the owners of their unique keys. Another one fetches the unique keys that they give up, if any.
    */
   prefetch(tx: TxView, writes: ReadonlyArray<readonly [Key, Value]>): void {
-    const ranges = this.declared.flatMap(({ definition: { isUnique, name } }) => {
-      const index = isUnique ? this.usedIn(tx, name) : undefined
-      if (index === undefined) return []
-      const found = writes.map(([cellKey, value]) => index.cellsOf(tx, cellKey, value))
-      const cells = found.flatMap((each) => (Result.isSuccess(each) ? [...each.success] : []))
-      return [Entries.firstNotes(index), ...cells.map(holdersOf)]
-    })
     const keys = writes.map(([cellKey]) => cellKey)
-    tx.prefetch(this.#keysToWrite(tx, keys), ranges)
+    const unique = this.#uniqueIn(tx)
+    const cells = unique.map((index) => writes.flatMap(([key, value]) => cellsIn(index.cellsOf(tx, key, value))))
+    const ranges = unique.flatMap((index) => [Entries.firstNotes(index), index.firstFlaw])
+    tx.prefetch([...this.#keysToWrite(tx, keys), ...cells.flat()], ranges)
+    if (writes.length === 1) return
+    tx.prefetch(this.#storedUniqueCells(tx, keys), [])
+    unique.forEach((index, i) => index.prefetchHolders(tx, cells[i]!))
   }
 
   /**
@@ -270,13 +325,16 @@ export class MapIndexes<K, V> {
     })
   }
 
-  #noteChange(tx: TxView, generation: Generation, cellKey: Key, isRemoved: boolean): void {
+  #noteChange(tx: TxView, generation: Generation, cellKey: Key, before?: Value, after?: Value): void {
     const { items, meta } = this.base
+    const isRemoved = after === undefined
     const entrySuffix = cellKey.slice(items.length)
     const note = cellPrefix(meta, "todo", generation) + entrySuffix
     if (isRemoved && generation.isTotal === true) new TotalCounters(meta, generation).setShare(tx, entrySuffix, "")
-    // A removed entry needs no note, because readers of an index skip cells whose entry is gone. An earlier note is
-    // deleted here. If no process uses the generation any more, that note would otherwise stay for ever.
+    if (before !== undefined && generation.isTotal !== true)
+      markStale(tx, cellPrefix(meta, "stale", generation), entrySuffix)
+    // A removed entry needs only the mark. An earlier note is deleted here. If no process uses the generation any more, that
+    // note would otherwise stay for ever.
     if (isRemoved) return tx.delete(note, presenceMarker)
     tx.set(note, presenceMarker)
     const { isUnique, name } = generation
@@ -297,6 +355,7 @@ export class MapIndexes<K, V> {
         const start = cellPrefix(this.base.meta, kind, generation)
         tx.deleteRange(start, prefixEnd(start))
       }
+      if (generation.state === "building") tx.delete(cellPrefix(this.base.meta, "build", generation))
     }
   }
 
@@ -312,10 +371,13 @@ export class MapIndexes<K, V> {
         const generation = this.records.find(tx, definition)
         if (generation === undefined) return undefined
         const index = openCells(this.base, this.key, generation, options)
-        index.isVerified = this.records.isVerifiedFor(tx, generation.id, code)
+        if (this.records.isVerifiedFor(tx, generation.id, code)) index.verified = "all"
         if (generation.state !== "ready") return index
-        const witnesses = this.records.definitionOf(tx, generation.id)!.mends?.witnesses.slice(0, limit) ?? []
-        index.mismatch = Entries.compareWitnesses(index, tx, witnesses) ?? Entries.compareSample(index, tx, limit)
+        const { disputed = [], mends } = this.records.definitionOf(tx, generation.id)!
+        index.mismatch =
+          Entries.compareWitnesses(index, tx, mends?.witnesses.slice(0, limit) ?? []) ??
+          Entries.compareSample(index, tx, limit) ??
+          index.compare(tx, disputed.slice(0, limit), Infinity)
         return index
       })
     return Effect.catchIf(inSmallSteps(sampleItems, find), isTooLarge, () => find(0))
@@ -336,73 +398,59 @@ export class MapIndexes<K, V> {
   }
 
   /**
-   * Runs before the first operation on a store. It takes one step of each verification and build, which completes the index of a small
-   * map. A user who may only read can't add an index, but can use the map and its other indexes. So can a process that
+   * Runs before the first operation on a store. It takes one run of each build, which completes the indexes of a small map.
+   * A user who may only read can't add an index, but can use the map and its other indexes. So can a process that
    * `migrate` has fenced off.
    */
   readonly open: Effect.Effect<void, StoreError, any> = Effect.gen({ self: this }, function* () {
     const store = yield* this.operation((tx) => tx.store)
     const { indexes } = this.#inStore(store)
-    const mayNotWrite = (error: StoreError) =>
-      isDenial(error) || error === this.base.registration.fenceIn(store).refusal
-    for (const declared of this.declared) {
-      const begin = Effect.flatMap(this.#choose(declared, indexes), (index) =>
-        Effect.andThen(verifyIfNewCode(this, declared, index, 1), this.#buildStep(index))
-      )
+    const ifAllowed = (work: Work<unknown>, isTotal = false) => {
+      const mayNotWrite = (error: StoreError) =>
+        isDenial(error) || error === this.base.registration.fenceIn(store).refusal
       // If the stored entries overflow a sum, the map must still open, so that the user can correct them.
-      const isOverflow = ({ reason }: StoreError) =>
-        declared.definition.isTotal === true && reason._tag === "InvalidInput"
-      yield* Effect.catchIf(
-        begin,
+      const isOverflow = ({ reason }: StoreError) => isTotal && reason._tag === "InvalidInput"
+      return Effect.catchIf(
+        work,
         (error) => mayNotWrite(error) || isOverflow(error),
         () => Effect.void
       )
     }
+    for (const declared of this.declared) yield* ifAllowed(this.#choose(declared, indexes))
+    const { index = [], total = [] } = Object.groupBy(indexes.values(), ({ kind }) => kind)
+    if (index.length > 0) yield* ifAllowed(build(this, index, 1))
+    for (const each of total) yield* ifAllowed(build(this, [each], 1), true)
+    yield* this.#verifyNewCode(indexes)
   })
 
-  /**
-   * Makes the effect for one step of a build. The step returns how many entries are indexed so far, or `undefined` if
-   * the build has ended.
-   */
-  #buildStep(index: IndexCells<K, V>): Effect.Effect<number | undefined, StoreError, any> {
-    return inSmallSteps(Entries.maxBuildItems, (limit) =>
-      this.operation((tx) => {
-        if (this.records.stateOf(tx, index.id) !== "building") return undefined
-        // The generation now gets cells from two versions of the code, so it may fit neither.
-        if (!index.isVerified) this.records.setVerified(tx, index.id, undefined)
-        const { count, isComplete } = Entries.buildStep(index, tx, limit)
-        if (!isComplete) return count
-        this.records.setState(tx, index.id, "ready")
-        return undefined
-      })
-    )
+  /** Compares the indexes whose code is new to the store with a sample, and with all other entries in the background. */
+  #verifyNewCode(indexes: InStore<K, V>["indexes"]): Work<void> {
+    const chosen = (): Chosen =>
+      new Map(
+        this.declared.flatMap((declared) => {
+          const index = indexes.get(declared.definition.name)
+          return index === undefined ? [] : [[index, declared] as const]
+        })
+      )
+    return Effect.gen({ self: this }, function* () {
+      yield* verifySample(this, chosen())
+      if (![...indexes.values()].some(({ mismatch, verified }) => verified === "sample" && mismatch === undefined))
+        return
+      const rest = Effect.suspend(() => verifyRest(this, chosen()))
+      yield* this.operation((tx) => this.#inBackground(tx, "verify", rest))
+    })
   }
 
-  /**
-   * Indexes all entries, and then those that other processes have changed meanwhile, in short transactions. The
-   * progress is in the store. So several processes may build at once, and another process can finish the build of one
-   * that has died.
-   */
-  build(index: IndexCells<K, V>): Effect.Effect<void, StoreError, any> {
+  /** Indexes the entries that have notes, in short transactions. */
+  indexNotes(index: IndexCells<K, V>): Work<void> {
     return Effect.gen({ self: this }, function* () {
-      const step = this.#buildStep(index)
-      let reported = 0
-      for (let count = yield* step; count !== undefined; count = yield* step) {
-        yield* Effect.yieldNow
-        if (count < reported + entriesPerReport) continue
-        reported = count
-        const size = yield* this.operation((tx) => tx.counter(this.base.sizeKey))
-        yield* Effect.logInfo(`Building the ${index.label}: ${count} of about ${size} entries`)
-      }
-      // With another `of`, this process would spoil the index for the others.
-      if (!index.isVerified) return
       let after: Key | undefined
-      const catchUp = inSmallSteps(Entries.maxBuildItems, (limit) =>
+      const step = inSmallSteps(Entries.maxBuildItems, (limit) =>
         this.operation((tx) =>
           this.records.stateOf(tx, index.id) === "ready" ? Entries.catchUpStep(index, tx, after, limit) : undefined
         )
       )
-      do after = yield* catchUp
+      do after = yield* step
       while (after !== undefined)
     })
   }
@@ -412,23 +460,30 @@ export class MapIndexes<K, V> {
     return this.#complete(this.declared, false)
   }
 
-  /** `migrate` passes `false` for `verifies`, because it has a verification of its own, which can be resumed. */
+  /** `migrate` passes `false` for `verifies`, because it has a verification of its own. */
   #complete(wanted: ReadonlyArray<Declared<K, V>>, verifies: boolean): Effect.Effect<void, StoreError, any> {
-    return Effect.gen({ self: this }, function* () {
-      const { builder, indexes } = yield* this.operation((tx) => this.#inStore(tx.store))
-      for (const declared of wanted) {
-        const inUse = this.operation((tx) => {
-          const index = indexes.get(declared.definition.name)
-          const state = index && this.records.stateOf(tx, index.id)
-          return state === "building" || state === "ready" ? index : undefined
-        })
-        const build = Effect.gen({ self: this }, function* () {
-          const index = (yield* inUse) ?? (yield* this.#choose(declared, indexes))
-          if (verifies) yield* verifyIfNewCode(this, declared, index, Infinity)
-          if (index.mismatch === undefined) yield* this.build(index)
-        })
-        yield* builder.withPermit(build)
-      }
-    })
+    return Effect.flatMap(
+      this.operation((tx) => this.#inStore(tx.store)),
+      ({ builder, indexes }) =>
+        Effect.gen({ self: this }, function* () {
+          const used: Array<IndexCells<K, V>> = []
+          for (const declared of wanted) {
+            const inUse = yield* this.operation((tx) => {
+              const index = indexes.get(declared.definition.name)
+              const state = index && this.records.stateOf(tx, index.id)
+              return state === "building" || state === "ready" ? index : undefined
+            })
+            used.push(inUse ?? (yield* this.#choose(declared, indexes)))
+          }
+          yield* build(this, used)
+          if (verifies) yield* this.#verifyNewCode(indexes)
+          // With another `of`, this process would spoil the index for the others.
+          for (const index of used)
+            if (index.verified !== "none" && index.mismatch === undefined) yield* this.indexNotes(index)
+        }).pipe(builder.withPermits(1))
+    )
   }
 }
+
+const cellsIn = (found: Result.Result<EntryCells, StoreError>): ReadonlyArray<Key> =>
+  Result.isSuccess(found) ? [...found.success] : []

@@ -3,7 +3,7 @@
  * So it is built, caught up, verified and dropped by the same code.
  *
  * Writers add to the counters without reading them, so they don't conflict. But a reader can't compare a counter with
- * its entries, as it does with an index cell. So each entry has a *share*, a cell that says what the entry has added.
+ * its entries, as it can an index cell. So each entry has a *share*, a cell that says what the entry has added.
  *
  * The invariants: the counters are always the sum of all shares, each entry has its right share or a note, and no share
  * outlives its entry. Replacing a share is idempotent, so a build can run beside writers.
@@ -161,13 +161,37 @@ class TotalCells<K, V> extends IndexCells<K, V> {
     }
   }
 
-  override storedKeysOf(entrySuffix: Key): ReadonlyArray<Key> {
-    return [this.#counters.shares + entrySuffix]
+  /** An entry has one record: its suffix, and then its share. */
+  override recordsOf(entrySuffix: Key, cells: EntryCells): ReadonlyArray<Key> {
+    return [[entrySuffix, this.#shareOf(cells)].join("")]
   }
 
-  override isStored(tx: TxView, shareKey: Key, cells: EntryCells): boolean {
-    return shareAt(tx, shareKey) === this.#shareOf(cells)
+  /** No share may outlive its entry, so this reads the entries again. One that has only changed has a note. */
+  override addRecords(tx: TxView, records: ReadonlyArray<Key>): void {
+    const { items } = this.base
+    const pairs = records.map(split).filter(([, share]) => share !== "")
+    tx.prefetch(
+      pairs.flatMap(([entrySuffix]) => [items + entrySuffix, this.#counters.shares + entrySuffix]),
+      []
+    )
+    for (const [entrySuffix, share] of pairs)
+      if (tx.get(items + entrySuffix) !== undefined) this.#counters.setShare(tx, entrySuffix, share)
   }
+
+  override lacking(tx: TxView, records: ReadonlyArray<Key>): ReadonlyArray<Key> {
+    const { shares } = this.#counters
+    const pairs = records.map(split)
+    tx.prefetch(
+      pairs.map(([entrySuffix]) => shares + entrySuffix),
+      []
+    )
+    return pairs.filter(([entrySuffix, share]) => shareAt(tx, shares + entrySuffix) !== share).map(([each]) => each)
+  }
+}
+
+const split = (record: Key): readonly [entrySuffix: Key, share: Share] => {
+  const { next } = decodePart(record, 0)
+  return [record.slice(0, next), record.slice(next)]
 }
 
 /** Makes the cells of a generation of an index or a total. */

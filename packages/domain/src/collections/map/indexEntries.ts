@@ -1,6 +1,6 @@
 /**
- * Indexes entries that are stored already: those that were there before the index, and those that processes without the
- * index have changed. Such a process leaves a *note*, a `todo` cell, for each entry that it changes.
+ * Indexes the entries that have a *note*, a `todo` cell. A process without the index leaves one for each entry that it
+ * changes, and a build for each entry that it can't index alone.
  *
  * A new entry that violates the index is refused, but a stored entry can't be. So its violation is reported as a
  * *flaw*:
@@ -13,18 +13,19 @@ import * as Result from "effect/Result"
 import { undecodable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
+import { splitIndexCell } from "../../core/commits/Generations.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { format } from "../../core/keys/KeyDecode.ts"
 import { murmur3 } from "../../core/keys/murmur3.ts"
 import { limitsOf } from "../../transaction/kernel/refusals.ts"
-import type { TxView } from "../../transaction/kernel/TxView.ts"
+import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import { isExpiredNow, outdatedIndex, presenceMarker } from "../base/Collection.ts"
 import { formatEntry, holdersOf, type IndexCells, type IndexedEntry } from "./IndexCells.ts"
-import { jsonOf, jsonValue, rangeWithin, type Witness } from "./IndexRecords.ts"
+import { rangeWithin, type Witness } from "./IndexRecords.ts"
 
 type Index = IndexCells<any, any>
 
-/** Entries that one step of a build indexes. */
+/** Entries that one step of a build or a catch-up reads. */
 export const maxBuildItems = 500
 
 /** Writes with which one transaction indexes stored entries, unless a single entry needs more. */
@@ -57,10 +58,6 @@ export const mayBelongTo = (index: Index, { entrySuffix, error: { reason } }: Un
     }
   )
 
-interface ReadEntry extends IndexedEntry {
-  readonly isLive: boolean
-}
-
 const warned = new WeakMap<object, Set<string>>()
 
 /** Logs a warning if the transaction commits, once for each `owner` and `topic`. */
@@ -76,7 +73,7 @@ export const warnOnce = (tx: TxView, owner: object, topic: string, message: () =
   tx.onCommit({ effect })
 }
 
-const readEntry = (index: Index, tx: TxView, entrySuffix: Key): ReadEntry => {
+const readEntry = (index: Index, tx: TxView, entrySuffix: Key): IndexedEntry => {
   const cellKey = index.base.items + entrySuffix
   const value = tx.get(cellKey)
   return {
@@ -90,7 +87,7 @@ const readEntry = (index: Index, tx: TxView, entrySuffix: Key): ReadEntry => {
  * Reads entries and computes their index cells. Stops before the cells would need more than `maxWrites`, but reads at
  * least one entry.
  *
- * A step of a build runs again with fewer entries if it is too large. An operation of the user can't do that, and
+ * A step of a catch-up runs again with fewer entries if it is too large. An operation of the user can't do that, and
  * passes `onUnreadable`. For such an operation the size of the entries counts as writes, too. So it stops after a
  * quarter of the bytes that a request may have.
  */
@@ -104,7 +101,7 @@ const readEntries = (
   const isStep = onUnreadable === undefined
   const itemKeys = entrySuffixes.map((entrySuffix) => index.base.items + entrySuffix)
   const bytesPerWrite = isStep ? Infinity : limitsOf(tx).requestBytes / 4 / maxIndexWrites
-  const entries: Array<ReadEntry> = []
+  const entries: Array<IndexedEntry> = []
   let writes = 0
   let fetched = 0
   let next = isStep ? itemKeys.length : firstChangedItems
@@ -132,7 +129,7 @@ const readEntries = (
  * Returns a description of each flawed entry, by the entry's suffix. Must be called before the index cells of these
  * entries are written.
  */
-const flawsOf = (index: Index, tx: TxView, entries: ReadonlyArray<ReadEntry>): ReadonlyMap<Key, string> => {
+const flawsOf = (index: Index, tx: TxView, entries: ReadonlyArray<IndexedEntry>): ReadonlyMap<Key, string> => {
   const live = entries.flatMap(({ entrySuffix, found, isLive }) =>
     isLive && Result.isSuccess(found) ? [{ entrySuffix, cells: found.success }] : []
   )
@@ -148,11 +145,13 @@ const flawsOf = (index: Index, tx: TxView, entries: ReadonlyArray<ReadEntry>): R
   if (!index.isUnique) return flaws
   const uniqueCells = live.flatMap(({ cells, entrySuffix }) => [...cells].map((cell) => ({ cell, entrySuffix })))
   const ranges = uniqueCells.map(({ cell }) => holdersOf(cell))
-  tx.prefetch([], ranges)
   tx.prefetch(
-    uniqueCells.flatMap(({ cell }, i) =>
-      tx.range(ranges[i]!).map(({ key }) => index.base.items + key.slice(cell.length))
-    ),
+    uniqueCells.map(({ cell }) => cell),
+    [index.firstFlaw, ...ranges]
+  )
+  const entryKeyOf = (cell: Item) => index.base.items + splitIndexCell(cell, index.cells.length).entrySuffix
+  tx.prefetch(
+    ranges.flatMap((range) => tx.peek(range).map(entryKeyOf)),
     []
   )
   const holders = new Map<Key, Key>()
@@ -163,30 +162,24 @@ const flawsOf = (index: Index, tx: TxView, entries: ReadonlyArray<ReadEntry>): R
     const both = `entries ${formatEntry(other)} and ${formatEntry(entrySuffix)}`
     flaws.set(
       entrySuffix,
-      `The unique ${index.label} has the same key for ${both}. Reads return both. Change or remove one`
+      `The unique ${index.label} has the same key for ${both}. A lookup of that key fails. Change or remove one`
     )
   }
   return flaws
 }
 
-/** Writes the index cells of the entries that this process can read, and records their flaws. */
-const addEntries = (index: Index, tx: TxView, entries: ReadonlyArray<ReadEntry>): void => {
+/**
+ * Indexes entries that are noted as changed, records their flaws, and removes their notes. An entry that this process
+ * can't index keeps its note.
+ */
+const addChangedEntries = (index: Index, tx: TxView, entries: ReadonlyArray<IndexedEntry>): void => {
   const flaws = flawsOf(index, tx, entries)
   index.store(tx, entries)
   for (const flaw of flaws.values()) warnOnce(tx, index, "flaw", () => `${flaw}. There may be more such entries`)
   for (const { entrySuffix, found } of entries) {
-    if (Result.isSuccess(found) && flaws.has(entrySuffix)) tx.set(index.flawedEntries + entrySuffix, presenceMarker)
-  }
-}
-
-/**
- * Indexes entries that are noted as changed, and removes their notes. An entry that this process can't index keeps its
- * note.
- */
-const addChangedEntries = (index: Index, tx: TxView, entries: ReadonlyArray<ReadEntry>): void => {
-  addEntries(index, tx, entries)
-  for (const { entrySuffix, found } of entries) {
-    if (Result.isSuccess(found)) tx.delete(index.changedEntries + entrySuffix)
+    if (Result.isFailure(found)) continue
+    tx.delete(index.changedEntries + entrySuffix)
+    if (flaws.has(entrySuffix)) tx.set(index.flawedEntries + entrySuffix, presenceMarker)
   }
 }
 
@@ -194,26 +187,6 @@ const suffixesIn = (tx: TxView, prefix: Key, after: Key | undefined, limit: numb
   tx
     .range({ start: after === undefined ? prefix : successor(prefix + after), end: prefixEnd(prefix), limit })
     .map(({ key }) => key.slice(prefix.length))
-
-/**
- * Indexes up to `limit` more entries for a new generation. Returns how many entries are indexed by now, and whether
- * these are all.
- */
-export const buildStep = (index: Index, tx: TxView, limit: number): { count: number; isComplete: boolean } => {
-  const progress = tx.get(index.buildProgress)
-  const [after, before] = progress === undefined ? [undefined, 0] : (jsonOf(progress) as readonly [Key, number])
-  const entrySuffixes = suffixesIn(tx, index.base.items, after, limit)
-  const entries = readEntries(index, tx, entrySuffixes, maxIndexWrites)
-  addEntries(index, tx, entries)
-  for (const { entrySuffix, found } of entries) {
-    if (Result.isFailure(found)) tx.set(index.changedEntries + entrySuffix, presenceMarker)
-  }
-  const count = before + entries.length
-  const isComplete = entrySuffixes.length < limit && entries.length === entrySuffixes.length
-  if (isComplete) tx.delete(index.buildProgress)
-  else tx.set(index.buildProgress, jsonValue([entries.at(-1)!.entrySuffix, count]))
-  return { count, isComplete }
-}
 
 /** Indexes up to `limit` changed entries after a suffix. Returns where to go on, if there may be more. */
 export const catchUpStep = (index: Index, tx: TxView, after: Key | undefined, limit: number): Key | undefined => {
@@ -240,7 +213,7 @@ export const firstNotes = (index: Index): CellRange => ({
  * Throws `outdatedIndex` if the work needs more than `maxWrites`.
  */
 export const catchUp = (index: Index, tx: TxView, maxWrites: number, onUnreadable: OnUnreadable): void => {
-  const read = (limit: number | undefined): ReadonlyArray<ReadEntry> => {
+  const read = (limit: number | undefined): ReadonlyArray<IndexedEntry> => {
     const entrySuffixes = suffixesIn(tx, index.changedEntries, undefined, limit)
     if (entrySuffixes.length === 0) return []
     const entries = readEntries(index, tx, entrySuffixes, maxWrites, onUnreadable)
@@ -252,19 +225,19 @@ export const catchUp = (index: Index, tx: TxView, maxWrites: number, onUnreadabl
 }
 
 /**
- * Checks up to `limit` recorded flaws again, beginning after the suffix `after`. Returns the flaws that still exist,
- * the keys of the `flaw` cells that are no longer needed, and where to go on if there may be more.
+ * Checks up to `limit` recorded flaws again, beginning after the suffix `after`. Returns the flaws that still exist, and
+ * where to go on if there may be more. With `prune`, an entry that is no duplicate any more becomes the owner of its keys,
+ * and loses its record.
  */
-export const checkFlaws = (index: Index, tx: TxView, after: Key | undefined, limit: number) => {
+export const checkFlaws = (index: Index, tx: TxView, after: Key | undefined, limit: number, prune: boolean) => {
   const entrySuffixes = suffixesIn(tx, index.flawedEntries, after, limit)
   const entries = readEntries(index, tx, entrySuffixes, Infinity)
   const flaws = flawsOf(index, tx, entries)
-  const mended = entries.filter(({ entrySuffix, found }) => Result.isSuccess(found) && !flaws.has(entrySuffix))
-  return {
-    flaws: [...flaws.values()],
-    mended: mended.map(({ entrySuffix }) => index.flawedEntries + entrySuffix),
-    next: entrySuffixes.length === limit ? entrySuffixes.at(-1) : undefined
-  }
+  const mended = entries.filter(({ entrySuffix, found }) => prune && Result.isSuccess(found) && !flaws.has(entrySuffix))
+  // `store` records the flaw again if the entry can't have a key, so the records go first.
+  for (const { entrySuffix } of mended) tx.delete(index.flawedEntries + entrySuffix)
+  index.store(tx, mended)
+  return { flaws: [...flaws.values()], next: entrySuffixes.length === limit ? entrySuffixes.at(-1) : undefined }
 }
 
 /**
@@ -275,39 +248,6 @@ export const flawsOfChanged = (index: Index, tx: TxView, limit: number): Readonl
   const entries = readEntries(index, tx, suffixesIn(tx, index.changedEntries, undefined, limit), Infinity)
   const failed = entries.filter(({ found }) => Result.isFailure(found))
   return [...flawsOf(index, tx, failed).values()]
-}
-
-/**
- * Compares up to `limit` entries after a suffix with all their index cells. Returns how many it has compared, those that
- * break the invariant, the last one, and whether there may be more.
- */
-export const compareStep = (index: Index, tx: TxView, after: Key | undefined, limit: number) => {
-  const entrySuffixes = suffixesIn(tx, index.base.items, after, limit)
-  const entries = readEntries(index, tx, entrySuffixes, maxIndexWrites)
-  const cellsOf = ({ entrySuffix, found }: ReadEntry) =>
-    Result.isSuccess(found) ? index.storedKeysOf(entrySuffix, found.success) : []
-  const live = entries.filter(({ isLive }) => isLive).map((entry) => ({ ...entry, keys: cellsOf(entry) }))
-  tx.prefetch(
-    live.flatMap(({ keys }) => keys),
-    []
-  )
-  const lacksCells = ({ entrySuffix, found, keys }: (typeof live)[number]) => {
-    const cellKey = index.base.items + entrySuffix
-    // If this process can't decode the entry, it trusts the process that could.
-    if (Result.isFailure(found)) return index.canDecode(tx, cellKey, tx.get(cellKey)!)
-    return keys.some((key) => !index.isStored(tx, key, found.success))
-  }
-  const suspects = live.filter(lacksCells).map(({ entrySuffix }) => entrySuffix)
-  tx.prefetch(
-    suspects.map((entrySuffix) => index.changedEntries + entrySuffix),
-    []
-  )
-  return {
-    count: entries.length,
-    missing: suspects.filter((entrySuffix) => tx.get(index.changedEntries + entrySuffix) === undefined),
-    last: entries.at(-1)?.entrySuffix,
-    hasMore: entrySuffixes.length === limit || entries.length < entrySuffixes.length
-  }
 }
 
 /** Returns a stored entry as a witness of this process's `of`. */

@@ -9,10 +9,12 @@ import { onlyOutside } from "../../transaction/run/onlyOutside.ts"
 import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
 import type { IndexCells } from "./IndexCells.ts"
 import { checkFlaws, flawsOfChanged, maxBuildItems } from "./indexEntries.ts"
+import type { Pace, Work } from "./indexPass.ts"
 import type { Declared } from "./IndexRecords.ts"
 import { findMissing, markVerified, type Verification, replace } from "./indexVerification.ts"
 import type { MapIndexes } from "./MapIndexes.ts"
 import type { StoredIndex } from "./MapTypes.ts"
+import { removeStaleCells } from "./staleCells.ts"
 import { removeEmptyKeys } from "./totalReads.ts"
 
 /** Most cells that one transaction removes when an index is dropped. */
@@ -107,11 +109,7 @@ export class IndexUpkeep {
       const all = prune ? [] : (yield* inSmallSteps(maxBuildItems, ofChanged)).slice(0, maxListedFlaws)
       let after: Key | undefined
       const step = inSmallSteps(maxBuildItems, (limit) =>
-        this.#indexes.operation((tx) => {
-          const found = checkFlaws(index, tx, after, limit)
-          if (prune) for (const key of found.mended) tx.delete(key)
-          return found
-        })
+        this.#indexes.operation((tx) => checkFlaws(index, tx, after, limit, prune))
       )
       do {
         const { flaws, next } = yield* step
@@ -125,12 +123,15 @@ export class IndexUpkeep {
   /** Compares the declared indexes with the store. Only reads. */
   problems<E, R>(verification: Verification<E, R>): Effect.Effect<ReadonlyArray<IndexProblem>, StoreError | E, any> {
     const indexes = this.#indexes
+    if (indexes.declared.length === 0) return Effect.succeed([])
     return Effect.gen({ self: this }, function* () {
       const problems: Array<IndexProblem> = []
-      for (const declared of indexes.declared) {
-        const { isTotal, name } = declared.definition
+      const stored = yield* Effect.forEach(indexes.declared, (declared) => indexes.find(declared))
+      const fitting = stored.flatMap((index) => (index === undefined || index.mismatch !== undefined ? [] : [index]))
+      const found = yield* findMissing(indexes, fitting, verification)
+      for (const [i, index] of stored.entries()) {
+        const { isTotal, name } = indexes.declared[i]!.definition
         const add = (kind: IndexProblem["kind"], message: string) => problems.push({ index: name, kind, message })
-        const index = yield* indexes.find(declared)
         const { size, state } = yield* indexes.operation((tx) => ({
           size: tx.counter(indexes.base.sizeKey),
           state: index && indexes.records.stateOf(tx, index.id)
@@ -142,7 +143,7 @@ export class IndexUpkeep {
           )
         }
         if (index === undefined) continue
-        const [missing] = index.mismatch === undefined ? (yield* findMissing(indexes, index, verification)).missing : []
+        const [missing] = found.get(index) ?? []
         const mismatch = missing === undefined ? index.mismatch : index.differsAt(missing)
         if (mismatch !== undefined) add("changed", mismatch.reason.message)
         else for (const flaw of yield* this.#flaws(index)) add("flawed", flaw)
@@ -156,40 +157,44 @@ export class IndexUpkeep {
     return outsideTransactions(this.#indexes.complete)
   }
 
-  /** Verifies the declared indexes, and builds those anew that lack entries. Removes the records of mended flaws, and the empty keys of totals. */
+  /**
+   * For `migrate`, when no old value is left. Verifies the declared indexes, and builds those anew that lack entries. Removes
+   * stale cells, the records of mended flaws, and the empty keys of totals.
+   */
   mend<E, R>(verification: Verification<E, R>): Effect.Effect<void, StoreError | E, any> {
-    const mendAll = Effect.forEach(this.#indexes.declared, (declared) => this.#mend(declared, verification), {
-      discard: true
-    })
-    return outsideTransactions(mendAll)
-  }
-
-  #mend<E, R>(
-    declared: Declared<any, any>,
-    verification: Verification<E, R>
-  ): Effect.Effect<void, StoreError | E, any> {
     const indexes = this.#indexes
     return Effect.gen({ self: this }, function* () {
       // A new generation is verified, too. An interrupted call with other code may have built a part of it.
-      for (let replaced = 0; ; replaced++) {
+      for (let [open, replaced] = [indexes.declared, 0]; open.length > 0; replaced++) {
         yield* indexes.complete
-        const index = (yield* indexes.operation((tx) => indexes.usedIn(tx, declared.definition.name)))!
-        // If the index is known to differ, a cursor may lie behind the entries that show it.
-        const whole = index.mismatch === undefined ? verification : { ...verification, resumeAt: [] }
-        const { isComplete, missing } = yield* findMissing(indexes, index, whole)
-        const mismatch = missing.length === 0 ? index.mismatch : index.differsAt(missing[0]!)
-        if (mismatch === undefined) {
-          if (isComplete && !index.isVerified) {
-            yield* markVerified(indexes, declared, index)
-            yield* indexes.complete
+        const used = yield* indexes.operation((tx) =>
+          open.map(({ definition }) => indexes.usedIn(tx, definition.name)!)
+        )
+        const found = yield* findMissing(indexes, used, verification)
+        const again: Array<Declared<any, any>> = []
+        for (const [i, index] of used.entries()) {
+          const [declared, missing] = [open[i]!, found.get(index)]
+          if (index.mismatch === undefined && missing?.[0] === undefined) {
+            if (missing !== undefined) yield* this.#tidy(index, declared, verification)
+            continue
           }
-          if (index.kind === "total") yield* removeEmptyKeys(indexes, index)
-          return yield* Effect.asVoid(this.#flaws(index, true))
+          if (replaced === maxReplacements) return yield* neverAgrees(index)
+          yield* Effect.logWarning(`The ${index.label} was built by another \`of\` or migration. It is built anew`)
+          yield* replace(indexes, declared, index, missing ?? [])
+          again.push(declared)
         }
-        if (replaced === maxReplacements) return yield* neverAgrees(index)
-        yield* Effect.logWarning(`The ${index.label} was built by another \`of\` or migration. It is built anew`)
-        yield* replace(indexes, declared, index, missing)
+        open = again
       }
+    }).pipe(outsideTransactions)
+  }
+
+  #tidy(index: IndexCells<any, any>, declared: Declared<any, any>, { pace }: { readonly pace: Pace }): Work<void> {
+    const indexes = this.#indexes
+    return Effect.gen({ self: this }, function* () {
+      yield* markVerified(indexes, index, [declared.code, declared.codeWithoutMigrations])
+      yield* indexes.indexNotes(index)
+      yield* index.kind === "total" ? removeEmptyKeys(indexes, index) : removeStaleCells(indexes, index, pace)
+      yield* this.#flaws(index, true)
     })
   }
 }

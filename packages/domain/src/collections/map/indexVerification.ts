@@ -1,34 +1,33 @@
 /**
- * Verifies an index: compares every entry of its map with the index cells. The store can't compare code, so only this
- * notices for certain that `of` or a migration has changed without a new `version`. `check` and `migrate` always do it, and
- * a process does it before its first use of an index if the text of these functions is new to the store.
+ * Verifies indexes: compares every entry of their map with the index cells. The store can't compare code, so only this
+ * notices for certain that `of` or a migration has changed without a new `version`. `check` and `migrate` always do it.
  *
- * Each step is a transaction that only reads. Writers keep the invariant of `IndexCells.ts` for the entries that they
- * change, so the steps need not see one version. Stale cells are no fault, because every read skips them.
+ * A process does it if the text of these functions is new to the store. That text mostly changes for nothing, as by a
+ * bundler. So the process compares only a sample before it uses the index, and the rest in the background.
+ *
+ * The steps only read. Writers keep the invariant of `IndexCells.ts` for the entries that they change, so the steps need
+ * not see one version.
  */
+import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Base64Url from "effect/encoding/Base64Url"
 import * as Result from "effect/Result"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { fromBytes, type Key, toBytes } from "../../core/keys/Key.ts"
 import { murmur3 } from "../../core/keys/murmur3.ts"
-import type { KeyOf } from "../../schema/Key.ts"
-import { inSmallSteps } from "../../store/StepLimit.ts"
+import { thenPause } from "../../store/thenPause.ts"
+import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
-import type { Collection } from "../base/Collection.ts"
 import type { IndexCells } from "./IndexCells.ts"
-import { compareStep, maxBuildItems, witnessOf } from "./indexEntries.ts"
-import type { Declared, IndexRecords } from "./IndexRecords.ts"
+import { maxBuildItems, witnessOf } from "./indexEntries.ts"
+import { build, type Indexes, inSteps, type Pace, readRun, runGrowth, thenYield, type Work } from "./indexPass.ts"
+import { type Declared, jsonOf, jsonValue } from "./IndexRecords.ts"
 import { openCells } from "./TotalCells.ts"
 
-/** The part of `MapIndexes` that a verification uses. */
-interface Indexes {
-  readonly base: Collection<any>
-  readonly key: KeyOf<any>
-  readonly records: IndexRecords
-  operation<A>(run: (tx: TxView) => A): Effect.Effect<A, StoreError, any>
-  build(index: IndexCells<any, any>): Effect.Effect<void, StoreError, any>
-}
+type Index = IndexCells<any, any>
+
+/** The indexes that a process uses, each with its declaration. */
+export type Chosen = ReadonlyMap<Index, Declared<any, any>>
 
 /** How far the comparison of an index with its map is. No entry up to here was missing from the index. */
 export interface IndexProgress {
@@ -44,7 +43,7 @@ export interface IndexProgress {
 
 /** Options of the comparison of indexes with their maps. */
 export interface VerificationOptions<E, R> {
-  /** Runs after each step of up to 500 entries. */
+  /** Runs for each index after the first 500 entries, and then after ever more, up to 32 MiB of index cells. */
   readonly onIndexProgress?: ((progress: IndexProgress) => Effect.Effect<unknown, E, R>) | undefined
   /**
    * The last `cursor` of each index, from an earlier call with the same code. That index is compared from there on. A
@@ -56,51 +55,60 @@ export interface VerificationOptions<E, R> {
 export interface Verification<E, R> extends VerificationOptions<E, R> {
   /** The comparison of an index ends after about so many entries. */
   readonly maxEntries: number
-  /** Runs a step, and then lets others run. */
-  readonly pace: <A>(step: Effect.Effect<A, StoreError, any>) => Effect.Effect<A, StoreError, any>
+  readonly pace: Pace
 }
 
 /** Most witnesses that a generation records. */
 const maxWitnesses = 8
 
 /** A cursor is the prefix of the generation's cells, and the suffix of the last entry that was compared. */
-const positionsIn = (index: IndexCells<any, any>, cursors: ReadonlyArray<string>): ReadonlyArray<Key> =>
+const positionIn = (index: Index, cursors: ReadonlyArray<string>): Key =>
   cursors
     .map((cursor) => fromBytes(Result.getOrElse(Base64Url.decode(cursor), () => new Uint8Array())))
     .filter((key) => key.startsWith(index.cells))
     .map((key) => key.slice(index.cells.length))
+    .reduce((a, b) => (a < b ? b : a), "")
 
 /**
- * Returns the suffixes of some entries that a complete index lacks. It stops at the first step that finds any, so the result
- * is empty only if the index lacks none. `isComplete` says that it has come to the end of the map. The verification also ends if
- * the generation is dropped meanwhile, since no process reads that any more.
+ * Returns for each index the suffixes of some entries that it lacks, which are none if it has all. It returns nothing for
+ * an index that is not `ready`, or if it stops at `maxEntries`.
  */
 export const findMissing = Effect.fnUntraced(function* <E, R>(
-  indexes: Indexes,
-  index: IndexCells<any, any>,
+  map: Indexes,
+  indexes: ReadonlyArray<Index>,
   { maxEntries, onIndexProgress, pace, resumeAt = [] }: Verification<E, R>
-): Effect.fn.Return<{ readonly missing: ReadonlyArray<Key>; readonly isComplete: boolean }, StoreError | E, any> {
-  const { name: collection, sizeKey } = indexes.base
-  let after = positionsIn(index, resumeAt).toSorted().at(-1)
-  const step = inSmallSteps(maxBuildItems, (limit) =>
-    indexes.operation((tx) =>
-      indexes.records.stateOf(tx, index.id) === "ready" ? compareStep(index, tx, after, limit) : undefined
-    )
-  )
-  // The size is read apart from the steps, which would otherwise conflict with every new entry.
-  const size = indexes.operation((tx) => tx.counter(sizeKey))
-  for (let compared = 0; compared < maxEntries;) {
-    const found = yield* pace(step)
-    if (found === undefined || found.missing.length > 0) return { missing: found?.missing ?? [], isComplete: false }
-    compared += found.count
-    after = found.last ?? after
-    if (onIndexProgress !== undefined && after !== undefined) {
-      const cursor = Base64Url.encode(toBytes(index.cells + after))
-      yield* onIndexProgress({ collection, index: index.name, compared, size: yield* size, cursor })
+): Effect.fn.Return<ReadonlyMap<Index, ReadonlyArray<Key>>, StoreError | E, any> {
+  const found = new Map<Index, ReadonlyArray<Key>>()
+  const isReady = (tx: TxView, { id }: Index) => map.records.stateOf(tx, id) === "ready"
+  const stillOpen = map.operation((tx) => indexes.filter((index) => !found.has(index) && isReady(tx, index)))
+  let open = yield* stillOpen
+  // If an index is known to differ, its cursor may lie behind the entries that show it.
+  let [after = ""] = open.map((index) => (index.mismatch === undefined ? positionIn(index, resumeAt) : "")).sort()
+  for (let compared = 0, length = maxBuildItems; open.length > 0 && compared < maxEntries; length *= runGrowth) {
+    const run = yield* readRun(map, open, after, Math.min(length, maxEntries - compared), pace)
+    for (const { failed, index, records } of run.expected) {
+      const compareAgain = (tx: TxView, suspects: ReadonlyArray<Key>) => {
+        if (!isReady(tx, index)) return false
+        const missing = suspects.length === 0 ? [] : index.missingAmong(tx, suspects)
+        if (missing.length > 0) found.set(index, missing)
+        return missing.length === 0
+      }
+      yield* inSteps(map, failed, pace, compareAgain)
+      yield* inSteps(map, records, pace, (tx, some) => compareAgain(tx, [...new Set(index.lacking(tx, some))]))
     }
-    if (!found.hasMore) return { missing: [], isComplete: true }
+    compared += run.count
+    after = run.last
+    open = yield* stillOpen
+    if (onIndexProgress !== undefined && after !== "") {
+      const size = yield* map.operation((tx) => tx.counter(map.base.sizeKey))
+      for (const { cells, name } of open) {
+        const cursor = Base64Url.encode(toBytes(cells + after))
+        yield* onIndexProgress({ collection: map.base.name, index: name, compared, size, cursor })
+      }
+    }
+    if (!run.hasMore) for (const index of open.splice(0)) found.set(index, [])
   }
-  return { missing: [], isComplete: false }
+  return found
 })
 
 /** Returns the fingerprint of some functions. It ignores their layout, and can't see the functions that they call. */
@@ -109,40 +117,85 @@ export const codeOf = (functions: ReadonlyArray<unknown>): number =>
     functions.map((each) => String(each).replace(/(["'`])(?:\\.|(?!\1)[^\\])*\1|\s+/g, (part) => part.trim())).join()
   )
 
-/** Trusts an index from now on. Tells the store, if this process may write, so that the next process needs no verification. */
-export const markVerified = (
-  indexes: Indexes,
-  { code }: Declared<any, any>,
-  index: IndexCells<any, any>
-): Effect.Effect<void, never, any> => {
-  index.isVerified = true
-  return Effect.ignore(indexes.operation((tx) => indexes.records.setVerified(tx, index.id, code)))
+/** Changes the records of indexes, if this process may write. */
+const tryToRecord = (map: Indexes, write: (tx: TxView) => void) => Effect.ignore(map.operation(write))
+
+/** Trusts an index from now on. Tells the store, so that the next process with one of these codes needs no verification. */
+export const markVerified = (map: Indexes, index: Index, codes: ReadonlyArray<number>): Work<void> => {
+  index.verified = "all"
+  return tryToRecord(map, (tx) => {
+    map.records.setVerified(tx, index.id, codes)
+    if (map.records.stateOf(tx, index.id) === "ready" && tx.get(index.progress) !== undefined) tx.delete(index.progress)
+  })
 }
 
-/**
- * Compares a complete index with its map, unless it is known to fit this process's code. Sets `isVerified` or `mismatch`,
- * or neither if it stops at `maxEntries`.
- */
-export const verifyIfNewCode = Effect.fnUntraced(function* (
-  indexes: Indexes,
-  declared: Declared<any, any>,
-  index: IndexCells<any, any>,
-  maxEntries: number
-): Effect.fn.Return<void, StoreError, any> {
-  if (index.isVerified || index.mismatch !== undefined) return
-  const { records } = indexes
-  const { isVerified, state } = yield* indexes.operation((tx) => ({
-    state: records.stateOf(tx, index.id),
-    isVerified: records.isVerifiedFor(tx, index.id, declared.code)
-  }))
-  index.isVerified = isVerified
-  if (isVerified || state !== "ready") return
-  const { isComplete, missing } = yield* findMissing<never, never>(indexes, index, { maxEntries, pace: thenYield })
-  if (missing.length > 0) index.mismatch = index.differsAt(missing[0]!)
-  else if (isComplete) yield* markVerified(indexes, declared, index)
+/** Returns those indexes that are `ready`, and whose fingerprint the store does not know either. */
+const withNewCode = Effect.fnUntraced(function* (map: Indexes, chosen: Chosen, verified: Index["verified"]) {
+  const wanted = [...chosen.keys()].filter((index) => index.verified === verified && index.mismatch === undefined)
+  if (wanted.length === 0) return []
+  const found = yield* map.operation((tx) =>
+    wanted
+      .filter(({ id }) => map.records.stateOf(tx, id) === "ready")
+      .map((index) => ({ index, isKnown: map.records.isVerifiedFor(tx, index.id, chosen.get(index)!.code) }))
+  )
+  for (const { index, isKnown } of found) if (isKnown) index.verified = "all"
+  return found.filter(({ isKnown }) => !isKnown).map(({ index }) => index)
 })
 
-export const thenYield: Verification<never, never>["pace"] = (step) => Effect.tap(step, Effect.yieldNow)
+/** Compares the first entries with the indexes whose code is new. Sets `verified` or `mismatch` of each. */
+export const verifySample = Effect.fnUntraced(function* (map: Indexes, chosen: Chosen) {
+  const indexes = yield* withNewCode(map, chosen, "none")
+  if (indexes.length === 0) return
+  const found = yield* findMissing<never, never>(map, indexes, { maxEntries: maxBuildItems, pace: thenYield })
+  for (const index of indexes) {
+    const missing = found.get(index)
+    if (missing === undefined) {
+      // If this process differs after all, and ends before it finds out, the next process must verify what it has written.
+      yield* tryToRecord(map, (tx) => map.records.amend(tx, index.id, { isOnTrial: true }))
+      index.verified = "sample"
+    } else if (missing.length > 0) index.mismatch = index.differsAt(missing[0]!)
+    else yield* markVerified(map, index, [chosen.get(index)!.code])
+  }
+})
+
+/** How far the verification for a fingerprint is. */
+type Progress = readonly [code: number, cursor: string]
+
+/**
+ * Compares all entries with the indexes that are trusted by a sample, and stops those that differ. The progress is in the
+ * store, so processes that live only shortly come to an end, too.
+ */
+export const verifyRest = Effect.fnUntraced(function* (map: Indexes, chosen: Chosen) {
+  const indexes = yield* withNewCode(map, chosen, "sample")
+  const resumeAt = yield* map.operation((tx) =>
+    indexes.flatMap((index) => {
+      const stored = map.records.stateOf(tx, index.id) === "ready" ? tx.get(index.progress) : undefined
+      const progress = stored && (jsonOf(stored) as Progress)
+      return progress?.[0] === chosen.get(index)!.code ? [progress[1]] : []
+    })
+  )
+  const onIndexProgress = ({ cursor, index: name }: IndexProgress) =>
+    tryToRecord(map, (tx) => {
+      const index = indexes.find((each) => each.name === name)!
+      if (map.records.stateOf(tx, index.id) !== "ready") return
+      tx.set(index.progress, jsonValue([chosen.get(index)!.code, cursor] satisfies Progress))
+    })
+  const found = yield* findMissing(map, indexes, { maxEntries: Infinity, pace: thenPause, resumeAt, onIndexProgress })
+  for (const [index, missing] of found)
+    yield* missing.length === 0 ? markVerified(map, index, [chosen.get(index)!.code]) : stop(map, index, missing)
+})
+
+/** Stops an index that this process has used, and may have spoiled for all other code. */
+const stop = Effect.fnUntraced(function* (map: Indexes, index: Index, missing: ReadonlyArray<Key>) {
+  const mismatch = (index.mismatch = index.differsAt(missing[0]!))
+  const disputed = missing.slice(0, maxWitnesses)
+  yield* tryToRecord(map, (tx) => map.records.amend(tx, index.id, { verifiedCode: [], disputed }))
+  const { engine }: StoreShape = yield* map.base.store
+  engine.reporter?.failed(`${map.base.name}.${index.name}`, Cause.fail(mismatch))
+  yield* Effect.logError(
+    `The ${index.label} is stopped. Until now, its reads may have missed entries${index.isUnique ? ", and writes may have added duplicates" : ""}. From now on they fail with: ${mismatch.reason.message}`
+  )
+})
 
 /**
  * Builds a new generation beside one that lacks the entries `missing`, and then marks the old one as `dropping`. All
@@ -152,7 +205,7 @@ export const thenYield: Verification<never, never>["pace"] = (step) => Effect.ta
 export const replace = Effect.fnUntraced(function* (
   indexes: Indexes,
   { code, definition, options }: Declared<any, any>,
-  old: IndexCells<any, any>,
+  old: Index,
   missing: ReadonlyArray<Key>
 ): Effect.fn.Return<void, StoreError, any> {
   const { base, key, records } = indexes
@@ -164,8 +217,8 @@ export const replace = Effect.fnUntraced(function* (
   })
   if (generation === undefined) return
   const index = openCells(base, key, generation, options)
-  index.isVerified = yield* indexes.operation((tx) => records.isVerifiedFor(tx, index.id, code))
-  yield* indexes.build(index)
+  if (yield* indexes.operation((tx) => records.isVerifiedFor(tx, index.id, code))) index.verified = "all"
+  yield* build(indexes, [index])
   yield* indexes.operation((tx) => {
     if (records.stateOf(tx, generation.id) === "ready") records.setState(tx, old.id, "dropping")
   })

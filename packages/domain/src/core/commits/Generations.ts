@@ -2,10 +2,12 @@
  * What every writer of a map must know about its indexes: which generations exist, and where their cells are. `meta` is
  * the key `(name, null)` of the map. The rest of the indexes is in `collections/map/IndexRecords.ts`.
  */
-import type { Key } from "../keys/Key.ts"
-import { encodePart } from "../keys/KeyCodec.ts"
-import type { Value } from "../values/Value.ts"
-import { decodeString } from "../values/ValueCodec.ts"
+import { fromBytes, type Key, toBytes } from "../keys/Key.ts"
+import { encodePart, typeBytes } from "../keys/KeyCodec.ts"
+import { decodePart } from "../keys/KeyDecode.ts"
+import { murmur3 } from "../keys/murmur3.ts"
+import { Value } from "../values/Value.ts"
+import { codecBytes, decodeString, headerBytes, withHeader } from "../values/ValueCodec.ts"
 
 /** The cells of an index or a total for one definition. */
 export interface Generation {
@@ -21,9 +23,10 @@ export interface Generation {
 
 /**
  * The kinds of cells that a generation keeps for an entry of the map. `by`: the entry under an index key. `todo`: the
- * entry has changed, and must still be indexed. `flaw`: the entry shares a unique key with another entry.
+ * entry has changed, and must still be indexed. `stale`: cells of an earlier value may be left (`markOf`). `flaw`: the
+ * entry shares a unique key with another entry.
  */
-const indexKinds = ["by", "todo", "flaw"] as const
+const indexKinds = ["by", "todo", "stale", "flaw"] as const
 
 /** The kinds of cells that only a total has: the counters of each key, and what each entry has added to them. */
 const totalKinds = ["totalShare", "totalCount", "totalSum"] as const
@@ -42,9 +45,42 @@ export const isOfTotal = (key: Key): boolean => {
   return totalPrefixes.some((prefix) => key.startsWith(prefix, afterName))
 }
 
-/** The key with which all cells of one kind begin. */
+/** The key with which all cells of one kind begin. Index cells are many, so they have only the id, in 6 bytes. */
 export const cellPrefix = (meta: Key, kind: CellKind | "build", { id, name }: Pick<Generation, "id" | "name">): Key =>
-  meta + encodePart(kind) + encodePart(name) + encodePart(id)
+  kind === "by" ? meta + encodePart(BigInt(id)) : meta + encodePart(kind) + encodePart(name) + encodePart(id)
+
+/** The key with which the index cells of all generations begin. */
+export const indexCellsPrefix = (meta: Key): Key => meta + String.fromCharCode(typeBytes.bigint)
+
+/** Makes the value of a cell of a unique index. It names the *owner*, the entry that has this index key. */
+export const ownerValue = (entrySuffix: Key): Value => new Value(withHeader(codecBytes.binary, 0, toBytes(entrySuffix)))
+
+export const ownerIn = (value: Value): Key => fromBytes(value.bytes.subarray(headerBytes))
+
+/**
+ * Takes an index cell apart, whose prefix has the length `at`. `part` is the index key, and `next` its end. The suffix of
+ * the entry follows it, or else is in the value.
+ */
+export const splitIndexCell = ({ key, value }: { readonly key: Key; readonly value: Value }, at: number) => {
+  const { next, part } = decodePart(key, at)
+  return { part, next, entrySuffix: next === key.length ? ownerIn(value) : key.slice(next) }
+}
+
+/** A generation has at most so many marks. */
+const maxMarks = 16_384
+
+/**
+ * Returns the last part of the key of an entry's *mark*, which says that the entry may have stale cells. Entries share
+ * their marks by a hash. Otherwise a generation that no process uses would keep one for each entry that was ever removed.
+ */
+export const markOf = (entrySuffix: Key): Key => encodePart(murmur3(entrySuffix) % maxMarks)
+
+/** Marks an entry. A mark is a counter, because a transaction that sets a cell is no plain take (`TakenItems.ts`). */
+export const markStale = (
+  tx: { readonly add: (key: Key, delta: number) => void },
+  marks: Key,
+  entrySuffix: Key
+): void => tx.add(marks + markOf(entrySuffix), 1)
 
 /** The key of the list of generations. The key of each definition begins with it. */
 export const generationsKey = (meta: Key): Key => meta + encodePart("indexes")

@@ -5,7 +5,15 @@
  *
  * Operations that remove a cell and return its value must pass that value to `TxView.delete`.
  */
-import { cellPrefix, generationsKey, generationsOf, isOfTotal } from "./Generations.ts"
+import {
+  cellPrefix,
+  generationsKey,
+  generationsOf,
+  indexCellsPrefix,
+  isOfTotal,
+  markStale,
+  splitIndexCell
+} from "./Generations.ts"
 import type { Journal } from "./Journal.ts"
 import { WriteKind } from "./JournalEntry.ts"
 import type { Range } from "./Commit.ts"
@@ -25,13 +33,6 @@ export interface TakenItems {
   /** The version at which the transaction has read the cells. */
   readonly version: Version
 }
-
-/**
- * The value to pass to `TxView.delete` for a cell of a unique index. The last part of that cell's key names the item,
- * and the parts before it are the index key. If another item has got the same index key meanwhile, requeuing would
- * break the uniqueness. So `requeueTaken` then does nothing.
- */
-export const uniqueMarker = new Value(encodeString("unique", 0))
 
 /** The part of an attempt that `itemsTakenBy` uses. */
 interface ReadState {
@@ -60,8 +61,7 @@ export const itemsTakenBy = ({ journal, version }: ReadState): TakenItems | unde
 
 /**
  * Splits taken items into parts that each fit into a commit of `maxBytes`. The parts must be requeued in their order.
- * Small cells come first, so an item never comes back before its index cells, which do no harm without the item. The
- * counters are corrected in the last part.
+ * Items come last, so none comes back before its index cells. The counters are corrected in the last part.
  */
 export const splitTaken = (taken: TakenItems, maxBytes: number): ReadonlyArray<TakenItems> => {
   // A key counts 8 times as an estimate: the commit has it in reads and writes, and also has the keys of counters.
@@ -69,7 +69,7 @@ export const splitTaken = (taken: TakenItems, maxBytes: number): ReadonlyArray<T
   if (taken.cells.reduce((sum, cell) => sum + sizeOf(cell), 0) <= maxBytes) return [taken]
   const parts: Array<Array<TakenItems["cells"][number]>> = []
   let bytes = Infinity
-  for (const cell of [...taken.cells].sort((a, b) => a.value.size - b.value.size)) {
+  for (const cell of taken.cells.toSorted((a, b) => itemAt(a.key).length - itemAt(b.key).length)) {
     bytes += sizeOf(cell)
     if (bytes > maxBytes) {
       parts.push([])
@@ -91,16 +91,6 @@ interface View {
 }
 
 const isSame = (a: Value, b: Value): boolean => a.size === b.size && a.bytes.every((byte, i) => byte === b.bytes[i])
-
-const isUnique = (value: Value): boolean => isSame(value, uniqueMarker)
-
-/** Whether a cell was added after `version` whose key differs from `key` only in its last part. */
-const hasSuccessor = (tx: View, key: Key, version: Version): boolean => {
-  let last = 0
-  for (let next = 0; next < key.length; next = decodePart(key, next).next) last = next
-  const start = key.slice(0, last)
-  return tx.range({ start, end: prefixEnd(start) }).some((item) => tx.versionOf(item.key) > version)
-}
 
 const itemsPart = encodePart(true)
 const note = new Value(encodeString("", 0))
@@ -128,6 +118,22 @@ const noteInNewIndexes = (tx: View, meta: Key, suffix: Key, version: Version): v
   }
 }
 
+/** In a part of a large take, index cells come back before their items. They are stale until then, or if those never do. */
+const markCellsWithoutItems = (tx: View, cells: TakenItems["cells"]): void => {
+  const keys = new Set(cells.map(({ key }) => key))
+  for (const cell of cells) {
+    const name = cell.key.slice(0, decodePart(cell.key, 0).next)
+    const meta = name + encodePart(null)
+    const list = cell.key.startsWith(indexCellsPrefix(meta)) ? tx.get(generationsKey(meta)) : undefined
+    for (const generation of list === undefined ? [] : generationsOf(list)) {
+      const prefix = cellPrefix(meta, "by", generation)
+      if (!cell.key.startsWith(prefix)) continue
+      const { entrySuffix } = splitIndexCell(cell, prefix.length)
+      if (!keys.has(name + itemsPart + entrySuffix)) markStale(tx, cellPrefix(meta, "stale", generation), entrySuffix)
+    }
+  }
+}
+
 const masksOf = (meta: Key): Range => ({ start: masksPrefix(meta), end: prefixEnd(masksPrefix(meta)) })
 
 /** The indexes of a tuple space have no `todo` cells. Those that may have missed a tuple must be built again. */
@@ -141,16 +147,16 @@ const rebuildNewMasks = (tx: View, meta: Key, version: Version): void => {
 
 /**
  * Requeues the taken cells under their old keys. Does nothing and returns `false` if one of these keys was set again in
- * the meantime, or another item now has the same key in a unique index.
+ * the meantime. That includes a key in a unique index which another item now has.
  */
 export const requeueTaken = (tx: View, { cells, counts, version }: TakenItems): boolean => {
   const items = cells.flatMap(({ key }) => itemAt(key))
   const metas = [...new Set(items.map(({ meta }) => meta))]
   tx.prefetch([...cells.map(({ key }) => key), ...metas.map(generationsKey)], metas.map(masksOf))
   for (const { key } of cells) if (tx.get(key) !== undefined) return false
-  for (const { key, value } of cells) if (isUnique(value) && hasSuccessor(tx, key, version)) return false
   for (const { key, value } of cells) tx.set(key, value)
   for (const { meta, suffix } of items) noteInNewIndexes(tx, meta, suffix, version)
+  markCellsWithoutItems(tx, cells)
   for (const meta of metas) rebuildNewMasks(tx, meta, version)
   for (const { delta, key } of counts) tx.add(key, -delta)
   return true
