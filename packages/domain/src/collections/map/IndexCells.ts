@@ -33,7 +33,7 @@ import { type Collection, isExpiredNow, presenceMarker } from "../base/Collectio
 import { decodeOnce } from "./decodeOnce.ts"
 import { IndexKeys } from "./IndexKeys.ts"
 import { rangeWithin } from "./IndexRecords.ts"
-import type { IndexOptions } from "./MapTypes.ts"
+import type { Keyed } from "./MapTypes.ts"
 
 /** Most stale cells that one read removes. */
 const maxRemovedCells = 500
@@ -133,11 +133,11 @@ export class IndexCells<K, V> {
    */
   verified: "none" | "sample" | "all" = "none"
   readonly #entryKey: KeyOf<K>
-  readonly #options: IndexOptions<any, K, V>
+  readonly #options: Keyed<K, V>
   readonly #indexKeys: IndexKeys
   readonly #computed = new WeakMap<TxView, Map<Key, { value: Value; found: Result.Result<EntryCells, StoreError> }>>()
 
-  constructor(base: Collection<V>, entryKey: KeyOf<K>, generation: Generation, options: IndexOptions<any, K, V>) {
+  constructor(base: Collection<V>, entryKey: KeyOf<K>, generation: Generation, options: Keyed<K, V>) {
     this.id = generation.id
     this.name = generation.name
     this.isUnique = generation.isUnique

@@ -21,6 +21,7 @@ import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import * as Shape from "../../core/values/Shape.ts"
 import type { Value } from "../../core/values/Value.ts"
 import type { KeyOf } from "../../schema/Key.ts"
+import { sortable } from "../../schema/keyOrder.ts"
 import { inSmallSteps } from "../../store/StepLimit.ts"
 import { thenPause } from "../../store/thenPause.ts"
 import { engineIn } from "../../transaction/engine/Engine.ts"
@@ -37,7 +38,7 @@ import * as Entries from "./indexEntries.ts"
 import { build, type Work } from "./indexPass.ts"
 import { type Declared, IndexRecords } from "./IndexRecords.ts"
 import { type Chosen, codeOf, verifyRest, verifySample } from "./indexVerification.ts"
-import type { IndexOptions, TotalOptions } from "./MapTypes.ts"
+import type { Keyed } from "./MapTypes.ts"
 import { removeStaleCells } from "./staleCells.ts"
 import { openCells, TotalCounters } from "./TotalCells.ts"
 
@@ -55,8 +56,8 @@ const restFactor = 4n
 
 /** The indexes and totals in the options of a map. */
 export interface Declarations<K, V> {
-  readonly indexes?: Readonly<Record<string, IndexOptions<any, K, V>>> | undefined
-  readonly totals?: Readonly<Record<string, TotalOptions<any, K, V>>> | undefined
+  readonly indexes?: Readonly<Record<string, Keyed<K, V>>> | undefined
+  readonly totals?: Readonly<Record<string, Keyed<K, V>>> | undefined
 }
 
 /** What this process uses in one store. */
@@ -82,10 +83,10 @@ export class MapIndexes<K, V> {
     this.base = base
     this.key = key
     this.records = new IndexRecords(base)
-    const functionsOf = ({ of, sum }: TotalOptions<any, K, V>) => (sum ? [of, sum] : [of])
+    const functionsOf = ({ fields, of, sum }: Keyed<K, V>) => [...(fields ? [] : [of]), ...(sum ? [sum] : [])]
     const declare = (
       name: string,
-      options: TotalOptions<any, K, V>,
+      options: Keyed<K, V>,
       kind: Pick<Generation, "isTotal" | "isUnique">
     ): Declared<K, V> => ({
       options,
@@ -98,7 +99,8 @@ export class MapIndexes<K, V> {
           options.version ?? 1
         ),
         ...kind,
-        key: Shape.of(options.key)
+        fields: options.fields,
+        key: Shape.of(sortable(options.key))
       }
     })
     this.declared = [
