@@ -1,7 +1,7 @@
 /** Counts what an operation costs. */
-import { Array, Effect } from "effect"
+import { Array, Effect, Stream } from "effect"
 import type { Backend } from "@weft/domain"
-import type { Cell, Entry, Range } from "@weft/domain/core/commits/Commit"
+import type { Cell, Change, Entry, Range } from "@weft/domain/core/commits/Commit"
 import { Value } from "@weft/domain/core/values/Value"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as FarStore from "../../packages/domain/testing/FarStore.ts"
@@ -10,10 +10,32 @@ import { counts, noCounts, type Row, type Share, type Step } from "./rows.ts"
 
 type Service = Backend["Service"]
 
-/** A copy has no decoded value, so each read that needs the value must decode it. */
+/**
+ * Keeps no decoded form, like a value with a date or a class. An operation that runs again may find its earlier results by
+ * the bytes, and call no Schema. So each look at them counts.
+ */
+class StoredValue extends Value {
+  override get bytes(): Uint8Array {
+    counts.looks++
+    return super.bytes
+  }
+
+  override cache(): void {}
+}
+
 const readCell = (cell: Cell | undefined): Cell | undefined => {
   counts.reads++
-  return cell && { version: cell.version, value: new Value(cell.value.bytes) }
+  return cell && { version: cell.version, value: new StoredValue(cell.value.bytes) }
+}
+
+const readChange = (change: Change): Change => {
+  if (change._tag !== "Commit") return change
+  const changes = change.changes.map(({ after, before, key }) => ({
+    key,
+    before: readCell(before),
+    after: readCell(after)
+  }))
+  return { ...change, changes }
 }
 
 const readRange = (entries: ReadonlyArray<Entry>): ReadonlyArray<Entry> => {
@@ -24,7 +46,10 @@ const readRange = (entries: ReadonlyArray<Entry>): ReadonlyArray<Entry> => {
 /** Each key, each range, and each cell in a range is one read. */
 const counting = (server: Service): Service => {
   const sync = server.sync!
-  const reads = { cell: (key: string) => readCell(sync.cell(key)), range: (range: Range) => readRange(sync.range(range)) }
+  const reads = {
+    cell: (key: string) => readCell(sync.cell(key)),
+    range: (range: Range) => readRange(sync.range(range))
+  }
   const get = (_: unknown, name: keyof typeof sync) => {
     const member = name === "cell" || name === "range" ? reads[name] : sync[name]
     return typeof member === "function" ? member.bind(sync) : member
@@ -32,6 +57,7 @@ const counting = (server: Service): Service => {
   return {
     ...server,
     sync: new Proxy(sync, { get }),
+    changes: (request) => Stream.map(server.changes(request), readChange),
     read: (request) =>
       Effect.map(server.read(request), (reply) => ({
         ...reply,
@@ -41,7 +67,10 @@ const counting = (server: Service): Service => {
   }
 }
 
-export const stores = { "in memory": counting, "on a remote store": (server: Service) => FarStore.remote(counting(server)) }
+export const stores = {
+  "in memory": counting,
+  "on a remote store": (server: Service) => FarStore.remote(counting(server))
+}
 
 const shareOf = (n: number, own: ReadonlyArray<number>): Share => ({ n, own, one: own[own.length >> 1]! })
 

@@ -3,7 +3,7 @@ import { Effect, Schema, SchemaGetter, Stream } from "effect"
 
 export type Step = Effect.Effect<unknown, unknown, any>
 
-export const noCounts = () => ({ reads: 0, decodes: 0, calls: 0 })
+export const noCounts = () => ({ reads: 0, looks: 0, decodes: 0, calls: 0 })
 
 /** Of the operation that runs now. */
 export const counts = noCounts()
@@ -13,8 +13,7 @@ export const counted =
   <Args extends ReadonlyArray<unknown>, A>(f: (...args: Args) => A) =>
   (...args: Args): A => (counts.calls++, f(...args))
 
-/** Its check runs whenever a key is encoded or decoded. */
-export const key = Schema.Int.check(Schema.makeFilter(counted(() => true)))
+export const key = Schema.Int
 
 const valueOf = (finish: (n: number) => Effect.Effect<number>) =>
   Schema.Int.pipe(

@@ -16,7 +16,18 @@ import {
   Tx
 } from "@weft/domain"
 import { StoreTupleSpace, TupleSpace } from "@weft/tuplespace"
-import { counted, key, type Row, rowsOf, type Share, type Step, suspendingValue, take, type Value, value } from "./rows.ts"
+import {
+  counted,
+  key,
+  type Row,
+  rowsOf,
+  type Share,
+  type Step,
+  suspendingValue,
+  take,
+  type Value,
+  value
+} from "./rows.ts"
 
 type Numbers = ReadonlyArray<number>
 
@@ -34,7 +45,11 @@ const changes = (h: { changes: (options: { from: number }) => Stream.Stream<unkn
   take(h.changes({ from: 0 }), n)
 
 const mapRows = (map: DMap.DMap<number, number>, variant: string, first: Step = Effect.void) =>
-  rowsOf(map, (h, all) => Effect.andThen(first, h.setMany(pairs(all))), variant)("DMap", {
+  rowsOf(
+    map,
+    (h, all) => Effect.andThen(first, h.setMany(pairs(all))),
+    variant
+  )("DMap", {
     constant: {
       get: (h, { one }) => h.get(one),
       has: (h, { one }) => h.has(one),
@@ -46,7 +61,11 @@ const mapRows = (map: DMap.DMap<number, number>, variant: string, first: Step = 
       remove: (h, { one }) => h.remove(one),
       update: (h, { n, one }) => h.update(one, (old) => next(old + n)),
       modify: (h, { n, one }) => h.modify(one, (old) => next(old + n)),
-      modifyAt: (h, { n, one }) => h.modifyAt(one, Option.map((old) => next(old + n))),
+      modifyAt: (h, { n, one }) =>
+        h.modifyAt(
+          one,
+          Option.map((old) => next(old + n))
+        ),
       page: (h, { one }) => h.page({ from: one, limit: 2 }),
       first: (h) => h.first(),
       takeFirst: (h) => h.takeFirst(),
@@ -70,21 +89,22 @@ const mapRows = (map: DMap.DMap<number, number>, variant: string, first: Step = 
     }
   })
 
+const plainMapRows = (value: Value, variant: string) => mapRows(DMap.make("map", { key, value }), variant)
+
 const byValue = { key, of: counted((n: number) => [n]) }
 const byParity = { key, of: counted((n: number) => [n % 2]) }
 
-const allMapRows = (value: Value, variant: string): ReadonlyArray<Row> => {
+const indexRows = (): ReadonlyArray<Row> => {
   const indexes = { value: byValue, parity: byParity, unique: { ...byValue, unique: true } } as const
   const totals = { sum: { ...byValue, sum: next } }
   const map = DMap.indexed("map", { key, value, indexes, totals })
   const expiring = DMap.indexed("map", { key, value, indexes })
   const plain = DMap.make("map", { key, value })
   const built = Effect.all([map.by.value.get(0), map.by.parity.get(0), map.by.unique.get(0), map.totals.sum.get(0)])
-  const filled = rowsOf(map, (h, all) => Effect.andThen(built, h.setMany(pairs(all))), variant)
+  const filled = rowsOf(map, (h, all) => Effect.andThen(built, h.setMany(pairs(all))))
   return [
-    ...mapRows(plain, variant),
-    ...mapRows(map, `with indexes ${variant}`, built),
-    ...rowsOf(expiring, (h, all) => thenExpire(h.setMany(pairs(all), briefly)), variant)("DMap", {
+    ...mapRows(map, "with indexes", built),
+    ...rowsOf(expiring, (h, all) => thenExpire(h.setMany(pairs(all), briefly)))("DMap", {
       linear: {
         evictExpired: (h, { own }) => h.evictExpired(own.length),
         "first behind expired entries": (h) => h.first(),
@@ -110,12 +130,16 @@ const allMapRows = (value: Value, variant: string): ReadonlyArray<Row> => {
       linear: { getMany: (h, { own }) => h.totals.sum.getMany(own), entries: (h) => h.totals.sum.entries() }
     }),
     ...filled("DMap", { linear: { dropUnusedIndexes: () => DMap.dropUnusedIndexes(plain) } }),
-    ...rowsOf(plain, (h, all) => h.setMany(pairs(all)), variant)("MapIndex", { linear: { "get that builds": () => built } })
+    ...rowsOf(plain, (h, all) => h.setMany(pairs(all)))("MapIndex", { linear: { "get that builds": () => built } })
   ]
 }
 
 const listRows = (value: Value, variant: string) =>
-  rowsOf(DList.make("list", { value }), (h, all) => h.appendAll(all), variant)("DList", {
+  rowsOf(
+    DList.make("list", { value }),
+    (h, all) => h.appendAll(all),
+    variant
+  )("DList", {
     constant: {
       get: (h, { one }) => h.get(one),
       set: (h, { one }) => h.set(one, 7),
@@ -144,7 +168,11 @@ const queueRows = (value: Value, variant: string): ReadonlyArray<Row> => {
   const queue = DQueue.make("queue", { value, maxDeliveries: 1 })
   const offerAll = (h: DQueue.DQueue<number>, all: Numbers) => h.offerAll(all)
   const offers = (owner: string, handle: DQueue.DQueue<number>, kind = "") =>
-    rowsOf(handle, offerAll, `${kind} ${variant}`.trim())(owner, {
+    rowsOf(
+      handle,
+      offerAll,
+      `${kind} ${variant}`.trim()
+    )(owner, {
       constant: { offer: (h) => h.offer(7), offerIfRoom: (h) => h.offerIfRoom(7) },
       linear: { offerAll: (h, { own }) => h.offerAll(own) }
     })
@@ -153,7 +181,11 @@ const queueRows = (value: Value, variant: string): ReadonlyArray<Row> => {
     ...offers("DQueue", queue),
     ...offers("DQueue", DQueue.make("queue", { value, capacity: 1e6 }), "with a capacity"),
     ...offers("DPriorityQueue", DPriorityQueue.make("queue", { value })),
-    ...rowsOf(queue, offerAll, variant)("DQueue", {
+    ...rowsOf(
+      queue,
+      offerAll,
+      variant
+    )("DQueue", {
       constant: {
         take: (h) => h.take,
         poll: (h) => h.poll,
@@ -176,13 +208,29 @@ const queueRows = (value: Value, variant: string): ReadonlyArray<Row> => {
         changes
       }
     }),
-    ...rowsOf(queue, (h, all) => thenExpire(h.offerAll(all, briefly)), variant)("DQueue", {
+    ...rowsOf(
+      queue,
+      (h, all) => thenExpire(h.offerAll(all, briefly)),
+      variant
+    )("DQueue", {
       linear: { "poll behind expired items": (h) => h.poll }
     }),
-    ...rowsOf(queue, (h, all) => h.offerAll(all, { delay: "1 hour" }), variant)("DQueue", {
+    ...rowsOf(
+      queue,
+      (h, all) => h.offerAll(all, { delay: "1 hour" }),
+      variant
+    )("DQueue", {
       linear: { delayed: (h, { n }) => h.delayed({ limit: n }) }
     }),
-    ...rowsOf(queue, (h, all) => Effect.andThen(h.offerAll(all), each(all, () => fail)), variant)("DQueue", {
+    ...rowsOf(
+      queue,
+      (h, all) =>
+        Effect.andThen(
+          h.offerAll(all),
+          each(all, () => fail)
+        ),
+      variant
+    )("DQueue", {
       linear: {
         deadLetters: (h, { n }) => h.deadLetters({ limit: n }),
         retryDeadLetters: (h, { own }) => h.retryDeadLetters(own.length),
@@ -206,7 +254,11 @@ const topicRows = (value: Value, variant: string): ReadonlyArray<Row> => {
         trim: (h, { n }) => h.trim({ last: n / 2 })
       }
     }),
-    ...rowsOf(topic, (h, all) => inOneCommit(all, (n) => h.subscribe(`${n}`)), variant)("DTopic", {
+    ...rowsOf(
+      topic,
+      (h, all) => inOneCommit(all, (n) => h.subscribe(`${n}`)),
+      variant
+    )("DTopic", {
       linear: { subscriptions: (h) => h.subscriptions }
     }),
     ...filled("Subscription", {
@@ -221,7 +273,11 @@ const topicRows = (value: Value, variant: string): ReadonlyArray<Row> => {
 }
 
 const refRows = (value: Value, variant: string) =>
-  rowsOf(DRef.make("ref", { value, initial: -1 }), (h, all) => each(all, (n) => h.set(n)), variant)("DRef", {
+  rowsOf(
+    DRef.make("ref", { value, initial: -1 }),
+    (h, all) => each(all, (n) => h.set(n)),
+    variant
+  )("DRef", {
     constant: {
       get: (h) => h.get,
       getVersioned: (h) => h.getVersioned,
@@ -239,7 +295,11 @@ const refRows = (value: Value, variant: string) =>
 
 const structRows = (value: Value, variant: string) => {
   const struct = DStruct.make("struct", { fields: { n: value }, initial: { n: -1 } })
-  return rowsOf(struct, (h, all) => each(all, (n) => h.setField("n", n)), variant)("DStruct", {
+  return rowsOf(
+    struct,
+    (h, all) => each(all, (n) => h.setField("n", n)),
+    variant
+  )("DStruct", {
     constant: {
       get: (h) => h.get,
       getField: (h) => h.getField("n"),
@@ -346,10 +406,16 @@ const jobRows = [
     },
     linear: { addMany: (_, { n, own }) => addJobs(own, n), list: (h, { n }) => h.list("waiting", { limit: n }) }
   }),
-  ...waitingJobs("BulkActions", { linear: { cancelAll: (h) => h.cancelAll("waiting"), removeAll: (h) => h.removeAll("waiting") } })
+  ...waitingJobs("BulkActions", {
+    linear: { cancelAll: (h) => h.cancelAll("waiting"), removeAll: (h) => h.removeAll("waiting") }
+  })
 ]
 
-const definition = { tuple: Schema.Tuple([Schema.String, value]), predicates: { isNegative: counted((n: number) => n < 0) }, maxReturns: 1 }
+const definition = {
+  tuple: Schema.Tuple([Schema.String, value]),
+  predicates: { isNegative: counted((n: number) => n < 0) },
+  maxReturns: 1
+}
 const [space, target] = [StoreTupleSpace.make("space", definition), StoreTupleSpace.make("target", definition)]
 const anyNumber = ["n", TupleSpace.any] as const
 const negative = ["n", TupleSpace.where("isNegative")] as const
@@ -382,10 +448,24 @@ const tupleRows = [
       collect: (h) => h.collect(anyNumber, target),
       copyCollect: (h) => h.copyCollect(anyNumber, target),
       notify: (h, { n, own }) =>
-        Effect.all([take(h.notify(anyNumber), Math.min(n, 500)), Effect.delay(inOneCommit(own, (n) => h.out(["n", n])), 100)], { concurrency: 2 })
+        Effect.all(
+          [
+            take(h.notify(anyNumber), Math.min(n, 500)),
+            Effect.delay(
+              inOneCommit(own, (n) => h.out(["n", n])),
+              100
+            )
+          ],
+          { concurrency: 2 }
+        )
     }
   }),
-  ...rowsOf(space, (h, all) => Effect.andThen(fillSpace(h, all), each(all, () => returnOne)))("TupleSpace", {
+  ...rowsOf(space, (h, all) =>
+    Effect.andThen(
+      fillSpace(h, all),
+      each(all, () => returnOne)
+    )
+  )("TupleSpace", {
     linear: { takeDeadLetters: (h) => h.takeDeadLetters }
   }),
   ...rowsOf(space, fillSpace)("Leased", {
@@ -394,11 +474,12 @@ const tupleRows = [
 ]
 
 const withValue = (value: Value, variant: string): ReadonlyArray<Row> =>
-  [allMapRows, listRows, queueRows, topicRows, refRows, structRows].flatMap((rows) => rows(value, variant))
+  [plainMapRows, listRows, queueRows, topicRows, refRows, structRows].flatMap((rows) => rows(value, variant))
 
 export const table: ReadonlyArray<Row> = [
   ...withValue(value, ""),
   ...withValue(suspendingValue, "with a Schema that suspends").filter(({ growth }) => growth === "linear"),
+  ...indexRows(),
   ...docRows,
   ...setRows,
   ...counterRows,

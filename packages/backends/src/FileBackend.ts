@@ -247,7 +247,8 @@ export const replace = <A, E, R>(
  */
 export const compact = (options: Pick<Options, "path" | "journal">): Effect.Effect<void, StoreError.StoreError> => {
   const attempt = <A>(work: () => A) => retryWhileBusy(options.path, "be compacted", work)
-  const repeat = (step: () => boolean) => Effect.repeat(Effect.delay(attempt(step), compactPauseMillis), { while: Boolean })
+  const repeat = (step: () => boolean) =>
+    Effect.repeat(Effect.delay(attempt(step), compactPauseMillis), { while: Boolean })
   // The processes that use the store may keep a longer log than the defaults say. Only the steps trim it.
   const limits = MachineLimits.make({ recentCommits: Number.MAX_SAFE_INTEGER })
   return Effect.acquireUseRelease(

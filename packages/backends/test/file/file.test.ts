@@ -196,7 +196,9 @@ describe("two handles on one file", () => {
         yield* client(backend).set("x", "1")
         const later = new DatabaseSync(file)
         const body = Uint8Array.of(2, 0)
-        later.prepare(insertLogRow).run(...columnsOf({ seq: 3, version: 2, commits: 2, bytesBefore: 0, flushedTo: 1, body }))
+        later
+          .prepare(insertLogRow)
+          .run(...columnsOf({ seq: 3, version: 2, commits: 2, bytesBefore: 0, flushedTo: 1, body }))
         later.close()
         for (let i = 0; i < 2; i++) assert.match(String(yield* Effect.flip(contents(backend))), /Use a newer Weft/)
       })

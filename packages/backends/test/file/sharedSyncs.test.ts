@@ -37,7 +37,8 @@ it.live("32 callers with a connection for each request share syncs", () =>
     yield* Effect.addFinalizer(() => Effect.sync(() => server.close()))
     yield* Effect.promise(() => once(server.listen(0, "127.0.0.1"), "listening"))
     const caller = Effect.promise(async () => {
-      for (let i = 0; i < 9; i++) await once(connect((server.address() as AddressInfo).port, "127.0.0.1").resume(), "end")
+      for (let i = 0; i < 9; i++)
+        await once(connect((server.address() as AddressInfo).port, "127.0.0.1").resume(), "end")
     })
     const before = disk.syncs
     yield* Effect.replicateEffect(caller, 32, { concurrency: "unbounded" })
@@ -50,7 +51,10 @@ it.live("in a process whose turns are long, a commit waits for few of them", () 
     const { disk, run } = yield* onSlowDisk()
     let turns = 0
     const work = Effect.forever(Effect.sync(() => ((disk.millis += 6), turns++)))
-    yield* Effect.raceFirst(Effect.promise(() => run(notes.set(0, "busy"))), work)
+    yield* Effect.raceFirst(
+      Effect.promise(() => run(notes.set(0, "busy"))),
+      work
+    )
     assert.isBelow(turns, 12)
   })
 )

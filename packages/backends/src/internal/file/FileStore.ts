@@ -277,8 +277,7 @@ export class FileStore implements Apply.View {
   /** Flushes the cells, so that the next process opens the file faster, and closes it. */
   close(): void {
     try {
-      if (this.hasWritten && this.unflushed.size > 0 && !this.isStale && this.database.files.areInPlace())
-        this.flush()
+      if (this.hasWritten && this.unflushed.size > 0 && !this.isStale && this.database.files.areInPlace()) this.flush()
     } catch {
       // Another process is writing, or the disk is full. The cells are safe in the log.
     } finally {

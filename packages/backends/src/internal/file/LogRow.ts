@@ -34,7 +34,7 @@ export const rowSum = ({ body, commits, endOfStep, flushedTo, bytesBefore, seq, 
 }
 
 export const insertLogRow =
-  'INSERT INTO batches (seq, version, commits, bytesBefore, flushedTo, endOfStep, sum, body) VALUES (?, ?, ?, ?, ?, ?, ?, ?)'
+  "INSERT INTO batches (seq, version, commits, bytesBefore, flushedTo, endOfStep, sum, body) VALUES (?, ?, ?, ?, ?, ?, ?, ?)"
 
 /** The arguments of `insertLogRow`. */
 export const columnsOf = (row: LogRow): ReadonlyArray<number | Uint8Array | null> => {
