@@ -88,7 +88,7 @@ export const measure = (row: Row, n: number, connect: (server: Service) => Servi
   const program = Effect.gen(function* () {
     const { run } = yield* FarStore.openProcess(connect(server))
     // What a process does only at its first use of a collection is no cost of the operation.
-    yield* run(row.fill([]))
+    yield* run(row.fill(Array.empty()))
     yield* Effect.scoped(Effect.flatMap(FarStore.openProcess(server), (other) => other.run(row.fill(all))))
     Object.assign(counts, noCounts())
     yield* run(Effect.timeout(call(row, all), "1 hour"))

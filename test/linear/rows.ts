@@ -11,14 +11,20 @@ export const counts = noCounts()
 /** Counts the calls of a user's function. */
 export const counted =
   <Args extends ReadonlyArray<unknown>, A>(f: (...args: Args) => A) =>
-  (...args: Args): A => (counts.calls++, f(...args))
+  (...args: Args): A => {
+counts.calls++
+return f(...args)
+}
 
 export const key = Schema.Int
 
 const valueOf = (finish: (n: number) => Effect.Effect<number>) =>
   Schema.Int.pipe(
     Schema.decodeTo(Schema.Int, {
-      decode: SchemaGetter.transformEffect((n: number) => (counts.decodes++, finish(n))),
+      decode: SchemaGetter.transformEffect((n: number) => {
+counts.decodes++
+return finish(n)
+}),
       encode: SchemaGetter.transformEffect(counted(finish))
     })
   )

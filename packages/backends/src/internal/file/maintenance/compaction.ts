@@ -26,7 +26,10 @@ export const compactionSteps = (store: FileStore): ReadonlyArray<Step> => {
 
   const flush = (): boolean => {
     store.flush()
-    firstToKeep = database.write(() => (store.refresh(), Math.min(log.firstWithin(keptLogBytes), database.flushedTo())))
+    firstToKeep = database.write(() => {
+store.refresh()
+return Math.min(log.firstWithin(keptLogBytes), database.flushedTo())
+})
     return false
   }
 
