@@ -26,7 +26,6 @@ import type { Verification, VerificationOptions } from "../../collections/map/in
 import { catchUpOf } from "../../jobs/inbox/handles.ts"
 import { mismatchOf } from "../../schema/Comparison.ts"
 import { Store } from "../../store/Store.ts"
-import { thenPause } from "../../store/thenPause.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import { onlyOutside } from "../../transaction/run/onlyOutside.ts"
 import { despiteOutages, patiently } from "../../transaction/run/patiently.ts"
@@ -135,13 +134,13 @@ export const migrate = <C extends Named, E = never, R = never>(
       if (inbox !== undefined) yield* despiteOutages(base.store, inbox.untyped(base.name).catchUp())
       yield* replaceIfEmpty(base)
       const indexes = Description.of(collection)?.indexUpkeep
-      if (indexes !== undefined) yield* indexes.complete
+      if (indexes !== undefined) yield* indexes.prepare
       let done = yield* new Rewriter<E, R>(base, valuesPerStep, onProgress).run
       for (const part of base.parts) done = yield* new Rewriter<E, R>(part, valuesPerStep, onProgress, done).run
       if (inbox !== undefined)
         yield* despiteOutages(base.store, Effect.andThen(inbox.catchUp("refused"), inbox.catchUp()))
       if (indexes === undefined) return done
-      yield* indexes.mend({ ...options, maxEntries: Infinity, pace: thenPause })
+      yield* indexes.mend({ ...options, maxEntries: Infinity, pace: thenYield })
       yield* indexes.dropMigrated
       return done
     })

@@ -13,10 +13,10 @@ import { unavailable, undecodable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Collection } from "../../collections/base/Collection.ts"
 import type { Entry } from "../../core/commits/Commit.ts"
-import type { Key } from "../../core/keys/Key.ts"
+import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { format } from "../../core/keys/KeyDecode.ts"
 import { isFenced, raiseGeneration } from "../../schema/generation.ts"
-import { readPage } from "../../schema/valueCells.ts"
+import { readPage, type ValuePlaces } from "../../schema/valueCells.ts"
 import { scan } from "../../store/scan.ts"
 import { thenPause } from "../../store/thenPause.ts"
 import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
@@ -76,6 +76,13 @@ export class Rewriter<E, R> {
 
   get #progress(): MigrateProgress {
     return { collection: this.#base.name, rewritten: this.#rewritten, scanned: this.#scanned }
+  }
+
+  /** The ranges that may have values. Most cells of a map may be those of its indexes, which need not be read. */
+  get #spans(): ValuePlaces["spans"] {
+    const { items, registration } = this.#base
+    const isMap = registration.description.kind === "DMap"
+    return isMap ? Effect.succeed([{ start: items, end: prefixEnd(items) }]) : registration.places.spans
   }
 
   #operation<A>(run: (tx: TxView) => A): Effect.Effect<A, StoreError, any> {
@@ -192,22 +199,21 @@ export class Rewriter<E, R> {
   /** Reads the collection as of one version, up to its first old value. */
   get #findFirstOld(): Effect.Effect<Option.Option<Key>, StoreError | E, any> {
     return Effect.gen({ self: this }, function* () {
-      const { places } = this.#base.registration
       const { engine }: StoreShape = yield* this.#base.store
-      const spans = yield* places.spans
+      const spans = yield* this.#spans
       const first = yield* scan(spans, { name: "Migrations.migrate", backend: engine.patient, past: engine.past }).pipe(
         Stream.mapEffect(({ entries }) => Effect.tap(this.#oldAmong(entries), Effect.yieldNow)),
         Stream.flattenIterable,
         Stream.runHead
       )
       // An old value may have moved to a new place before the scan began.
-      return Option.isNone(first) && (yield* places.spans).length > spans.length ? yield* this.#findFirstOld : first
+      return Option.isNone(first) && (yield* this.#spans).length > spans.length ? yield* this.#findFirstOld : first
     })
   }
 
   #rewriteFrom(first: Key): Effect.Effect<void, StoreError | E, any> {
     return Effect.gen({ self: this }, function* () {
-      const spans = yield* this.#base.registration.places.spans
+      const spans = yield* this.#spans
       const at = spans.findIndex(({ end, start }) => start <= first && first < end)
       for (const [i, { end, start }] of spans.entries())
         if (i >= at) yield* this.#rewriteSpan(i === at ? first : start, end)

@@ -35,7 +35,7 @@ export interface Definition extends Pick<Generation, "name" | "version" | "isUni
   readonly migrations: ReadonlyArray<Shape.Shape>
   /** The fingerprints of the code that has built the generation, or was compared with all of it (`codeOf`). */
   readonly verifiedCode?: ReadonlyArray<number> | undefined
-  /** Set while a process writes cells whose code was compared only with a sample. No fingerprint counts meanwhile. */
+  /** Set once code that was not compared with all entries may have changed cells or values. No fingerprint counts then. */
   readonly isOnTrial?: true | undefined
   /** The suffixes of entries that such a process has found missing. Each process compares them at its start. */
   readonly disputed?: ReadonlyArray<Key> | undefined
@@ -105,6 +105,8 @@ export class IndexRecords {
    */
   readonly listKey: Key
   readonly #base: Collection<any>
+  /** `migrate` asks for each entry. An id is the hash of a definition, so the answer holds in every store. */
+  readonly #isBefore = new Map<number, boolean>()
   #cached: { readonly of: Value; readonly list: ReadonlyArray<Generation> } | undefined
 
   constructor(base: Collection<any>) {
@@ -151,11 +153,15 @@ export class IndexRecords {
    * without that migration.
    */
   isBeforeMigration(tx: TxView, id: number): boolean {
+    const known = this.#isBefore.get(id)
+    if (known !== undefined) return known
     const stored = this.definitionOf(tx, id)
-    return this.#base.registration.migrations.some(
-      ({ shape }) =>
-        stored !== undefined && Lineage.fits(stored.value, shape) && !includesAll(stored.migrations, [shape])
+    if (stored === undefined) return false
+    const isBefore = this.#base.registration.migrations.some(
+      ({ shape }) => Lineage.fits(stored.value, shape) && !includesAll(stored.migrations, [shape])
     )
+    this.#isBefore.set(id, isBefore)
+    return isBefore
   }
 
   /** Returns the generation that this process uses for an index, if there is one. */

@@ -220,7 +220,7 @@ export class MapIndexes<K, V> {
    * - An import only leaves notes for the next reader. An export may contain duplicates in a unique index, which an
    *   update would refuse.
    * - `migrate` doesn't change a value as this process reads it, so the indexes that this process uses stay as they
-   *   are. It only leaves notes for the others.
+   *   are. So do those of the release before, which it drops at its end (`IndexUpkeep.prepare`). The others get notes.
    */
   update(tx: TxView, cellKey: Key, before: Value | undefined, after: Value | undefined, by?: ChangedBy): void {
     const generations = this.#listToWrite(tx)
@@ -238,7 +238,7 @@ export class MapIndexes<K, V> {
       if (generation.state === "dropping") continue
       const index = by === "import" ? undefined : this.usedIn(tx, generation.name)
       const isUsed = index?.id === generation.id && index.mismatch === undefined
-      if (isUsed && by === "migrate") continue
+      if (by === "migrate" && (isUsed || this.records.isBeforeMigration(tx, generation.id))) continue
       if (isUsed && index.verified !== "none" && generation.state === "ready") {
         index.update(tx, cellKey, before, after, (cells) => {
           tx.prefetch(cells, [Entries.firstNotes(index), index.firstFlaw])

@@ -152,9 +152,19 @@ export class IndexUpkeep {
     }).pipe(outsideTransactions)
   }
 
-  /** Builds the declared indexes, and indexes what other processes have changed. */
-  get complete(): Effect.Effect<void, StoreError, any> {
-    return outsideTransactions(this.#indexes.complete)
+  /**
+   * For `migrate`, before it rewrites values. Builds the declared indexes, and indexes what other processes have changed.
+   *
+   * The indexes of the release before get no notes for the rewritten values, which would double the cost. That release can't
+   * read these values, or its migration back restores them. If it doesn't, a process that starts later must find out.
+   */
+  get prepare(): Effect.Effect<void, StoreError, any> {
+    const { complete, records } = this.#indexes
+    const doubtEarlier = this.#indexes.operation((tx) => {
+      for (const { id, isUsed } of this.#list(tx))
+        if (!isUsed && records.isBeforeMigration(tx, id)) records.amend(tx, id, { isOnTrial: true })
+    })
+    return outsideTransactions(Effect.andThen(complete, doubtEarlier))
   }
 
   /**
