@@ -17,7 +17,7 @@ export const invoices = DMap.indexed("invoices", {
   value: Invoice,
   migrations: [Migrations.migration(InvoiceV1, (old) => ({ ...old, remindAt: old.dueAt }))],
   indexes: {
-    customer: { key: Schema.Int, of: ({ customerId }) => [customerId] },
+    customer: { fields: ["customerId"] },
     // An entry without an index key is not in the index. So these two have only the open invoices.
     open: { key: Schema.Int, of: ({ customerId, status }) => (status === "open" ? [customerId] : []) },
     remindAt: { key: Schema.DateTimeUtcFromMillis, of: ({ remindAt, status }) => (status === "open" ? [remindAt] : []) }

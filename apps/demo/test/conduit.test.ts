@@ -1,4 +1,5 @@
 /** The example Conduit: its API from end to end, and what its lists cost. */
+import { readFileSync } from "node:fs"
 import * as NodeHttpServer from "@effect/platform-node/NodeHttpServer"
 import { Effect, Layer, Option, Redacted } from "effect"
 import { HttpClient, HttpClientRequest, HttpRouter } from "effect/http"
@@ -118,3 +119,10 @@ it("the feed and page 50 of each list decode only the articles that they show", 
       expect(decode).toHaveBeenCalledTimes(20)
     }
   }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise))
+
+it("the guide quotes the example", () => {
+  const read = (path: string) => readFileSync(new URL(path, import.meta.url), "utf8")
+  const quotes = [...read("../../../docs/guide/modelling.md").matchAll(/```ts sketch\n\/\/ (.+)\n([^]+?)\n```/g)]
+  expect(quotes).not.toHaveLength(0)
+  for (const [, file, code] of quotes) expect(read(`../examples/conduit/${file}`)).toContain(code)
+})

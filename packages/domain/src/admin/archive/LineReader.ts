@@ -7,6 +7,7 @@ import { StoreError } from "../../backend/StoreError.ts"
 import { Value } from "../../core/values/Value.ts"
 import { NeedsEffect } from "../../schema/Codec.ts"
 import { Comparison, type Verdict } from "../../schema/Comparison.ts"
+import { sortable } from "../../schema/keyOrder.ts"
 import { restoreSchema } from "../../schema/restoreSchema.ts"
 import type { ExportedSchemas } from "./ExportedSchemas.ts"
 import { lineCodecOf, type PreparedCollection } from "./exportFormat.ts"
@@ -52,7 +53,7 @@ export class LineReader {
       const restored = () =>
         Option.getOrElse(Option.liftThrowable(() => restoreSchema(description.key!).schema)(), () => Schema.Any)
       const decode = Schema.decodeUnknownOption(
-        ((i + 1 === this.#own?.number && key) || restored()) as Schema.Codec<unknown>
+        ((i + 1 === this.#own?.number && key && sortable(key)) || restored()) as Schema.Codec<unknown>
       )
       return (part) => Option.isSome(decode(part))
     })

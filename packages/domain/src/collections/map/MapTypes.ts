@@ -628,8 +628,10 @@ export interface MapIndex<in out I, in out K, in out V, out R = Store> {
   /**
    * Returns the keys of the entries that `entries` would return. Does not decode the values.
    *
-   * - Conflicts: writers that add or remove an index key in the range, up to the last key returned.
-   * - Cost: 1 range of `offset` + `limit` index cells. It reads no entry, unless the map has entries with a time to live.
+   * - Conflicts: writers that add or remove an index key in the range, up to the last key returned. Also those that change
+   *   the map's first expiry time.
+   * - Cost: 1 range of `offset` + `limit` index cells. It reads their entries only while an expired one awaits its removal,
+   *   or if a process without the index has changed them.
    */
   readonly keys: (range?: Range<I>) => Effect.Effect<ReadonlyArray<K>, StoreError, R>
   /**

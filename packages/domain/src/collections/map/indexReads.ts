@@ -30,14 +30,17 @@ import { planPage } from "./pages.ts"
  */
 const maxUndoneWrites = 500
 
-/** What a read wants: a range of cells, or single counters of a total. */
-type Plan = { readonly cells: CellRange } | { readonly keys: ReadonlyArray<Key> }
+/** What a read wants: a range of cells and `further` ones, or single counters of a total. */
+type Plan =
+  | { readonly cells: CellRange; readonly further?: ReadonlyArray<CellRange> }
+  | { readonly keys: ReadonlyArray<Key> }
 
 /** The plan for one page of a range. */
 interface PagePlan {
   readonly range: SelectedRange
   readonly page: RangePage
   readonly cells: CellRange
+  readonly further: ReadonlyArray<CellRange>
 }
 
 /** What a read works with. */
@@ -79,7 +82,7 @@ export const read = <K, V, P extends Plan, A>(
     const { listKey } = indexes.records
     const reads =
       "cells" in plan
-        ? { keys: [listKey], ranges: [firstNotes(index), plan.cells] }
+        ? { keys: [listKey], ranges: [firstNotes(index), plan.cells, ...(plan.further ?? [])] }
         : { keys: [listKey, ...plan.keys], ranges: [firstNotes(index)] }
     return (planned = { index, plan, reads })
   }
@@ -122,10 +125,32 @@ export const readRange = <K, V, A>(
   inPages(indexes.base, `${name}.${label}`, (page) => {
     const planOf = (index: IndexCells<K, V>): PagePlan => {
       const range = cellsOf(index)
-      return { range, page, cells: page.within(range) }
+      const usesRows = label === "keys" || label === "count" || range.offset !== undefined
+      return { range, page, cells: page.within(range), further: usesRows ? index.doubts : [] }
     }
     return read(indexes, name, label, planOf, run)
   })
+
+/** Returns the cells of a page behind the offset, without their entries. */
+const rowsOf = ({ index, plan: { page, range }, tx }: Reading<any, any>) =>
+  page.read(range, (cells) => index.rows(tx, cells))
+
+/** Returns the cells of a page behind the offset, with their entries. Leaves out the entries whose keys are in `skipped`. */
+const matchesOf = (reading: Reading<any, any>, skipped?: ReadonlyMap<Key, unknown>): ReadonlyArray<Match> => {
+  const { index, plan, tx } = reading
+  if (plan.range.offset === undefined || (skipped?.size ?? 0) > 0)
+    return plan.page.read(plan.range, (cells) => index.matches(tx, cells, skipped))
+  // `matches` would read the entries before the offset, too.
+  const cells = rowsOf(reading)
+  tx.prefetch(
+    cells.map(({ cellKey }) => cellKey),
+    []
+  )
+  return cells.flatMap(({ cellKey, key }) => {
+    const value = tx.get(cellKey)
+    return value === undefined ? [] : [{ key, item: { key: cellKey, value } }]
+  })
+}
 
 /** Makes the handle of an index. */
 export const indexHandle = <K, V>(
@@ -138,23 +163,20 @@ export const indexHandle = <K, V>(
   const keyOf = (cellKey: string) => key.decode(cellKey, base.items.length)
   const entriesOf = (tx: TxView, matches: ReadonlyArray<Match>) =>
     matches.map(({ item }) => [keyOf(item.key), base.values.decode(tx, item.value, item.key)] as const)
-  const entries = ({ index, plan: { page, range }, tx }: Reading<K, V>) =>
-    entriesOf(
-      tx,
-      page.read(range, (cells) => index.matches(tx, cells))
-    )
+  const entries = (reading: Reading<K, V>) => entriesOf(reading.tx, matchesOf(reading))
+  const keys = (reading: Reading<K, V>) => rowsOf(reading).map(({ cellKey }) => keyOf(cellKey))
   /**
    * Returns the entries as rows, each with the key of its cell in the map. An entry with several index keys in the
    * range occurs several times.
    */
-  const rows = ({ index, plan, tx, unreadable }: Reading<K, V>): ReadonlyArray<readonly [string, Row<K, V>]> => {
+  const rows = (reading: Reading<K, V>): ReadonlyArray<readonly [string, Row<K, V>]> => {
+    const { plan, tx, unreadable } = reading
     const unplaced = new Map(unreadable.map((each) => [base.items + each.entrySuffix, each.error]))
     const row = (cellKey: string, stored: Row<K, V>["stored"], value: Row<K, V>["value"]) =>
       [cellKey, { stored, key: keyOf(cellKey), value }] as const
     // An entry that could not be indexed may still have index cells, but these belong to an earlier value. So `matches`
     // skips such entries, and they are added at the end.
-    const matches = plan.page.read(plan.range, (cells) => index.matches(tx, cells, unplaced))
-    const placed = matches.map(({ item }) =>
+    const placed = matchesOf(reading, unplaced).map(({ item }) =>
       row(
         item.key,
         item.value,
@@ -166,13 +188,10 @@ export const indexHandle = <K, V>(
   }
   const results = (reading: Reading<K, V>) => rows(reading).map(([, { key, value }]) => [key, value] as const)
   const within = (range: Range<any> | undefined) => (index: IndexCells<K, V>) => rangeOf(index.cells, index.key, range)
-  const cells = ({ index, plan: { page, range }, tx }: Reading<K, V>) =>
-    page.read(range, (some) => index.matches(tx, some))
   const handle: MapIndex<any, K, V, any> = {
     get: (at) => readRange(indexes, name, "get", (index) => rangeWithin(index.key.encode(index.cells, at)), entries),
-    keys: (range) =>
-      readRange(indexes, name, "keys", within(range), (reading) => cells(reading).map(({ item }) => keyOf(item.key))),
-    count: (range) => Effect.map(readRange(indexes, name, "count", within(range), cells), ({ length }) => length),
+    keys: (range) => readRange(indexes, name, "keys", within(range), keys),
+    count: (range) => Effect.map(readRange(indexes, name, "count", within(range), rowsOf), ({ length }) => length),
     removeRange: (bounds) => {
       const atomically = <A>(body: Effect.Effect<A, StoreError, any>) =>
         transact(body, base.store, { label: `${base.name}.${name}.removeRange` })
