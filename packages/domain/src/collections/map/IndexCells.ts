@@ -132,6 +132,8 @@ export class IndexCells<K, V> {
    * nor updates the cells.
    */
   verified: "none" | "sample" | "all" = "none"
+  /** Called by a read that marks make slower, to have the stale cells removed. */
+  onMarks: (tx: TxView) => void = () => {}
   readonly #entryKey: KeyOf<K>
   readonly #options: Keyed<K, V>
   readonly #indexKeys: IndexKeys
@@ -516,6 +518,7 @@ export class IndexCells<K, V> {
     const { doubts } = this
     tx.prefetch([], [...doubts, range])
     const marks = new Set(tx.range(doubts[0]).map(({ key }) => key.slice(this.marks.length)))
+    if (marks.size > 0) this.onMarks(tx)
     const isMarked = (row: Row) => marks.size === maxReadMarks || (marks.size > 0 && marks.has(markOf(row.entrySuffix)))
     const [first] = tx.range(doubts[1])
     const hasExpiredEntry =

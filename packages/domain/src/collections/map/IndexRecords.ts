@@ -227,9 +227,9 @@ export class IndexRecords {
    * reader can't tell. So each step gives up the generations, and the last one removes their records. Readers build them anew.
    */
   abandon(tx: TxView, isMapEmpty: boolean): void {
-    for (const { id, state } of this.list(tx)) {
-      if (!isMapEmpty && state !== "dropping") this.setState(tx, id, "dropping")
-      if (isMapEmpty) this.dropStep(tx, id, 1)
+    for (const generation of this.list(tx)) {
+      if (!isMapEmpty && generation.state !== "dropping") this.setState(tx, generation.id, "dropping")
+      if (isMapEmpty && generation.state === "dropping") this.#forget(tx, generation)
     }
   }
 
@@ -238,16 +238,21 @@ export class IndexRecords {
     const generation = this.list(tx).find((each) => each.id === id)
     if (generation?.state !== "dropping") return true
     for (const kind of cellKindsOf(generation)) {
-      const cells = tx.range({ ...rangeWithin(cellPrefix(this.#base.meta, kind, generation)), limit })
+      // No process writes these cells any more, so the commit need not validate them.
+      const cells = tx.peek({ ...rangeWithin(cellPrefix(this.#base.meta, kind, generation)), limit })
       if (cells.length === 0) continue
       tx.deleteRange(cells[0]!.key, successor(cells.at(-1)!.key))
       return false
     }
-    const rest = this.list(tx).filter((each) => each.id !== id)
+    this.#forget(tx, generation)
+    return true
+  }
+
+  #forget(tx: TxView, generation: Generation): void {
+    const rest = this.list(tx).filter(({ id }) => id !== generation.id)
     if (rest.length === 0) tx.delete(this.listKey)
     else tx.set(this.listKey, jsonValue(rest))
-    tx.delete(this.#definitionKey(id))
+    tx.delete(this.#definitionKey(generation.id))
     tx.delete(cellPrefix(this.#base.meta, "build", generation))
-    return true
   }
 }

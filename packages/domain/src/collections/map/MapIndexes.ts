@@ -15,7 +15,6 @@ import { isDenial, isTooLarge } from "../../backend/errors.ts"
 import { wholeOption } from "../../backend/input/numbers.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { inBackground } from "../../backend/time/timers.ts"
-import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import { cellKindsOf, cellPrefix, type Generation, markStale } from "../../core/commits/Generations.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import * as Shape from "../../core/values/Shape.ts"
@@ -33,7 +32,7 @@ import { patiently } from "../../transaction/run/patiently.ts"
 import { attemptOf } from "../../transaction/run/runTransaction.ts"
 import { type ChangedBy, type Collection, isExpiredNow, presenceMarker, outdatedIndex } from "../base/Collection.ts"
 import { buildThenRestart } from "./buildThenRestart.ts"
-import type { EntryCells, IndexCells, Row } from "./IndexCells.ts"
+import type { EntryCells, IndexCells } from "./IndexCells.ts"
 import * as Entries from "./indexEntries.ts"
 import { build, type Work } from "./indexPass.ts"
 import { type Declared, IndexRecords } from "./IndexRecords.ts"
@@ -174,14 +173,6 @@ export class MapIndexes<K, V> {
     if (index.mismatch !== undefined) throw index.mismatch
     if (index.verified === "none") throw outdatedIndex
     return index
-  }
-
-  /** Returns the `rows` of an index that is `ready` and caught up. If there are marks, it has them removed in the background. */
-  rows(tx: TxView, index: IndexCells<K, V>, range: CellRange): ReadonlyArray<Row> {
-    const rows = index.rows(tx, range)
-    if (index.verified === "all" && tx.range(index.doubts[0]).length > 0)
-      this.#inBackground(tx, index.marks, thenPause(removeStaleCells(this, index, thenPause), restFactor))
-    return rows
   }
 
   /** Runs work until it ends or fails, or the store closes. If work of this name is running, that runs again afterwards. */
@@ -395,6 +386,8 @@ export class MapIndexes<K, V> {
     return Effect.flatMap(this.find(declared), (index) => {
       if (index === undefined) return Effect.andThen(add, this.#choose(declared, indexes))
       indexes.set(definition.name, index)
+      const tidy = thenPause(removeStaleCells(this, index, thenPause), restFactor)
+      index.onMarks = (tx) => void (index.verified === "all" && this.#inBackground(tx, index.marks, tidy))
       return Effect.succeed(index)
     })
   }
@@ -420,8 +413,8 @@ export class MapIndexes<K, V> {
     }
     for (const declared of this.declared) yield* ifAllowed(this.#choose(declared, indexes))
     const { index = [], total = [] } = Object.groupBy(indexes.values(), ({ kind }) => kind)
-    if (index.length > 0) yield* ifAllowed(build(this, index, 1))
-    for (const each of total) yield* ifAllowed(build(this, [each], 1), true)
+    if (index.length > 0) yield* ifAllowed(build(this, index, Entries.maxBuildItems))
+    for (const each of total) yield* ifAllowed(build(this, [each], Entries.maxBuildItems), true)
     yield* this.#verifyNewCode(indexes)
   })
 

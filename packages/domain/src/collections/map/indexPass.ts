@@ -37,14 +37,11 @@ export const thenYield: Pace = (step) => Effect.tap(step, Effect.yieldNow)
 const maxRunBytes = 32 * 1024 * 1024
 const recordOverheadBytes = 32
 
-/** A pass records its progress after each run. So its first run has one page, and each further one so many times more. */
-export const runGrowth = 4
-
 /** Records that one transaction writes or looks for. */
 const recordsPerStep = 1_000
 
-/** A build logs its progress each time it has indexed so many more entries. */
-const entriesPerReport = 50_000
+/** Most entries of a run of a build, which records and logs its progress after each. */
+const maxRunEntries = 50_000
 
 /** What some entries ask of one index. */
 interface Expected {
@@ -152,16 +149,16 @@ const resume = (tx: TxView, map: Indexes, indexes: ReadonlyArray<Index>) => {
 }
 
 /**
- * Builds those indexes that are `building`, in at most `maxRuns` runs. The progress is in the store. So several processes may
- * build at once, and another process can finish the build of one that has died.
+ * Builds those indexes that are `building`. With `maxEntries`, it ends after one run of about so many. The progress is in the
+ * store. So several processes may build at once, and another process can finish the build of one that has died.
  */
-export const build = Effect.fnUntraced(function* (map: Indexes, indexes: ReadonlyArray<Index>, maxRuns = Infinity) {
-  for (let runs = 0; runs < maxRuns; runs++) {
+export const build = Effect.fnUntraced(function* (map: Indexes, indexes: ReadonlyArray<Index>, maxEntries = Infinity) {
+  for (let isFirst = true; isFirst || maxEntries === Infinity; isFirst = false) {
     const builds = yield* map.operation((tx) => resume(tx, map, indexes))
     if (builds.length === 0) return
     const first = builds.reduce((a, b) => (b.after < a.after ? b : a))
     const building = builds.map(({ index }) => index)
-    const run = yield* readRun(map, building, first.after, maxBuildItems * runGrowth ** runs, thenYield)
+    const run = yield* readRun(map, building, first.after, Math.min(maxEntries, maxRunEntries), thenYield)
     for (const [i, { failed, index, records }] of run.expected.entries()) {
       const write = (all: ReadonlyArray<Key>, add: (tx: TxView, some: ReadonlyArray<Key>) => void) =>
         inSteps(map, all, thenYield, (tx, some) => {
@@ -182,7 +179,7 @@ export const build = Effect.fnUntraced(function* (map: Indexes, indexes: Readonl
           tx.set(index.progress, jsonValue({ began, after: run.last, count } satisfies Progress))
       }
     })
-    if (!run.hasMore || Math.floor(count / entriesPerReport) === Math.floor(first.count / entriesPerReport)) continue
+    if (!run.hasMore || maxEntries < Infinity) continue
     const size = yield* map.operation((tx) => tx.counter(map.base.sizeKey))
     for (const { label } of building) yield* Effect.logInfo(`Building the ${label}: ${count} of about ${size} entries`)
   }

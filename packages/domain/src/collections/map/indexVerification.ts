@@ -20,7 +20,7 @@ import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
 import type { IndexCells } from "./IndexCells.ts"
 import { maxBuildItems, witnessOf } from "./indexEntries.ts"
-import { build, type Indexes, inSteps, type Pace, readRun, runGrowth, thenYield, type Work } from "./indexPass.ts"
+import { build, type Indexes, inSteps, type Pace, readRun, thenYield, type Work } from "./indexPass.ts"
 import { type Declared, jsonOf, jsonValue } from "./IndexRecords.ts"
 import { openCells } from "./TotalCells.ts"
 
@@ -58,6 +58,9 @@ export interface Verification<E, R> extends VerificationOptions<E, R> {
   readonly pace: Pace
 }
 
+/** If the progress is recorded, the first run has one page, and each further one so many times more. */
+const runGrowth = 4
+
 /** Most witnesses that a generation records. */
 const maxWitnesses = 8
 
@@ -84,7 +87,8 @@ export const findMissing = Effect.fnUntraced(function* <E, R>(
   let open = yield* stillOpen
   // If an index is known to differ, its cursor may lie behind the entries that show it.
   let [after = ""] = open.map((index) => (index.mismatch === undefined ? positionIn(index, resumeAt) : "")).sort()
-  for (let compared = 0, length = maxBuildItems; open.length > 0 && compared < maxEntries; length *= runGrowth) {
+  let length = onIndexProgress === undefined ? Infinity : maxBuildItems
+  for (let compared = 0; open.length > 0 && compared < maxEntries; length *= runGrowth) {
     const run = yield* readRun(map, open, after, Math.min(length, maxEntries - compared), pace)
     for (const { failed, index, records } of run.expected) {
       const compareAgain = (tx: TxView, suspects: ReadonlyArray<Key>) => {
