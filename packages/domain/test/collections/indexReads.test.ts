@@ -67,7 +67,7 @@ it.each<readonly [string, Schema.Codec<any, any>, (n: number) => unknown]>([
 ])("a stale cell is told from a current one, if index keys have %s", (_, key, keyOf) =>
   inMemory(
     Effect.gen(function* () {
-      const at = { key, of: (all: ReadonlyArray<number>) => all.map(keyOf) }
+      const at = { key: key as Schema.Codec<unknown, string>, of: (all: ReadonlyArray<number>) => all.map(keyOf) }
       const map = DMap.indexed("map", { ...options, indexes: { at } })
       yield* map.set(1, [1, 2, 3, 4, 5])
       yield* DMap.make("map", options).set(1, [2, 4, 5, 6])

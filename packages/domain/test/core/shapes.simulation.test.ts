@@ -204,7 +204,7 @@ describe("changes that look harmless", () => {
     expect(keyDiff(old, next)).toEqual([])
     expect(new KeyOf(next, "").encode(key, [2, 7])).toBe(new KeyOf(old, "").encode(key, [2, 7]))
     expect(keyDiff(next, old)).not.toEqual([])
-    expect(keyDiff(S.FiniteFromString, S.Union([S.String, S.FiniteFromString]))).not.toEqual([])
+    expect(keyDiff(S.Date, S.Union([S.Int, S.Date]))).not.toEqual([])
   })
 })
 

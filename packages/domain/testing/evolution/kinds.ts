@@ -59,7 +59,7 @@ export interface Handle {
   /** The key of an element of a set is its value. */
   readonly follow?: Stream.Stream<Changes.Followed<unknown, unknown>, StoreError, Store>
   readonly map?: DMap.DMap<string, unknown>
-  readonly index?: DMap.MapIndex<unknown, string, unknown>
+  readonly index?: Omit<DMap.MapIndex<unknown, string, unknown>, "get">
   /** Has the keys of `index`, and the sums of the field `id`. */
   readonly total?: DMap.MapTotal<unknown>
 }

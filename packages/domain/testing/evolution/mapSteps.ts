@@ -80,7 +80,7 @@ const indexRead = Effect.fnUntraced(function* (world: World, process: Process) {
     how === "pages"
       ? allPages(handle.index.page, { ...range, limit: random.between(1, 3) })
       : how === "get"
-        ? handle.index.get(range.from)
+        ? handle.index.entries({ equals: range.from })
         : handle.index.entries(range)
   // The read may have to build the index.
   const isPromised = model.promises(release) && model.admitsWrites(release)

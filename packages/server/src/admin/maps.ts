@@ -95,7 +95,7 @@ const byKey = ({ handle, key }: StoredMap): Finder => ({
   // Not `page`, which fails if one value can't be read.
   page: Effect.fnUntraced(function* (bounds, cursor) {
     const after = cursor === undefined ? undefined : yield* fromId<any>(key!, cursor)
-    const range = { ...bounds, after, limit: pageRows + 1, [inAnyOrder]: true }
+    const range = { ...(bounds as Bounds<Part>), after, limit: pageRows + 1, [inAnyOrder]: true }
     const entries = yield* handle.results(range)
     const found = entries.slice(0, pageRows).map(([key, value]) => ({ key, value }))
     return { found, next: entries.length > pageRows ? JSON.stringify(toJsonBy(key)(found.at(-1)!.key)) : undefined }

@@ -132,6 +132,9 @@ type CheckIndexed<S extends Schema.Constraint> = [S["DecodingServices"] | S["Enc
   ? unknown
   : "A map whose values need services to encode or decode can't have indexes"
 
+/** `key` and `of` need each other. */
+type CheckKeys<D> = NoInfer<D extends ReadonlyArray<string> ? unknown : { readonly key: unknown; readonly of: unknown }>
+
 /** `IS` and `TS` have the `fields` or the `key` of each index and total, and `US` the `unique` of each index. */
 export interface IndexedOptions<
   KS extends Schema.Constraint,
@@ -142,11 +145,11 @@ export interface IndexedOptions<
   US = Record<never, never>
 > extends MakeOptions<KS, VS, Id> {
   readonly value: VS & CheckIndexed<VS>
-  readonly indexes?: { readonly [N in keyof IS]: IndexOptions<IS[N], KS["Type"], VS["Type"]> } & {
+  readonly indexes?: { readonly [N in keyof IS]: IndexOptions<IS[N], KS["Type"], VS["Type"]> & CheckKeys<IS[N]> } & {
     readonly [N in keyof US]: { readonly unique?: US[N] }
   }
   /** Counts and sums by key. Their names must differ from those of the indexes. */
-  readonly totals?: { readonly [N in keyof TS]: TotalOptions<TS[N], KS["Type"], VS["Type"]> }
+  readonly totals?: { readonly [N in keyof TS]: TotalOptions<TS[N], KS["Type"], VS["Type"]> & CheckKeys<TS[N]> }
 }
 
 /**

@@ -524,6 +524,8 @@ export interface DMap<in out K, in out V, out R = Store> {
   readonly follow: (range?: Bounds<K>) => Stream.Stream<Changes.Followed<K, V>, StoreError, R>
 }
 
+type Fields<V> = readonly [FieldName<V>, ...ReadonlyArray<FieldName<V>>]
+
 /** Declares an index, either by `fields`, or by `key` and `of`. `D` is what you give as `fields` or `key`. */
 export interface IndexOptions<D, K, V> {
   /**
@@ -531,7 +533,7 @@ export interface IndexOptions<D, K, V> {
    * `"address.city"`. One of the fields may be an array, which gives a key for each element. An entry is left out if one of
    * the fields is absent, `undefined`, `null` or `None`. If you change them, the index is built anew.
    */
-  readonly fields?: D & NoInfer<readonly [FieldName<V>, ...ReadonlyArray<FieldName<V>>]>
+  readonly fields?: D extends Fields<V> ? D : NoInfer<Fields<V>>
   /** Schema of the keys that `of` returns. If you change it, the index is built anew. */
   readonly key?: D & NoInfer<D extends Schema.Constraint ? Check<D> : Schema.Constraint>
   /**

@@ -13,7 +13,11 @@ import { isString, membersOf, schemaOf, typeIdOf } from "../../schema/keyParts.t
 type AST = SchemaAST.AST
 
 type Present<A> =
-  A extends Option.Option<infer B> ? (A extends Option.None<B> ? never : NonNullable<B>) : NonNullable<A>
+  A extends Option.Option<infer B>
+    ? A extends Option.None<B>
+      ? never
+      : Exclude<B, null | undefined>
+    : Exclude<A, null | undefined>
 
 type Elements<A> = A extends ReadonlyArray<infer E> ? (number extends A["length"] ? Present<E> : A) : A
 

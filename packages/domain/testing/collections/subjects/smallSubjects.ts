@@ -206,7 +206,7 @@ export const setSubject: Subject<DSet.DSet<Pair>, SetModel> = {
     const pair = random.pick(pairs)
     const twoPairs = [pair, random.pick(pairs)]
     const timeToLive = random.between(1, 60)
-    const prefix = { prefix: [pair[0]] }
+    const prefix = { prefix: [pair[0]] as const }
     const hasPrefix = ([s]: Pair) => s === pair[0]
     switch (random.below(12)) {
       case 0:

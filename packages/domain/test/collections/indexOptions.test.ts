@@ -1,0 +1,41 @@
+/** What the compiler and `DMap.indexed` make of the declaration of an index. */
+import type * as DateTime from "effect/DateTime"
+import * as Schema from "effect/Schema"
+import { expect, expectTypeOf, it } from "vitest"
+import type { KnownOptions } from "../../src/backend/input/knownOptions.ts"
+import * as DMap from "../../src/collections/map/DMap.ts"
+import type * as Tx from "../../src/transaction/Tx.ts"
+
+const value = Schema.Struct({
+  email: Schema.OptionFromNullOr(Schema.String),
+  tags: Schema.Array(Schema.Int),
+  times: Schema.Array(Schema.DateTimeUtcFromString),
+  home: Schema.Struct({ url: Schema.URL, since: Schema.DateTimeUtcFromString })
+})
+const options = { key: Schema.Int, value }
+type Value = typeof value.Type
+
+it("the type of an index follows from its fields and from `unique`", () => {
+  const { by } = DMap.indexed("users", {
+    ...options,
+    indexes: { email: { fields: ["email"], unique: true }, tag: { fields: ["tags", "home.since"] } }
+  })
+  expectTypeOf(by.email).toEqualTypeOf<DMap.UniqueIndex<string, number, Value>>()
+  expectTypeOf(by.tag).toEqualTypeOf<DMap.MapIndex<readonly [number, DateTime.Utc], number, Value>>()
+})
+
+it("a wrong declaration is refused", () => {
+  // @ts-expect-error There is no such field.
+  expect(() => DMap.indexed("m", { ...options, indexes: { a: { fields: ["emial"] } } })).toThrow(/"emial", which is no/)
+  // @ts-expect-error A URL has no order.
+  expect(() => DMap.indexed("m", { ...options, indexes: { a: { fields: ["home.url"] } } })).toThrow(/has no order/)
+  // @ts-expect-error `of` is missing.
+  expect(() => DMap.indexed("m", { ...options, indexes: { a: { key: Schema.Int } } })).toThrow(/needs either/)
+  expect(() => DMap.indexed("m", { ...options, totals: { a: { fields: ["tags", "times"] } } })).toThrow(/at most one/)
+})
+
+it("the compiler names an unknown option of a transaction", () => {
+  type Known = KnownOptions<Tx.Options, { readonly schedule: unknown; readonly timeOut: unknown }>
+  expectTypeOf<Known["schedule"]>().toEqualTypeOf<"There is no option schedule. Pass a Schedule as retry">()
+  expectTypeOf<Known["timeOut"]>().toEqualTypeOf<"There is no option timeOut">()
+})
