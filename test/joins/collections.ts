@@ -85,10 +85,15 @@ const map = subject(
   (h) => h.set(1, 1),
   (h) => h.entries()
 )
-const scores = DMap.indexed("scores", { key: value, value, indexes: { n: byValue }, totals: { sum: byValue } })
+const scores = DMap.indexed("scores", {
+  key: value,
+  value,
+  indexes: { n: byValue, id: { ...byValue, unique: true } },
+  totals: { sum: byValue }
+})
 // The first read builds an index, and that stays after a rollback.
 const indexed = {
-  open: Effect.as(Effect.all([scores.by.n.get(0), scores.totals.sum.get(0)]), scores),
+  open: Effect.as(Effect.all([scores.by.n.get(0), scores.by.id.get(0), scores.totals.sum.get(0)]), scores),
   fill: () => scores.set(1, 1)
 }
 const news = DTopic.make("news", { value })
@@ -295,6 +300,7 @@ export const collectionRows: ReadonlyArray<Row> = [
     },
     isRefused: { follow: (h) => h.by.n.follow() }
   }),
+  ...rowsOf("UniqueIndex", indexed, { joins: { get: (h) => h.by.id.get(1) } }),
   ...rowsOf("MapTotal", indexed, {
     joins: {
       get: (h) => h.totals.sum.get(1),

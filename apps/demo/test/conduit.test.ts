@@ -4,7 +4,7 @@ import * as NodeHttpServer from "@effect/platform-node/NodeHttpServer"
 import { Effect, Layer, Option, Redacted } from "effect"
 import { HttpClient, HttpClientRequest, HttpRouter } from "effect/http"
 import { HttpApiClient } from "effect/http-api"
-import { expect, it, vi } from "vitest"
+import { expect, it } from "vitest"
 import { Store } from "@weft/domain"
 import { Description } from "@weft/domain/internal"
 import { Api } from "../examples/conduit/api.ts"
@@ -105,7 +105,13 @@ it("the feed and page 50 of each list decode only the articles that they show", 
     })
     yield* Data.articles.setMany(all.map((article) => [article.id, article]))
 
-    const decode = vi.spyOn(Description.of(Data.articles)!.base.codec!, "decode")
+    const codec = Description.of(Data.articles)!.base.codec!
+    const decode = codec.decode.bind(codec)
+    let decoded = 0
+    codec.decode = (value, key) => {
+      decoded++
+      return decode(value, key)
+    }
     const page50 = { offset: 980 }
     for (const [list, newest] of [
       [feed(reader.id, {}), "1099"],
@@ -113,10 +119,10 @@ it("the feed and page 50 of each list decode only the articles that they show", 
       [listArticles(reader.id, page50), "119"],
       [listArticles(reader.id, { ...page50, tag: "tag" }), "119"]
     ] as const) {
-      decode.mockClear()
+      decoded = 0
       const { articles, articlesCount } = yield* list
       expect([articles.length, articles[0]!.title, articlesCount]).toEqual([20, newest, 1_100])
-      expect(decode).toHaveBeenCalledTimes(20)
+      expect(decoded).toBe(20)
     }
   }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise))
 

@@ -73,20 +73,21 @@ const normalizing = (ast: AST) => {
 }
 
 const rewrite = (ast: AST): AST => {
-  const known = forms[typeIdOf(ast)]?.map((form) => form.ast.encoding![0])
+  const links = forms[typeIdOf(ast)]?.map((form) => form.ast.encoding![0])
   if (ast.encoding !== undefined) {
     const last = ast.encoding.at(-1)!
-    const isKnown = known?.some(({ transformation }) => transformation === last.transformation) === true
+    const isKnown = links?.some(({ transformation }) => transformation === last.transformation) === true
     if (isKnown && ast.encoding.length === 1 && last.to.encoding === undefined) return ast
-    if (!hasOrder(ast)) return copy(ast, { encoding: ast.encoding.with(-1, changed(last, { to: rewrite(last.to) })) })
+    if (!hasOrder(ast))
+      return copy(ast, { encoding: [...ast.encoding.slice(0, -1), changed(last, { to: rewrite(last.to) })] })
     const type = SchemaAST.toType(ast)
     return copy(type, { encoding: [new SchemaAST.Link(rewrite(type), normalizing(ast))] })
   }
   switch (ast._tag) {
     case "Declaration":
       // An optional element of a tuple must be optional on both sides.
-      return known
-        ? copy(ast, { encoding: [copy(known[0]!, { to: copy(known[0]!.to, { context: ast.context }) })] })
+      return links
+        ? copy(ast, { encoding: [copy(links[0]!, { to: copy(links[0]!.to, { context: ast.context }) })] })
         : ast
     case "Union":
       return changed(ast, { types: mapOrSame(ast.types, rewrite) })
@@ -99,12 +100,12 @@ const rewrite = (ast: AST): AST => {
   }
 }
 
-const rewritten = new WeakMap<AST, AST>()
+const known = new WeakMap<AST, AST>()
 
 /** A recursive Schema must come back to the same node, or its shape would have no end. */
 const rewriteOnce = (ast: AST): AST => {
-  if (!rewritten.has(ast)) rewritten.set(ast, rewrite(ast))
-  return rewritten.get(ast)!
+  if (!known.has(ast)) known.set(ast, rewrite(ast))
+  return known.get(ast)!
 }
 
 /** Returns a Schema of the same keys, whose encoded form is what the store gets. */

@@ -134,7 +134,10 @@ export const indexUseLaws: ReadonlyArray<Law> = [
     name: "keys and counts decode no entry, and an offset none that it skips",
     run: Effect.gen(function* () {
       const decoded = new Set<number>()
-      const decode = (n: number) => (decoded.add(n), n)
+      const decode = (n: number) => {
+        decoded.add(n)
+        return n
+      }
       const n = Schema.Int.pipe(Schema.decode(SchemaTransformation.transform({ decode, encode: (n) => n })))
       // A struct with a date is decoded at each read.
       const value = Schema.Struct({ n, at: Schema.Date })

@@ -166,7 +166,7 @@ export const orderLaws: ReadonlyArray<Law> = [
       const found = yield* classes.by.net.get(100)
       assert.deepEqual(
         found.map(([, each]) => each),
-        Array(3).fill(new InvoiceClass(invoice))
+        [1, 2, 3].map(() => new InvoiceClass(invoice))
       )
       assert.equal((yield* DMap.storedIndexes(classes)).length, 1)
     })
