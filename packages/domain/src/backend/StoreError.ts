@@ -220,7 +220,7 @@ export class SchemaMismatch extends Schema.TaggedError<SchemaMismatch>()("Schema
   }
 }
 
-/** Another entry has the same key in a unique index. Nothing was written. */
+/** Another entry has the same key in a unique index, or a lookup has found several with that key. Nothing was written. */
 export class NotUnique extends Schema.TaggedError<NotUnique>()("NotUnique", {
   message: Schema.String,
   index: Schema.String,

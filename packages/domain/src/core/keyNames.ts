@@ -74,13 +74,12 @@ const inOthers = (kind: string, [section, ...rest]: ReadonlyArray<string>): stri
     return kind === "TupleSpace" ? "tuples" : inSequence(section, first)
   if (section === "true") return first === undefined ? "a range of keys" : rest.join(", ")
   if (section === "false" || first === "period") return "expiry times"
-  if (section === "null" && /^\d+n$/.test(first ?? "")) return "an index"
   if (second !== undefined && ["todo", "stale", "flaw", "build"].includes(first!)) return `index ${second}`
   if (second !== undefined && first!.startsWith("total")) return `total ${second}`
   return first === "indexes" ? "its indexes" : "its size"
 }
 
-/** `formatted` is a key as `format` or a metric has it. `kinds` has the stored kind of each collection. */
+/** `formatted` is a key as `format` or a metric has it. `kinds` has the stored kind of each collection, and perhaps what `withIndexNames` adds. */
 export const keyInWords = (formatted: string, kinds: ReadonlyMap<string, string>): string => {
   const parts = partsOf(formatted)
   const [name = "", ...rest] = parts.map(plain)
@@ -90,6 +89,8 @@ export const keyInWords = (formatted: string, kinds: ReadonlyMap<string, string>
   if (kind === undefined || rest.length === 0) return name
   if (isRange(formatted) && rest[0] === "true" && (kind === "DMap" || kind === "DSet"))
     return `${name}: a range of keys`
+  if (kind === "DMap" && rest[0] === "null" && /^\d+n$/.test(parts[2] ?? ""))
+    return `${name}: ${kinds.has(parts[2]!) ? `index ${kinds.get(parts[2]!)}` : "an index"}`
   return `${name}: ${kind === "DJobs" ? inJobs(rest) : inOthers(kind, rest)}`
 }
 

@@ -6,6 +6,7 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type * as Option from "effect/Option"
 import { Backend } from "../backend/Backend.ts"
+import { withIndexNames } from "../core/commits/Generations.ts"
 import { noReads, type Reads } from "../core/commits/Reads.ts"
 import { IsOutside } from "../interop/sharedWork.ts"
 import { isLongReader } from "../transaction/contention/readers.ts"
@@ -14,6 +15,7 @@ import { type StoreKey, storeIn } from "../transaction/engine/StoreKey.ts"
 import { branch } from "../transaction/kernel/branch.ts"
 import type { AsyncAttempt } from "../transaction/reads/AsyncSnapshot.ts"
 import { onlyOutside } from "../transaction/run/onlyOutside.ts"
+import * as Operation from "../transaction/run/Operation.ts"
 import { withoutCommit } from "../transaction/run/ownCommits.ts"
 import { attemptOf } from "../transaction/run/runTransaction.ts"
 import { explanationOf, type Trace } from "./Explanation.ts"
@@ -76,5 +78,6 @@ export const explain = Effect.fnUntraced(function* (self: AnyEffect, store: Stor
   engine.standsIn = { own, store: standIn }
   const run = Effect.provideService(withoutCommit(trace(self), store), store, standIn)
   // The first transaction of a process reads more than later ones, because it opens its collections.
-  return explanationOf(yield* Effect.andThen(run, run), kinds)
+  const traced = yield* Effect.andThen(run, run)
+  return explanationOf(traced, yield* Operation.make(store, "explain", (tx) => withIndexNames(tx, kinds)))
 }, Effect.scoped)

@@ -49,7 +49,7 @@ export const cellsOf = (...parts: ReadonlyArray<Part>) => cellsBelow(encode(part
 export const indexCellsOf = (name: string) =>
   Effect.map(cellsBelow(indexCellsPrefix(encode([name, null]))), ({ length }) => length)
 
-const logsOf = <A, E, R>(self: Effect.Effect<A, E, R>) =>
+export const logsOf = <A, E, R>(self: Effect.Effect<A, E, R>) =>
   Effect.suspend(() => {
     const lines: Array<string> = []
     const logger = Logger.layer([Logger.make(({ message }) => void lines.push(String(message)))])
@@ -243,9 +243,7 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
       assert.deepEqual(yield* Migrations.check([after()], { maxIndexEntries: 500 }), [])
 
       // A process needs no check to notice it, but does so only in the background. Those after it know at once.
-      const noticing = after()
-      yield* until(reasonOf(noticing.by.email.entries()), (reason) => reason === "SchemaMismatch")
-      yield* until(reasonOf(after().by.email.entries()), (reason) => reason === "SchemaMismatch")
+      yield* until(reasonOf(after().by.email.entries({ equals: "ada" })), (reason) => reason === "SchemaMismatch")
       assert.equal(yield* reasonOf(after().set(1_000, { email: "ada" })), "SchemaMismatch")
 
       const mended = after()

@@ -20,6 +20,7 @@ import * as Prng from "../Prng.ts"
 import { isFullScale } from "../scale.ts"
 import type { Law } from "./concurrentLaws.ts"
 import { cellsOf, indexCellsOf, indexChangeLaws } from "./indexChangeLaws.ts"
+import { indexPassLaws } from "./indexPassLaws.ts"
 import { pageLaws } from "./pageLaws.ts"
 import { totalLaws } from "./totalLaws.ts"
 
@@ -59,6 +60,7 @@ const steps = isFullScale ? 4_000 : 150
 
 const laws: ReadonlyArray<Law> = [
   ...indexChangeLaws,
+  ...indexPassLaws,
   ...pageLaws,
   ...totalLaws,
   {

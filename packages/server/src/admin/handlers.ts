@@ -119,7 +119,10 @@ const reportHandlers = ({ asServer, history }: Shared, viewer: Read<Viewer>, onl
     return isOneQueue ? statsOfQueue(found, name, job) : statsOf(found, kind, isWanted)
   }),
   "Admin.hotKeys": ({ span }: Payload<"Admin.hotKeys">) =>
-    Effect.andThen(onlyAdministrators, asServer(Effect.zipWith(history(span), InspectCollections.kinds, hotKeysOf)))
+    Effect.andThen(
+      onlyAdministrators,
+      asServer(Effect.zipWith(history(span), InspectCollections.kindsAndIndexes, hotKeysOf))
+    )
 })
 
 interface Settings {

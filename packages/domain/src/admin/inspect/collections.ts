@@ -1,7 +1,8 @@
 /** Tells tools for operators what no handle does: the kinds of all collections, the flow of a job, and the groups with controls. */
-import type * as Effect from "effect/Effect"
+import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { withIndexNames } from "../../core/commits/Generations.ts"
 import { JobCells } from "../../jobs/stored/JobCells.ts"
 import * as Gates from "../../jobs/stored/limits/gates.ts"
 import * as Flows from "../../jobs/stored/states/flows.ts"
@@ -21,6 +22,11 @@ export const kinds: Effect.Effect<ReadonlyMap<string, string>, StoreError, Store
         return [record.name, Result.getOrElse(kind, () => "")]
       })
     )
+)
+
+/** `kinds` with the names of all indexes, to put keys into words. Also reads one cell for each map. */
+export const kindsAndIndexes: typeof kinds = Effect.flatMap(kinds, (found) =>
+  Operation.make(Store, "inspect.indexes", (tx) => withIndexNames(tx, found))
 )
 
 /** The children of a job in all queues, in the order in which they were given, without their results. */

@@ -164,7 +164,7 @@ export interface IndexedOptions<
  * or `version`, or add a migration to the map. A compatible change of the values, such as a new optional field, keeps it.
  * So does deleting a migration.
  *
- * **Builds.** The first read of a new index builds it, in steps of 500 entries, and logs its progress. If the index is
+ * **Builds.** The first read of a new index builds all new ones in one pass, and logs its progress. If the index is
  * unique, so does the first `set`. These calls wait, and all others go on. To build ahead of them, run `Migrations.migrate`.
  *
  * **Rolling deploys.** The earlier index stays beside the new one, so old and new processes both read and write, and
@@ -257,7 +257,7 @@ export const storedIndexes = <K, V, R>(map: DMap<K, V, R>): Effect.Effect<Readon
 
 /**
  * Removes the stored indexes and totals that `map` does not use, or only the one with this `id`, and returns them. Until then, each
- * of them keeps its cells and costs every write one more cell.
+ * of them keeps its cells and costs every write up to two more cells.
  *
  * It removes 1,024 cells per transaction, and can't run inside one. If it is interrupted, call it again. A process that still
  * declares such an index builds it again, so you lose only time. Fails with `InvalidInput` for a map that you use over RPC.

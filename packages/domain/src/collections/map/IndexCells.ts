@@ -362,6 +362,16 @@ export class IndexCells<K, V> {
     )
   }
 
+  /** Returns the error for a lookup of a unique key that these entries have. They may be only the first. */
+  sharedBy(cellKeys: ReadonlyArray<Key>): StoreError {
+    const entries = cellKeys.map((cellKey) => formatEntry(this.suffixOf(cellKey)))
+    const all = `${entries.join(", ")}${entries.length === holdersPerRead ? " and perhaps more" : ""}`
+    return notUnique(
+      `The unique ${this.label} has the same key for the entries ${all}. Nothing was read. Change or remove all but one. \`entries({ equals: key })\` returns them`,
+      { index: this.name, key: entries[1]! }
+    )
+  }
+
   // Records ----------------------------------------------------------------------------------------------------------
 
   /** Returns the *records* of an entry: strings that say what the store must hold for it, and sort in the store's order. */

@@ -555,8 +555,8 @@ export interface IndexOptions<D, K, V> {
    * Whether two entries can't share an index key. Then setting the second one fails with `NotUnique`.
    *
    * Duplicates are still possible among entries that were there before the index, that were imported, or that a process
-   * without the index has set. Such a process logs a warning, and so does the one that finds the duplicates. Reads
-   * return all of them, and you can change or remove them. `weft set` refuses to write to a map with a unique index.
+   * without the index has set. Such a process logs a warning, and so does the one that finds the duplicates. `get` then
+   * fails with `NotUnique`. Other reads return them all, so you can change or remove them. `weft set` refuses to write to a map with a unique index.
    */
   readonly unique?: boolean | undefined
 }

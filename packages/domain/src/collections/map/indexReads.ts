@@ -17,7 +17,7 @@ import { outdatedIndex } from "../base/Collection.ts"
 import { inPages, type RangePage } from "../base/inPages.ts"
 import { removeByIndex, removeFirstByIndex } from "../base/removeByKeys.ts"
 import { followIndex, type Row } from "./followIndex.ts"
-import type { IndexCells, Match } from "./IndexCells.ts"
+import { holdersOf, type IndexCells, type Match } from "./IndexCells.ts"
 import { catchUp, firstNotes, maxIndexWrites, mayBelongTo, type UnreadableEntry } from "./indexEntries.ts"
 import { rangeWithin } from "./IndexRecords.ts"
 import type { MapIndexes } from "./MapIndexes.ts"
@@ -216,7 +216,13 @@ export const indexHandle = <K, V>(
       })
     }
   }
-  return isUnique
-    ? { ...handle, get: (at) => Effect.map(handle.get(at), ([entry]) => Option.fromUndefinedOr(entry)) }
-    : handle
+  if (!isUnique) return handle
+  const onlyEntry = (reading: Reading<K, V>) => {
+    const found = matchesOf(reading)
+    if (found.length > 1) throw reading.index.sharedBy(found.map(({ item }) => item.key))
+    return entriesOf(reading.tx, found)
+  }
+  const holders = (at: unknown) => (index: IndexCells<K, V>) => holdersOf(index.key.encode(index.cells, at))
+  const get = (at: unknown) => readRange(indexes, name, "get", holders(at), onlyEntry)
+  return { ...handle, get: (at) => Effect.map(get(at), ([entry]) => Option.fromUndefinedOr(entry)) }
 }

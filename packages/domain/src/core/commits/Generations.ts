@@ -3,8 +3,8 @@
  * the key `(name, null)` of the map. The rest of the indexes is in `collections/map/IndexRecords.ts`.
  */
 import { fromBytes, type Key, toBytes } from "../keys/Key.ts"
-import { encodePart, typeBytes } from "../keys/KeyCodec.ts"
-import { decodePart } from "../keys/KeyDecode.ts"
+import { encode, encodePart, typeBytes } from "../keys/KeyCodec.ts"
+import { decodePart, formatPart } from "../keys/KeyDecode.ts"
 import { murmur3 } from "../keys/murmur3.ts"
 import { Value } from "../values/Value.ts"
 import { codecBytes, decodeString, headerBytes, withHeader } from "../values/ValueCodec.ts"
@@ -88,3 +88,17 @@ export const generationsKey = (meta: Key): Key => meta + encodePart("indexes")
 /** Decodes the list of generations. */
 export const generationsOf = (list: Value): ReadonlyArray<Generation> =>
   JSON.parse(decodeString(list.bytes)) as ReadonlyArray<Generation>
+
+/** The part of `TxView` that `withIndexNames` uses. */
+interface View {
+  readonly get: (key: Key) => Value | undefined
+  readonly prefetch: (keys: ReadonlyArray<Key>, ranges: readonly []) => void
+}
+
+/** The key of an index cell lacks the name of its index. So this adds the names to the kinds of collections, for `keyInWords`. */
+export const withIndexNames = (tx: View, kinds: ReadonlyMap<string, string>): ReadonlyMap<string, string> => {
+  const keys = [...kinds].flatMap(([name, kind]) => (kind === "DMap" ? [generationsKey(encode([name, null]))] : []))
+  tx.prefetch(keys, [])
+  const generations = keys.flatMap((key) => tx.get(key) ?? []).flatMap(generationsOf)
+  return new Map([...generations.map(({ id, name }) => [formatPart(BigInt(id)), name] as const), ...kinds])
+}

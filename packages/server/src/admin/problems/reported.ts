@@ -19,7 +19,7 @@ const maxListed = 20
 
 const hotKeys = Effect.fnUntraced(function* ({ past: { recent } }: Look) {
   if (recent.steps.flat().reduce((all, { conflicts }) => all + conflicts, 0) < least.losses) return []
-  return hotKeysOf(recent, yield* InspectCollections.kinds).flatMap(({ collection, key, losers }) => {
+  return hotKeysOf(recent, yield* InspectCollections.kindsAndIndexes).flatMap(({ collection, key, losers }) => {
     const worst = losers.filter(({ share }) => share > 0.5)
     if (worst.reduce((all, { lost }) => all + lost, 0) < least.losses) return []
     const shares = worst.slice(0, 3).map(({ name, share }) => `${name} loses ${Math.round(100 * share)} %`)

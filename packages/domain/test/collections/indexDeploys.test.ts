@@ -1,0 +1,100 @@
+/** What indexes cost after a deploy and in a parallel load, in calls of `of` and in ranges. Time is simulated. */
+import * as Effect from "effect/Effect"
+import * as Logger from "effect/Logger"
+import * as Schema from "effect/Schema"
+import { expect, it } from "vitest"
+import * as Migrations from "../../src/admin/migrate/Migrations.ts"
+import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import * as DMap from "../../src/collections/map/DMap.ts"
+import * as Tx from "../../src/transaction/Tx.ts"
+import * as FarStore from "../../testing/FarStore.ts"
+import { Sim } from "../../testing/Sim.ts"
+
+const count = 3_000
+const [key, text] = [Schema.Int, Schema.String]
+const Before = Schema.Struct({ email: text })
+const After = Schema.Struct({ email: text, plan: text })
+const migrations = [Migrations.migration(Before, (user) => ({ ...user, plan: "free" }))]
+type Of = (user: typeof Before.Type) => ReadonlyArray<string>
+
+let calls = 0
+const original: Of = (user) => (calls++, [user.email])
+const minified: Of = (e) => (calls++, [e.email])
+const lowerCase: Of = (e) => (calls++, [e.email.toLowerCase()])
+
+const indexesOf = (of: Of) => ({ email: { key: text, of, unique: true as const } })
+const usersOf = (of: Of) => DMap.indexed("users", { key, value: After, indexes: indexesOf(of) })
+
+const inSim = <E>(test: Effect.Effect<void, E, any>) =>
+  new Sim({ seed: 1 }).run(Effect.orDie(Effect.scoped(test)) as Effect.Effect<void>)
+
+/** Migrates a map. Returns a function that starts a release, writes once, lives for a while, and counts its calls of `of`. */
+const deployed = Effect.gen(function* () {
+  const far = FarStore.remote(MemoryBackend.make())
+  const { run } = yield* FarStore.openProcess(far)
+  const entries = Array.from({ length: count }, (_, i) => [i, { email: i === 2_900 ? "Ada" : `${i}` }] as const)
+  yield* run(DMap.indexed("users", { key, value: Before, indexes: indexesOf(original) }).setMany(entries))
+  yield* run(Migrations.migrate(DMap.indexed("users", { key, value: After, indexes: indexesOf(original), migrations })))
+  return Effect.fnUntraced(function* (of: Of, isEnough: () => boolean = () => false) {
+    const { run } = yield* FarStore.openProcess(far)
+    calls = 0
+    const write = yield* Effect.exit(run(usersOf(of).set(1, { email: "1", plan: "paid" })))
+    const waitedFor = calls
+    for (let millis = 0; millis < 1_000 && !isEnough(); millis++) yield* Effect.sleep(1)
+    return { write: write._tag, waitedFor, inBackground: calls - waitedFor }
+  }, Effect.scoped)
+})
+
+it("no write waits for a pass after a migration was deleted or `of` was minified, and one pass is enough", () =>
+  inSim(
+    Effect.gen(function* () {
+      const start = yield* deployed
+      const step4 = yield* start(original)
+      expect([step4.waitedFor < 200, step4.inBackground]).toEqual([true, 0])
+      // This process ends in the middle of its pass, and the next one goes on from there.
+      const short = yield* start(minified, () => calls > 1_500)
+      expect([short.write, short.waitedFor < 800]).toEqual(["Success", true])
+      expect((yield* start(minified)).inBackground).toBe(count - 500)
+      for (const each of [minified, original]) expect(yield* start(each)).toEqual(step4)
+    })
+  ))
+
+it("a difference that the sample lacks is logged as an error, and the next process knows it at once", async () => {
+  const errors: Array<string> = []
+  const logger = Logger.make(({ logLevel, message }) => void (logLevel === "Error" && errors.push(String(message))))
+  await inSim(
+    Effect.gen(function* () {
+      const start = yield* deployed
+      expect((yield* start(lowerCase)).write).toBe("Success")
+      expect(errors).toEqual([expect.stringMatching(/is stopped.*may have added duplicates.*entry 2900/)])
+      expect(yield* start(lowerCase)).toMatchObject({ write: "Failure", inBackground: 0 })
+      expect(yield* start(original)).toMatchObject({ write: "Success", inBackground: count })
+    }).pipe(Effect.provide(Logger.layer([logger])))
+  )
+})
+
+// The engine compares each range of a commit with each write of the others that are in flight.
+it("a parallel load checks unique keys without a range for each", () =>
+  inSim(
+    Effect.gen(function* () {
+      const far = FarStore.remote(MemoryBackend.make())
+      let most = 0
+      const { run } = yield* FarStore.openProcess({
+        ...far,
+        commit: (requests) => {
+          for (const { ranges } of requests) most = Math.max(most, ranges.length)
+          return far.commit(requests)
+        }
+      })
+      const users = usersOf(original)
+      const batch = (i: number) =>
+        Array.from({ length: 100 }, (_, n) => [100 * i + n, { email: `${n} ${i}`, plan: "free" }] as const)
+      yield* run(users.setMany(batch(8)))
+      most = 0
+      yield* run(Effect.forEach(Array(8).keys(), (i) => users.setMany(batch(i)), { concurrency: 8 }))
+      expect(most).toBeLessThan(10)
+      expect(yield* run(users.by.email.count())).toBe(900)
+      const { writes } = yield* run(Tx.explain(users.set(-1, { email: "new", plan: "free" })))
+      expect(writes).toContain("sets users: index email")
+    })
+  ))

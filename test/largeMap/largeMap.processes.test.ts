@@ -1,0 +1,111 @@
+/**
+ * A map gets an index and a migration beside a steady writer of the old release. The build and the migration are each killed
+ * once. In the end no write is lost, and each index equals the data.
+ *
+ * The short form has 2,000 entries. `WEFT_SCALE=full` has 500,000, or `WEFT_ENTRIES`. It also prints and limits the longest
+ * write and the memory of each process, so it needs a quiet machine.
+ */
+import { type ChildProcess, fork } from "node:child_process"
+import { rmSync } from "node:fs"
+import { join } from "node:path"
+import { assert, it } from "@effect/vitest"
+import { Effect, Fiber, Stream } from "effect"
+import * as Backends from "@weft/backends/Backends"
+import { DMap, Migrations, Store } from "@weft/domain"
+import { chooseSeed } from "@weft/domain/testing/Prng"
+import { isFullScale } from "@weft/domain/testing/scale"
+import { temporaryDirectory } from "../../packages/backends/test/services/kit.ts"
+import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
+import { keyOf, newRelease, recordOf, up } from "./releases.ts"
+import type { Report, Task } from "./worker.ts"
+
+const count = isFullScale ? Number(process.env["WEFT_ENTRIES"] ?? 500_000) : 2_000
+const seed = chooseSeed()
+const replay = `replay: WEFT_SEED=${seed}`
+const timeoutMillis = isFullScale ? 3_600_000 : undefined
+
+const start = (task: Task) =>
+  Effect.acquireRelease(
+    Effect.sync(() =>
+      fork(join(import.meta.dirname, "worker.ts"), [JSON.stringify(task)], {
+        stdio: ["ignore", "ignore", "inherit", "ipc"]
+      })
+    ),
+    (child) =>
+      Effect.callback<void>((resume) => {
+        child.once("exit", () => resume(Effect.void))
+        if (!child.kill("SIGKILL")) resume(Effect.void)
+      })
+  )
+
+const nextMessage = <A>(child: ChildProcess) =>
+  Effect.callback<A>((resume) => {
+    child.once("message", (message) => resume(Effect.succeed(message as A)))
+    child.once("exit", (code) => resume(Effect.die(`a process ended with code ${code}; ${replay}`)))
+  })
+
+/** Compares the map with the writes, and each index with the map. The release has lost its migration, so an old value fails. */
+const compare = Effect.fnUntraced(function* (writes: Report["writes"]) {
+  const packages = newRelease(4)
+  const revisions = new Map([...Array.from({ length: count }, (_, id) => [id, 0] as const), ...writes])
+  const expected = [...revisions].filter(([, revision]) => revision !== null).sort(([a], [b]) => a - b)
+  const cells = { sha256: Array<string>(), section: Array<string>(), maintainer: Array<string>() }
+  yield* Stream.runForEach(Stream.zipWithIndex(packages.stream()), ([[key, record], i]) =>
+    Effect.sync(() => {
+      const [id, revision] = expected[i]!
+      assert.deepEqual([key, record], [keyOf(id), up(recordOf(id, revision!))], replay)
+      cells.sha256.push(`${record.sha256}\0${key}`)
+      cells.section.push(`${record.section}\0${String(record.size).padStart(5, "0")}\0${key}`)
+      cells.maintainer.push(`${record.maintainer}\0${key}`)
+    })
+  )
+  for (const name of ["sha256", "section", "maintainer"] as const) {
+    const keys = yield* packages.by[name].keys()
+    assert.equal(keys.length, expected.length, `${name}; ${replay}`)
+    const isSame = cells[name].sort().every((cell, i) => cell.endsWith(`\0${keys[i]}`))
+    assert.isTrue(isSame, `${name}; ${replay}`)
+  }
+  assert.lengthOf(yield* DMap.storedIndexes(packages), 3)
+  assert.deepEqual(yield* Migrations.check([packages]), [])
+})
+
+const deploy = Effect.fnUntraced(function* (address: string) {
+  const peaks: Array<readonly [string, number]> = []
+  const run = Effect.fnUntraced(function* (role: Task["role"], stopAt?: number) {
+    const [began, child] = [performance.now(), yield* start({ role, address, count, seed, ...(stopAt && { stopAt }) })]
+    const { peakMegabytes } = yield* nextMessage<Report>(child)
+    const seconds = Math.round((performance.now() - began) / 1_000)
+    if (role !== "load") peaks.push([`${role}${stopAt ? " until the kill" : ""}: ${seconds} s`, peakMegabytes])
+  }, Effect.scoped)
+  yield* run("load")
+  const writer = yield* start({ role: "write", address, count, seed })
+  yield* nextMessage(writer)
+  const written = yield* Effect.forkChild(nextMessage<Report>(writer), { startImmediately: true })
+  for (const role of ["build", "migrate"] as const) {
+    yield* run(role, Math.floor(count / 2))
+    assert.isUndefined(written.pollUnsafe(), "the writer has stopped before its fence")
+    yield* run(role)
+  }
+  const { longestMillis, peakMegabytes, writes } = yield* Fiber.join(written)
+  peaks.push([`writer: ${writes.length} writes, the longest in ${Math.round(longestMillis)} ms`, peakMegabytes])
+  // The console of a test that passes is not shown.
+  if (isFullScale) for (const [what, peak] of peaks) process.stdout.write(`${what}, ${Math.round(peak)} MB\n`)
+  yield* Effect.provide(compare(writes), Store.layer(Backends.layer(address)))
+  if (!isFullScale) return
+  assert.isBelow(longestMillis, 1_000)
+  for (const [what, peak] of peaks) assert.isBelow(peak, 500, what)
+}, Effect.scoped)
+
+const name = `a map of ${count} entries gets an index and a migration beside a writer`
+
+it.live(
+  `${name}, on a file`,
+  ({ onTestFinished }) => {
+    const directory = temporaryDirectory("large-map", !isFullScale)
+    onTestFinished(() => rmSync(directory, { recursive: true, force: true }))
+    return deploy(`file:${join(directory, "store.weft")}`)
+  },
+  timeoutMillis
+)
+
+onPostgres("on PostgreSQL", ({ address }) => void it.live(name, () => deploy(address()), timeoutMillis))
