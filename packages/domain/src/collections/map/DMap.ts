@@ -132,6 +132,9 @@ type CheckIndexed<S extends Schema.Constraint> = [S["DecodingServices"] | S["Enc
   ? unknown
   : "A map whose values need services to encode or decode can't have indexes"
 
+/** `key` and `of` need each other. */
+type CheckKeys<D> = NoInfer<D extends ReadonlyArray<string> ? unknown : { readonly key: unknown; readonly of: unknown }>
+
 /** `IS` and `TS` have the `fields` or the `key` of each index and total, and `US` the `unique` of each index. */
 export interface IndexedOptions<
   KS extends Schema.Constraint,
@@ -142,11 +145,11 @@ export interface IndexedOptions<
   US = Record<never, never>
 > extends MakeOptions<KS, VS, Id> {
   readonly value: VS & CheckIndexed<VS>
-  readonly indexes?: { readonly [N in keyof IS]: IndexOptions<IS[N], KS["Type"], VS["Type"]> } & {
+  readonly indexes?: { readonly [N in keyof IS]: IndexOptions<IS[N], KS["Type"], VS["Type"]> & CheckKeys<IS[N]> } & {
     readonly [N in keyof US]: { readonly unique?: US[N] }
   }
   /** Counts and sums by key. Their names must differ from those of the indexes. */
-  readonly totals?: { readonly [N in keyof TS]: TotalOptions<TS[N], KS["Type"], VS["Type"]> }
+  readonly totals?: { readonly [N in keyof TS]: TotalOptions<TS[N], KS["Type"], VS["Type"]> & CheckKeys<TS[N]> }
 }
 
 /**
@@ -161,7 +164,7 @@ export interface IndexedOptions<
  * or `version`, or add a migration to the map. A compatible change of the values, such as a new optional field, keeps it.
  * So does deleting a migration.
  *
- * **Builds.** The first read of a new index builds it, in steps of 500 entries, and logs its progress. If the index is
+ * **Builds.** The first read of a new index builds all new ones in one pass, and logs its progress. If the index is
  * unique, so does the first `set`. These calls wait, and all others go on. To build ahead of them, run `Migrations.migrate`.
  *
  * **Rolling deploys.** The earlier index stays beside the new one, so old and new processes both read and write, and
@@ -254,7 +257,7 @@ export const storedIndexes = <K, V, R>(map: DMap<K, V, R>): Effect.Effect<Readon
 
 /**
  * Removes the stored indexes and totals that `map` does not use, or only the one with this `id`, and returns them. Until then, each
- * of them keeps its cells and costs every write one more cell.
+ * of them keeps its cells and costs every write up to two more cells.
  *
  * It removes 1,024 cells per transaction, and can't run inside one. If it is interrupted, call it again. A process that still
  * declares such an index builds it again, so you lose only time. Fails with `InvalidInput` for a map that you use over RPC.

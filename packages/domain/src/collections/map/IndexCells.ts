@@ -132,6 +132,8 @@ export class IndexCells<K, V> {
    * nor updates the cells.
    */
   verified: "none" | "sample" | "all" = "none"
+  /** Called by a read that marks make slower, to have the stale cells removed. */
+  onMarks: (tx: TxView) => void = () => {}
   readonly #entryKey: KeyOf<K>
   readonly #options: Keyed<K, V>
   readonly #indexKeys: IndexKeys
@@ -360,6 +362,16 @@ export class IndexCells<K, V> {
     )
   }
 
+  /** Returns the error for a lookup of a unique key that these entries have. They may be only the first. */
+  sharedBy(cellKeys: ReadonlyArray<Key>): StoreError {
+    const entries = cellKeys.map((cellKey) => formatEntry(this.suffixOf(cellKey)))
+    const all = `${entries.join(", ")}${entries.length === holdersPerRead ? " and perhaps more" : ""}`
+    return notUnique(
+      `The unique ${this.label} has the same key for the entries ${all}. Nothing was read. Change or remove all but one. \`entries({ equals: key })\` returns them`,
+      { index: this.name, key: entries[1]! }
+    )
+  }
+
   // Records ----------------------------------------------------------------------------------------------------------
 
   /** Returns the *records* of an entry: strings that say what the store must hold for it, and sort in the store's order. */
@@ -516,6 +528,7 @@ export class IndexCells<K, V> {
     const { doubts } = this
     tx.prefetch([], [...doubts, range])
     const marks = new Set(tx.range(doubts[0]).map(({ key }) => key.slice(this.marks.length)))
+    if (marks.size > 0) this.onMarks(tx)
     const isMarked = (row: Row) => marks.size === maxReadMarks || (marks.size > 0 && marks.has(markOf(row.entrySuffix)))
     const [first] = tx.range(doubts[1])
     const hasExpiredEntry =

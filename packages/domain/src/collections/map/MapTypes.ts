@@ -524,6 +524,8 @@ export interface DMap<in out K, in out V, out R = Store> {
   readonly follow: (range?: Bounds<K>) => Stream.Stream<Changes.Followed<K, V>, StoreError, R>
 }
 
+type Fields<V> = readonly [FieldName<V>, ...ReadonlyArray<FieldName<V>>]
+
 /** Declares an index, either by `fields`, or by `key` and `of`. `D` is what you give as `fields` or `key`. */
 export interface IndexOptions<D, K, V> {
   /**
@@ -531,7 +533,7 @@ export interface IndexOptions<D, K, V> {
    * `"address.city"`. One of the fields may be an array, which gives a key for each element. An entry is left out if one of
    * the fields is absent, `undefined`, `null` or `None`. If you change them, the index is built anew.
    */
-  readonly fields?: D & NoInfer<readonly [FieldName<V>, ...ReadonlyArray<FieldName<V>>]>
+  readonly fields?: D extends Fields<V> ? D : NoInfer<Fields<V>>
   /** Schema of the keys that `of` returns. If you change it, the index is built anew. */
   readonly key?: D & NoInfer<D extends Schema.Constraint ? Check<D> : Schema.Constraint>
   /**
@@ -553,8 +555,8 @@ export interface IndexOptions<D, K, V> {
    * Whether two entries can't share an index key. Then setting the second one fails with `NotUnique`.
    *
    * Duplicates are still possible among entries that were there before the index, that were imported, or that a process
-   * without the index has set. Such a process logs a warning, and so does the one that finds the duplicates. Reads
-   * return all of them, and you can change or remove them. `weft set` refuses to write to a map with a unique index.
+   * without the index has set. Such a process logs a warning, and so does the one that finds the duplicates. `get` then
+   * fails with `NotUnique`. Other reads return them all, so you can change or remove them. `weft set` refuses to write to a map with a unique index.
    */
   readonly unique?: boolean | undefined
 }
