@@ -11,7 +11,9 @@ import * as SchemaTransformation from "effect/SchemaTransformation"
 import * as Stream from "effect/Stream"
 import * as Archive from "../../src/admin/archive/Archive.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
+import * as DDoc from "../../src/collections/doc/DDoc.ts"
 import * as DSet from "../../src/collections/DSet.ts"
+import * as DStruct from "../../src/collections/DStruct.ts"
 import * as DMap from "../../src/collections/map/DMap.ts"
 import type { Store } from "../../src/store/Store.ts"
 import { exactText } from "../schemas/exactText.ts"
@@ -148,6 +150,30 @@ export const orderLaws: ReadonlyArray<Law> = [
         const writer = open()
         yield* writer.set(1, given)
         for (const map of [writer, open()]) assert.equal(JSON.stringify(yield* map.values()), JSON.stringify([given]))
+      }
+    })
+  },
+  {
+    name: "documents and records have their fields in the declared order, whatever order they were written in",
+    run: Effect.gen(function* () {
+      const scrambled = { tax: 19, note: "n", net: 100, customer: "c" }
+      const value = Schema.Struct({
+        z: Invoice,
+        all: Schema.Record(Schema.String, Invoice),
+        a: Schema.optional(Invoice)
+      })
+      const open = () => ({
+        doc: DDoc.make("declared-doc", { value, initial: { all: {}, z: scrambled } }),
+        record: DStruct.make("declared-record", { fields, initial: scrambled })
+      })
+      const writer = open()
+      for (const initial of [yield* writer.doc.at("z").get, yield* writer.record.get])
+        assert.equal(JSON.stringify(initial), JSON.stringify(invoice))
+      yield* writer.doc.set({ a: scrambled, all: { one: scrambled }, z: scrambled })
+      yield* writer.record.patch(scrambled)
+      for (const { doc, record } of [writer, open()]) {
+        assert.equal(JSON.stringify(yield* doc.get), JSON.stringify({ z: invoice, all: { one: invoice }, a: invoice }))
+        assert.equal(JSON.stringify(yield* record.get), JSON.stringify(invoice))
       }
     })
   },

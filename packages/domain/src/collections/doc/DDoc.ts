@@ -281,6 +281,8 @@ class Impl<A> implements DDoc<A, any> {
       throw undecodable(`${this.#label} has no ${format(at)}, which its Schema requires`, { key: format(at) })
     }
     const parts = new Map<string, Array<{ readonly key: Key; readonly value: unknown }>>()
+    // The cells are sorted by name, but the fields must come in their declared order.
+    for (const key of node.fields.keys()) parts.set(key, [])
     for (const leaf of leaves) {
       if (leaf.key === at) continue
       const key = decodePart(leaf.key, at.length).part as string
@@ -288,12 +290,12 @@ class Impl<A> implements DDoc<A, any> {
       if (part === undefined) parts.set(key, [leaf])
       else part.push(leaf)
     }
-    for (const [key, field] of node.fields) if (!field.isOptional && !parts.has(key)) parts.set(key, [])
     // `fromEntries` is safe for a key named "__proto__". An assignment would set the object's prototype instead.
     return Object.fromEntries(
       [...parts].flatMap(([key, part]) => {
         const child = node.child(key)
-        return child === undefined ? [] : [[key, this.#assemble(child, at + encodePart(key), part)]]
+        if (child === undefined || (child.isOptional && part.length === 0)) return []
+        return [[key, this.#assemble(child, at + encodePart(key), part)]]
       })
     )
   }
