@@ -243,6 +243,7 @@ class Impl<A extends object> implements DStruct<A, any> {
   readonly name: string
   readonly #base: Collection<any>
   readonly #initial: Readonly<Record<string, unknown>>
+  /** In the declared order. */
   readonly #cells: ReadonlyArray<FieldCell>
   readonly #byName: ReadonlyMap<string, FieldCell>
   readonly #parts: Parts
@@ -252,8 +253,8 @@ class Impl<A extends object> implements DStruct<A, any> {
     this.name = base.name
     this.#base = base
     this.#initial = initial
-    this.#cells = cells
-    this.#byName = new Map(this.#cells.map((cell) => [cell.name, cell]))
+    this.#byName = new Map(cells.map((cell) => [cell.name, cell]))
+    this.#cells = Object.keys(fields).map((name) => this.#byName.get(name)!)
     this.#replacements = base.registration.migrations.map(({ from }) => replacementOf(base.items, from, fields))
     this.#parts = parts
   }
