@@ -9,12 +9,15 @@ import type { Row } from "./rows.ts"
 import { table } from "./table.ts"
 
 /** At full size, operations need several pages and steps. */
-const n = isFullScale ? 1024 : 16
+const n = isFullScale ? 1200 : 16
 
-/** The most that 8n items may cost. It leaves room for work that begins only above some size, and for retries. */
+/**
+ * The most that 8n items may cost. With pages that double, an item may cost twice as much at one size as at another. And
+ * some work begins only above a certain size.
+ */
 const allowed: Record<Row["growth"], (cost: number) => number> = {
   constant: (cost) => 1.5 * cost + 16,
-  linear: (cost) => 12 * cost + 2 * 8 * n
+  linear: (cost) => 16 * cost + 2 * 8 * n
 }
 
 for (const row of table) {

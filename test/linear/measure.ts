@@ -81,15 +81,18 @@ export const callers = {
     Effect.forEach(Array.chunksOf(all, all.length / 8), (own) => row.call(shareOf(all.length, own)), { concurrency: 8 })
 }
 
+/** Reports would add reads of their own. */
+const options = { reportMillis: 0 }
+
 /** One process fills a new store with n numbers. Returns the cost of the calls in another one. */
 export const measure = (row: Row, n: number, connect: (server: Service) => Service, call: typeof callers.alone) => {
   const server = MemoryBackend.make()
   const all = Array.range(0, n - 1)
   const program = Effect.gen(function* () {
-    const { run } = yield* FarStore.openProcess(connect(server))
+    const { run } = yield* FarStore.openProcess(connect(server), options)
     // What a process does only at its first use of a collection is no cost of the operation.
     yield* run(row.fill(Array.empty()))
-    yield* Effect.scoped(Effect.flatMap(FarStore.openProcess(server), (other) => other.run(row.fill(all))))
+    yield* Effect.scoped(Effect.flatMap(FarStore.openProcess(server, options), (other) => other.run(row.fill(all))))
     Object.assign(counts, noCounts())
     yield* run(Effect.timeout(call(row, all), "1 hour"))
     return { ...counts }

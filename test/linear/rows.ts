@@ -12,9 +12,9 @@ export const counts = noCounts()
 export const counted =
   <Args extends ReadonlyArray<unknown>, A>(f: (...args: Args) => A) =>
   (...args: Args): A => {
-counts.calls++
-return f(...args)
-}
+    counts.calls++
+    return f(...args)
+  }
 
 export const key = Schema.Int
 
@@ -22,9 +22,9 @@ const valueOf = (finish: (n: number) => Effect.Effect<number>) =>
   Schema.Int.pipe(
     Schema.decodeTo(Schema.Int, {
       decode: SchemaGetter.transformEffect((n: number) => {
-counts.decodes++
-return finish(n)
-}),
+        counts.decodes++
+        return finish(n)
+      }),
       encode: SchemaGetter.transformEffect(counted(finish))
     })
   )

@@ -377,16 +377,17 @@ const counterRows = [
   })
 ]
 
-const unitBytes = 2048
+/** Sixteen units fill one block. */
+const unitBytes = 1024
 const bytes = (units: number) => new Uint8Array(units * unitBytes).fill(7)
-const bytesRows = rowsOf(DBytes.make("bytes"), (h, all) => each(all, () => h.append(bytes(1))))("DBytes", {
+const bytesRows = rowsOf(DBytes.make("bytes"), (h, all) => h.append(bytes(all.length)))("DBytes", {
   constant: { size: (h) => h.size, "read of a part": (h) => h.read({ from: 1, until: 2 }) },
   linear: {
     read: (h) => h.read(),
     write: (h, { own }) => h.write(own[0]! * unitBytes, bytes(own.length)),
     append: (h, { own }) => h.append(bytes(own.length)),
     resize: (h) => h.resize(1),
-    changes
+    changes: (h, { n }) => take(h.changes({ from: 0 }), n / 16)
   }
 })
 

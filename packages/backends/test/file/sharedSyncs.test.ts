@@ -19,10 +19,12 @@ const onSlowDisk = Effect.fnUntraced(function* () {
     monotonicTimeNanosUnsafe: () => BigInt(disk.millis * 1e6)
   })
   const commit: typeof file.commit = (requests) =>
-    Effect.tap(file.commit(requests), () => Effect.sync(() => {
-disk.millis += 5
-disk.syncs++
-}))
+    Effect.tap(file.commit(requests), () =>
+      Effect.sync(() => {
+        disk.millis += 5
+        disk.syncs++
+      })
+    )
   const layer = Store.layer(Layer.succeed(Backend, { ...file, commit }))
   const run = Effect.runPromiseWith(yield* Effect.provideService(Layer.build(layer), Clock.Clock, clock))
   for (let n = 0; n < 20; n++) yield* Effect.promise(() => run(notes.set(n, "alone")))
@@ -53,10 +55,12 @@ it.live("in a process whose turns are long, a commit waits for few of them", () 
   Effect.gen(function* () {
     const { disk, run } = yield* onSlowDisk()
     let turns = 0
-    const work = Effect.forever(Effect.sync(() => {
-disk.millis += 6
-turns++
-}))
+    const work = Effect.forever(
+      Effect.sync(() => {
+        disk.millis += 6
+        turns++
+      })
+    )
     yield* Effect.raceFirst(
       Effect.promise(() => run(notes.set(0, "busy"))),
       work

@@ -441,7 +441,10 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
       // With an index by values, each tuple has tickets of its own. Each would otherwise cost a round trip.
       if (fetchedLimit !== ticketLimit(served)) {
         fetchedLimit = ticketLimit(served)
-        tx.prefetch(noKeys, all.slice(i).flatMap(({ tuple }) => this.#ticketRanges(tx, tuple, fetchedLimit)))
+        tx.prefetch(
+          noKeys,
+          all.slice(i).flatMap(({ tuple }) => this.#ticketRanges(tx, tuple, fetchedLimit))
+        )
       }
       return !isAwaited(found)
     })

@@ -25,12 +25,13 @@ import { inSmallSteps } from "../../store/StepLimit.ts"
 import { thenPause } from "../../store/thenPause.ts"
 import { engineIn } from "../../transaction/engine/Engine.ts"
 import type { FirstReads } from "../../transaction/kernel/OperationSpec.ts"
-import type { TxView } from "../../transaction/kernel/TxView.ts"
+import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
 import { patiently } from "../../transaction/run/patiently.ts"
 import { attemptOf } from "../../transaction/run/runTransaction.ts"
 import { type ChangedBy, type Collection, isExpiredNow, presenceMarker, outdatedIndex } from "../base/Collection.ts"
+import { itemsAt } from "../base/Items.ts"
 import { buildThenRestart } from "./buildThenRestart.ts"
 import type { EntryCells, IndexCells } from "./IndexCells.ts"
 import * as Entries from "./indexEntries.ts"
@@ -265,17 +266,18 @@ export class MapIndexes<K, V> {
   }
 
   /** Returns the cells that the stored values of some entries have in unique indexes. A change reads who owns these. */
-  #storedUniqueCells(tx: TxView, cellKeys: ReadonlyArray<Key>): ReadonlyArray<Key> {
+  #storedUniqueCells(tx: TxView, items: ReadonlyArray<Item>): ReadonlyArray<Key> {
     return this.#uniqueIn(tx).flatMap((index) =>
-      cellKeys.flatMap((cellKey) => cellsIn(index.cellsToRead(tx, cellKey, tx.get(cellKey))))
+      items.flatMap(({ key, value }) => cellsIn(index.cellsToRead(tx, key, value)))
     )
   }
 
   /** Fetches the shares and unique cells of entries that are about to be removed. Each would otherwise cost a round trip. */
-  prefetchRemovals(tx: TxView, cellKeys: ReadonlyArray<Key>): void {
-    if (cellKeys.length === 0) return
+  prefetchRemovals(tx: TxView, items: ReadonlyArray<Item>): void {
+    if (items.length === 0) return
+    const cellKeys = items.map(({ key }) => key)
     const totals = this.#listToWrite(tx).filter(({ isTotal, state }) => isTotal === true && state !== "dropping")
-    tx.prefetch([...this.#sharesOf(totals, cellKeys), ...this.#storedUniqueCells(tx, cellKeys)], [])
+    tx.prefetch([...this.#sharesOf(totals, cellKeys), ...this.#storedUniqueCells(tx, items)], [])
   }
 
   /** Whether the map has no index at all, neither in this process nor in the store. */
@@ -303,7 +305,7 @@ export class MapIndexes<K, V> {
     const ranges = unique.flatMap((index) => [Entries.firstNotes(index), index.firstFlaw])
     tx.prefetch([...this.#keysToWrite(tx, keys), ...cells.flat()], ranges)
     if (writes.length === 1) return
-    tx.prefetch(this.#storedUniqueCells(tx, keys), [])
+    if (unique.length > 0) tx.prefetch(this.#storedUniqueCells(tx, itemsAt(tx, keys)), [])
     unique.forEach((index, i) => index.prefetchHolders(tx, cells[i]!))
   }
 

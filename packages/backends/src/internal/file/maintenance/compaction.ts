@@ -27,9 +27,9 @@ export const compactionSteps = (store: FileStore): ReadonlyArray<Step> => {
   const flush = (): boolean => {
     store.flush()
     firstToKeep = database.write(() => {
-store.refresh()
-return Math.min(log.firstWithin(keptLogBytes), database.flushedTo())
-})
+      store.refresh()
+      return Math.min(log.firstWithin(keptLogBytes), database.flushedTo())
+    })
     return false
   }
 
