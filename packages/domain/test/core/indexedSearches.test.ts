@@ -45,7 +45,7 @@ it("the last write of a key decides whether a long request leaves it present", (
       { _tag: "Append", prefix: keyOf(random.below(400)), index, suffix: "", value }
     ])
   )
-  const request: CommitRequest = { resolvedBelow: 0, base: 0, atMillis: 0, reads: [], ranges: [], writes }
+  const request: CommitRequest = { id: undefined, resolvedBelow: 0, base: 0, atMillis: 0, reads: [], ranges: [], writes }
   const appended = writes.flatMap((write) => (write._tag === "Append" ? [appendKey(write, 7)] : []))
   for (const version of [7, 8]) {
     const present = new Set<string>()
