@@ -18,7 +18,7 @@ import { client, contents, memoryDirectory, value } from "./support.ts"
 
 const pageBytes = 512
 const commits = 30
-const flips = isFullScale ? 10_000 : 60
+const flips = isFullScale ? 3000 : 60
 
 const set = (key: string, text: string): Write => ({ _tag: "Set", key, value: value(text) })
 

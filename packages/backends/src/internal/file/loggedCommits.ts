@@ -36,7 +36,7 @@ interface Source {
   readonly cell: (key: Key) => Cell | undefined
 }
 
-/** Returns the next commits after `from`, which are in the rows after `seq`. Call it within a transaction. */
+/** Returns the next commits after `from`, which must exist, and are in the rows after `seq`. Call it within a transaction. */
 export const commitsAfter = (source: Source, seq: number, from: Version, request: ChangesRequest): Step => {
   const { records, to } = readStep(source.database, seq, from, request)
   return { records: withNewValues(source, seq, records), to }
@@ -62,6 +62,8 @@ const readStep = (database: Database, seq: number, from: Version, request: Chang
     to = Math.max(to, row.version)
     if (row.version > from && --left === 0) break
   }
+  // A corrupted page has hidden the rows, and the stream would ask for them for ever.
+  if (to === from) database.refuseLogRow(seq + 1)
   return { records, to }
 }
 
