@@ -121,7 +121,7 @@ export const indexPassLaws: ReadonlyArray<Law> = [
         let hasRead = false
         const map = textsOf(name, (value) => ((hasRead ||= value === "600"), [value]))
         yield* map.size
-        const change = isCleared ? plain.clear : Effect.andThen(plain.remove(599), plain.set(600, "601"))
+        const change = isCleared ? plain.clear : Effect.andThen(map.remove(599), plain.set(600, "601"))
         const overtake = Effect.andThen(
           until(() => hasRead, { pause: Effect.yieldNow }),
           Tx.transact(Effect.asVoid(change))
