@@ -125,7 +125,7 @@ describe("what has expired", () => {
     yield* Effect.andThen(world.skip(dayMillis), stranger(world))
     expect(cellsWith(world, '("map", true')).toHaveLength(600 - 256)
     yield* Effect.replicateEffect(stranger(world), 4)
-    expect(cellsWith(world, '"by"')).toHaveLength(1)
+    expect(cellsWith(world, '("map", null, ').filter((cell) => /null, \d+n/.test(cell))).toHaveLength(1)
     expect(yield* world.once(() => Effect.all([map.size, map.entries()]))).toEqual([1, [[300, 7]]])
   })
 

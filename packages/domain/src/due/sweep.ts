@@ -8,10 +8,11 @@ import { Collection, type Hooks } from "../collections/base/Collection.ts"
 import * as Items from "../collections/base/Items.ts"
 import { ShardedCapacity } from "../collections/base/ShardedCapacity.ts"
 import { evictCounters } from "../collections/counters/evictCounters.ts"
+import { rangeWithin } from "../collections/map/IndexRecords.ts"
 import { MapIndexes } from "../collections/map/MapIndexes.ts"
 import { QueueCells } from "../collections/queue/QueueCells.ts"
 import { Retention } from "../collections/topic/Retention.ts"
-import { indexCellsPrefix, splitIndexCell } from "../core/commits/Generations.ts"
+import { cellPrefix, type Generation, indexCellsPrefix, splitIndexCell } from "../core/commits/Generations.ts"
 import { type Key, prefixEnd } from "../core/keys/Key.ts"
 import { encodePart, stampLength } from "../core/keys/KeyCodec.ts"
 import { decode, decodePart } from "../core/keys/KeyDecode.ts"
@@ -43,8 +44,9 @@ const sweepMap: Sweep = (tx, { index, items, meta, name }, limit) => {
   const base = new Collection<unknown>({ name, kind: "DMap" }, hooks)
   // A removal decodes no key, so any Schema will do.
   const indexes = new MapIndexes(base, new KeyOf(Schema.String, name))
-  if (indexes.records.list(tx).length === 0) return Items.evictSome(base, tx, limit)
-  return continuePass(tx, base, limit, {
+  const generations = indexes.records.list(tx)
+  if (generations.length === 0) return Items.evictSome(base, tx, limit)
+  const next = continuePass(tx, base, limit, {
     items: index,
     isOrdered: true,
     expiryOf: ({ key }) => decodePart(key, index.length).part as number,
@@ -52,6 +54,16 @@ const sweepMap: Sweep = (tx, { index, items, meta, name }, limit) => {
     indexCells: indexCellsPrefix(meta),
     itemOf: (cell) => items + splitIndexCell(cell, decodePart(cell.key, meta.length).next).entrySuffix
   })
+  return generations.some((each) => removeMarksIfEmpty(tx, meta, each, limit)) ? tx.nowMillis() : next
+}
+
+/** An index without cells has no stale ones, so it needs no marks. Returns whether some may be left. */
+const removeMarksIfEmpty = (tx: TxView, meta: Key, generation: Generation, limit: number): boolean => {
+  const first = (kind: "by" | "stale", limit: number) => ({ ...rangeWithin(cellPrefix(meta, kind, generation)), limit })
+  if (generation.state !== "ready" || tx.range(first("by", 1)).length > 0) return false
+  const marks = tx.range(first("stale", limit))
+  for (const { key } of marks) tx.delete(key)
+  return marks.length === limit
 }
 
 /** An item in flight may come back, and has then kept its expiry time. Returns when to look for such items. */
