@@ -18,14 +18,13 @@ const identity: Orderer = (decoded) => decoded
 
 const known = new WeakMap<AST, Orderer>()
 
+/** Only for a Schema without a transformation. Effect's parser decodes all others, and keeps the declared order. */
 export const ordererOf = (ast: AST): Orderer => {
   if (!known.has(ast)) known.set(ast, make(ast))
   return known.get(ast)!
 }
 
 const make = (ast: AST): Orderer => {
-  // Effect's parser has made such a part, in the declared order.
-  if (ast.encoding !== undefined) return identity
   switch (ast._tag) {
     case "Objects":
       return ofStruct(ast)
@@ -92,9 +91,7 @@ const testOf = (ast: AST): ((decoded: any) => boolean) => {
 }
 
 const ofUnion = (ast: SchemaAST.Union): Orderer => {
-  const members = membersOf(ast)
-  if (members.some(({ encoding }) => encoding !== undefined)) return identity
-  const compound = members.filter(
+  const compound = membersOf(ast).filter(
     (member) => ["Objects", "Arrays"].includes(member._tag) || typeIdOf(member) in containers
   )
   if (compound.length === 0) return identity

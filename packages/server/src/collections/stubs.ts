@@ -13,7 +13,7 @@ import { ServerDefect } from "../protocol/protocolError.ts"
 import { inChunks } from "../protocol/store/readChunks.ts"
 import type { Stub, Member } from "./Kind.ts"
 import type { Plan } from "./plan.ts"
-import { ordererOf, reportListening } from "@weft/domain/internal/client"
+import { reportListening } from "@weft/domain/internal/client"
 
 const withTimes = (payload: object, { delay, timeToLive }: OfferOptions): Effect.Effect<object, StoreError> =>
   Effect.try({
@@ -40,23 +40,18 @@ const stubOf = (tag: string, { name, store, table }: Member, call: typeof remote
   send: (operation, payload: any, options) => {
     const label = `${tag}.${operation}`
     const twin = inChunks(operation)
-    const called =
-      options === undefined
-        ? call(label, payload)
-        : Effect.flatMap(withTimes(payload, options), (all) => call(label, all))
+    if (options !== undefined) return Effect.flatMap(withTimes(payload, options), (all) => call(label, all))
+    const called = call(label, payload)
+    if (!(twin in table)) return called
     // The twin of an operation that reads a list sends it in chunks (`listChunks.ts`).
-    const whole =
-      twin in table
-        ? Effect.catchIf(called, isTooLong, () => Effect.map(call(`${tag}.${twin}`, payload), (all) => all.flat()))
-        : called
-    return Effect.map(whole, ordererOf(table[operation]!.success.ast))
+    return Effect.catchIf(called, isTooLong, () => Effect.map(call(`${tag}.${twin}`, payload), (all) => all.flat()))
   },
   listen: (name, payload) => {
     const operation = table[name]!
     const resume = operation.mode === "feed" ? operation.resume : undefined
     const parts = Stream.unwrap(Effect.map(currentRemote, ({ feed }) => feed(`${tag}.${name}`, payload, resume)))
     // A stream that begins "now" has its start as its first element.
-    const reporting = Stream.onFirst(Stream.map(parts, ordererOf(operation.success.ast)), () => reportListening)
+    const reporting = Stream.onFirst(parts, () => reportListening)
     return Stream.catchIf(reporting, isServerDefect, Stream.die)
   }
 })
