@@ -11,7 +11,10 @@ import { membersOf, typeIdOf } from "./keyParts.ts"
 
 type AST = SchemaAST.AST
 
-/** Gets a value that has just been decoded, and returns an equal one. */
+/**
+ * Gets a value that has just been decoded, and returns an equal one. In a union it may get the value of another member, so it
+ * returns what does not fit unchanged.
+ */
 export type Orderer = (decoded: any) => unknown
 
 const identity: Orderer = (decoded) => decoded
@@ -41,65 +44,60 @@ const make = (ast: AST): Orderer => {
   }
 }
 
+const isPlain = (decoded: unknown): boolean =>
+  typeof decoded === "object" && decoded !== null && Object.getPrototypeOf(decoded) === Object.prototype
+
 const ofStruct = ({ indexSignatures, propertySignatures }: SchemaAST.Objects): Orderer => {
   const fields = propertySignatures.map(({ name, type }) => [name, ordererOf(type)] as const)
   const ofEntry = indexSignatures.length === 1 ? ordererOf(indexSignatures[0]!.type) : identity
   if (fields.length === 0 && ofEntry === identity) return identity
-  // An assignment to "__proto__" would not make a field.
-  if (indexSignatures.length > 0 || fields.some(([name]) => name === "__proto__")) {
-    const declared = new Set(fields.map(([name]) => String(name)))
-    return (decoded) =>
-      Object.fromEntries([
-        ...fields.flatMap(([name, order]) => (Object.hasOwn(decoded, name) ? [[name, order(decoded[name])]] : [])),
-        ...Object.entries(decoded).flatMap(([name, entry]) => (declared.has(name) ? [] : [[name, ofEntry(entry)]]))
-      ])
-  }
+  const declared = new Set(fields.map(([name]) => String(name)))
   return (decoded) => {
+    if (!isPlain(decoded)) return decoded
     const ordered: Record<PropertyKey, unknown> = {}
-    for (const [name, order] of fields) if (Object.hasOwn(decoded, name)) ordered[name] = order(decoded[name])
+    for (const [name, order] of fields) if (Object.hasOwn(decoded, name)) assign(ordered, name, order(decoded[name]))
+    for (const name in decoded) if (!declared.has(name)) assign(ordered, name, ofEntry(decoded[name]))
     return ordered
   }
+}
+
+/** A plain assignment to "__proto__" would not make a field. */
+const assign = (to: Record<PropertyKey, unknown>, name: PropertyKey, value: unknown): void => {
+  if (name !== "__proto__") to[name] = value
+  else Object.defineProperty(to, name, { value, enumerable: true, writable: true, configurable: true })
 }
 
 const ofArray = ({ elements, rest }: SchemaAST.Arrays): Orderer => {
   const [first, further] = [elements.map(ordererOf), rest.map(ordererOf)]
   if ([...first, ...further].every((order) => order === identity)) return identity
-  return (decoded: ReadonlyArray<unknown>) =>
-    decoded.map((element, i) => (first[i] ?? further[Math.max(0, further.length - (decoded.length - i))]!)(element))
+  const ordererAt = (i: number, length: number) =>
+    first[i] ?? further[Math.max(0, further.length - (length - i))] ?? identity
+  return (decoded) => (Array.isArray(decoded) ? decoded.map((each, i) => ordererAt(i, decoded.length)(each)) : decoded)
 }
 
-/** Makes a test of whether a value is of this member of a union, as far as its kind, its tags and its fields tell. */
-const testOf = (ast: AST): ((decoded: any) => boolean) => {
-  if (ast._tag === "Declaration") return containers[typeIdOf(ast)]!.is
-  const parts: ReadonlyArray<readonly [PropertyKey, AST]> =
-    ast._tag === "Objects"
-      ? ast.propertySignatures.map(({ name, type }) => [name, type])
-      : [...(ast as SchemaAST.Arrays).elements.entries()]
-  const hasTags = (decoded: any) =>
-    parts.every(
-      ([at, type]) =>
-        type._tag !== "Literal" ||
-        decoded[at] === type.literal ||
-        (type.context?.isOptional === true && decoded[at] === undefined)
-    )
-  if (ast._tag !== "Objects") return (decoded) => Array.isArray(decoded) && hasTags(decoded)
-  const names = new Set(parts.map(([name]) => String(name)))
-  return (decoded) =>
-    Object.getPrototypeOf(decoded) === Object.prototype &&
-    hasTags(decoded) &&
-    (ast.indexSignatures.length > 0 || Object.keys(decoded).every((name) => names.has(name)))
-}
-
-const ofUnion = (ast: SchemaAST.Union): Orderer => {
-  const compound = membersOf(ast).filter(
-    (member) => ["Objects", "Arrays"].includes(member._tag) || typeIdOf(member) in containers
+/** Returns the required fields or elements that have a single literal. They name a member of a union. */
+const tagsOf = (ast: AST): ReadonlyArray<readonly [PropertyKey, unknown]> => {
+  const fields = ast._tag === "Objects" ? ast.propertySignatures.map(({ name, type }) => [name, type] as const) : []
+  return [...fields, ...(ast._tag === "Arrays" ? ast.elements.entries() : [])].flatMap(([at, type]) =>
+    type._tag === "Literal" && type.context?.isOptional !== true ? [[at, type.literal] as const] : []
   )
-  if (compound.length === 0) return identity
-  const tests = compound.map(testOf)
+}
+
+const kindTestOf = (ast: AST): ((decoded: unknown) => boolean) | undefined =>
+  ast._tag === "Objects" ? isPlain : ast._tag === "Arrays" ? Array.isArray : containers[typeIdOf(ast)]?.is
+
+/** As in `SchemaBinary`, the kind and the tags of a value choose its member. */
+const ofUnion = (ast: SchemaAST.Union): Orderer => {
+  const members = membersOf(ast)
+    .flatMap((member) => {
+      const is = kindTestOf(member)
+      return is === undefined ? [] : [{ member, is, tags: tagsOf(member) }]
+    })
+    .toSorted((a, b) => b.tags.length - a.tags.length)
+  if (members.length === 0) return identity
   return (decoded) => {
-    const member =
-      typeof decoded === "object" && decoded !== null ? compound[tests.findIndex((is) => is(decoded))] : undefined
-    return member === undefined ? decoded : ordererOf(member)(decoded)
+    const found = members.find(({ is, tags }) => is(decoded) && tags.every(([at, tag]) => decoded[at] === tag))
+    return found === undefined ? decoded : ordererOf(found.member)(decoded)
   }
 }
 
@@ -121,5 +119,6 @@ const containers: Readonly<
 const ofContainer = (ast: SchemaAST.Declaration): Orderer => {
   const container = containers[typeIdOf(ast)]
   const orderers = container === undefined ? [] : ast.typeParameters.map(ordererOf)
-  return orderers.every((order) => order === identity) ? identity : (decoded) => container!.map(decoded, ...orderers)
+  if (orderers.every((order) => order === identity)) return identity
+  return (decoded) => (container!.is(decoded) ? container!.map(decoded, ...orderers) : decoded)
 }

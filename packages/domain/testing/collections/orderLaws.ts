@@ -63,6 +63,8 @@ const Tree: Schema.Codec<Tree> = Schema.Struct({
   parts: Schema.Array(Schema.suspend(() => Tree))
 })
 
+const leaf: Tree = { net: 3, tax: 4, parts: [] }
+
 /** Schemas of values, each with a value whose fields are in the declared order. */
 const declared: ReadonlyArray<readonly [Schema.Codec<any, any>, unknown]> = [
   [Invoice, invoice],
@@ -74,7 +76,12 @@ const declared: ReadonlyArray<readonly [Schema.Codec<any, any>, unknown]> = [
   [Schema.Record(Schema.String, Schema.Option(Invoice)), { a: Option.some(invoice) }],
   [Schema.Result(Schema.String, Invoice), Result.fail(invoice)],
   [Schema.TaggedUnion({ Draft: { tax: Schema.Number }, Sent: fields }), { _tag: "Sent", ...invoice }],
-  [Tree, { net: 1, tax: 2, parts: [{ net: 3, tax: 4, parts: [] }] }]
+  [Schema.Union([Schema.Array(Invoice), Schema.Tuple([Schema.Literal("one"), Tree])]), ["one", leaf]],
+  [
+    Schema.Union([Schema.Record(Schema.String, Invoice), Schema.TaggedStruct("One", { tree: Tree })]),
+    { _tag: "One", tree: leaf }
+  ],
+  [Tree, { net: 1, tax: 2, parts: [leaf] }]
 ]
 
 export const orderLaws: ReadonlyArray<Law> = [
