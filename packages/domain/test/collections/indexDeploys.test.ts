@@ -4,8 +4,11 @@ import * as Logger from "effect/Logger"
 import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
 import * as Migrations from "../../src/admin/migrate/Migrations.ts"
+import type { ReadRequest } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import type { StoreError } from "../../src/backend/StoreError.ts"
 import * as DMap from "../../src/collections/map/DMap.ts"
+import type { Store } from "../../src/store/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import * as FarStore from "../../testing/FarStore.ts"
 import { Sim } from "../../testing/Sim.ts"
@@ -96,5 +99,34 @@ it("a parallel load checks unique keys without a range for each", () =>
       expect(yield* run(users.by.email.count())).toBe(900)
       const { writes } = yield* run(Tx.explain(users.set(-1, { email: "new", plan: "free" })))
       expect(writes).toContain("sets users: index email")
+    })
+  ))
+
+it("many entries that another release has changed cost a unique index only a few round trips", () =>
+  inSim(
+    Effect.gen(function* () {
+      const far = FarStore.remote(MemoryBackend.make())
+      let reads = 0
+      const counting = { ...far, read: (request: ReadRequest) => (reads++, far.read(request)) }
+      const [users, plain] = [usersOf(original), DMap.make("users", { key, value: After })]
+      const ids = (from: number) => Array.from({ length: 200 }, (_, i) => from + i)
+      const from = (first: number) => ids(first).map((id) => [id, { email: `${id % 1_000}`, plan: "free" }] as const)
+      const steps: Record<string, Effect.Effect<unknown, StoreError, Store>> = {
+        "remove entries with notes": Effect.andThen(plain.setMany(from(0)), users.removeMany(ids(0))),
+        "take over stale keys": Effect.all([
+          users.setMany(from(0)),
+          plain.removeMany(ids(0)),
+          users.setMany(from(1_000))
+        ]),
+        "read duplicates": Effect.andThen(plain.setMany(from(2_000)), users.by.email.entries()),
+        "remove duplicates": users.removeMany(ids(2_000))
+      }
+      for (const [name, step] of Object.entries(steps)) {
+        const { run } = yield* FarStore.openProcess(counting)
+        yield* run(users.size)
+        reads = 0
+        yield* run(step)
+        expect(reads, name).toBeLessThan(30)
+      }
     })
   ))

@@ -291,7 +291,8 @@ export class IndexCells<K, V> {
     const owner = tx.get(cell)
     if (owner !== undefined && ownerIn(owner) === entrySuffix) return tx.delete(cell, owner)
     // The entry is a duplicate, or has only a note, or has lost the key when it expired.
-    if (tx.get(cell + entrySuffix) !== undefined) tx.delete(cell + entrySuffix, presenceMarker)
+    if (this.#hasDuplicates(tx) && tx.get(cell + entrySuffix) !== undefined)
+      tx.delete(cell + entrySuffix, presenceMarker)
   }
 
   /** Writes a cell. It takes a unique key only from an owner that is stale or has expired, and is else a duplicate. */
@@ -327,10 +328,33 @@ export class IndexCells<K, V> {
     return tx.range(this.firstFlaw).length > 0
   }
 
-  /** Fetches what `otherHolder` reads for these cells, apart from the entries. */
+  /** Fetches what `otherHolder` reads for these cells. */
   prefetchHolders(tx: TxView, cells: ReadonlyArray<Key>): void {
     tx.prefetch(cells, [this.firstFlaw])
-    if (this.#hasDuplicates(tx)) tx.prefetch([], cells.map(holdersOf))
+    const ranges = this.#hasDuplicates(tx) ? cells.map(holdersOf) : []
+    tx.prefetch([], ranges)
+    const owners = cells.flatMap((key) => {
+      const value = tx.get(key)
+      return value === undefined ? [] : [{ key, value }]
+    })
+    this.#prefetchStatus(
+      tx,
+      [...owners, ...ranges.flatMap((range) => tx.peek(range))].map((cell) => this.#rowOf(cell))
+    )
+  }
+
+  /** Fetches what `update` of a unique index reads to remove the cells of some stored entries. */
+  prefetchOwn(tx: TxView, cellKeys: ReadonlyArray<Key>): void {
+    const own = cellKeys.flatMap((cellKey) => {
+      const cells = Result.getOrElse(this.cellsToRead(tx, cellKey, tx.get(cellKey)), () => noCells)
+      return Array.from(cells, (cell) => ({ cell, asDuplicate: cell + this.suffixOf(cellKey) }))
+    })
+    if (own.length === 0) return
+    tx.prefetch(
+      own.map(({ cell }) => cell),
+      [this.firstFlaw]
+    )
+    tx.prefetch(this.#hasDuplicates(tx) ? own.map(({ asDuplicate }) => asDuplicate) : [], [])
   }
 
   /**
@@ -484,6 +508,13 @@ export class IndexCells<K, V> {
     return { key: cell.key, part, next, entrySuffix, cellKey: this.base.items + entrySuffix }
   }
 
+  /** Fetches what `#statusOf` reads: the entries, and the cells of the owners beside duplicates. */
+  #prefetchStatus(tx: TxView, rows: ReadonlyArray<Row>): void {
+    const keys = rows.map(({ cellKey }) => cellKey)
+    if (this.isUnique) for (const { key, next } of rows) if (next < key.length) keys.push(key.slice(0, next))
+    tx.prefetch(keys, [])
+  }
+
   #statusOf(tx: TxView, { cellKey, entrySuffix, key, next, part }: Row): Status {
     const value = tx.get(cellKey)
     if (value === undefined) return "stale"
@@ -548,10 +579,7 @@ export class IndexCells<K, V> {
     let { end, start } = range
     for (let count = range.limit; out.length < limit; count = Math.max(count, Math.min(2 * count, maxRemovedCells))) {
       const rows = tx.range({ start, end, limit: count, reverse }).map((cell) => this.#rowOf(cell))
-      tx.prefetch(
-        rows.filter(needsEntry).map(({ cellKey }) => cellKey),
-        []
-      )
+      this.#prefetchStatus(tx, rows.filter(needsEntry))
       for (const row of rows) {
         if (out.length === limit) break
         const status = statusOf(row)
@@ -583,9 +611,10 @@ export class IndexCells<K, V> {
   removeMarked(tx: TxView, cells: ReadonlyArray<Item>, marks: ReadonlyMap<Key, unknown>): ReadonlyArray<Key> {
     const marked = cells.map((cell) => this.#rowOf(cell)).filter(({ entrySuffix }) => marks.has(markOf(entrySuffix)))
     tx.prefetch(
-      marked.flatMap(({ cellKey, key }) => [key, cellKey]),
+      marked.map(({ key }) => key),
       []
     )
+    this.#prefetchStatus(tx, marked)
     const stale: Array<Row> = []
     const kept: Array<Key> = []
     for (const { key } of marked) {

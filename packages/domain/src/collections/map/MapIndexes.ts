@@ -264,18 +264,12 @@ export class MapIndexes<K, V> {
     return this.declared.flatMap(({ definition: { isUnique, name } }) => (isUnique && this.usedIn(tx, name)) || [])
   }
 
-  /** Returns the cells that the stored values of some entries have in unique indexes. A change reads who owns these. */
-  #storedUniqueCells(tx: TxView, cellKeys: ReadonlyArray<Key>): ReadonlyArray<Key> {
-    return this.#uniqueIn(tx).flatMap((index) =>
-      cellKeys.flatMap((cellKey) => cellsIn(index.cellsToRead(tx, cellKey, tx.get(cellKey))))
-    )
-  }
-
   /** Fetches the shares and unique cells of entries that are about to be removed. Each would otherwise cost a round trip. */
   prefetchRemovals(tx: TxView, cellKeys: ReadonlyArray<Key>): void {
     if (cellKeys.length === 0) return
     const totals = this.#listToWrite(tx).filter(({ isTotal, state }) => isTotal === true && state !== "dropping")
-    tx.prefetch([...this.#sharesOf(totals, cellKeys), ...this.#storedUniqueCells(tx, cellKeys)], [])
+    if (totals.length > 0) tx.prefetch(this.#sharesOf(totals, cellKeys), [])
+    for (const index of this.#uniqueIn(tx)) index.prefetchOwn(tx, cellKeys)
   }
 
   /** Whether the map has no index at all, neither in this process nor in the store. */
@@ -294,7 +288,7 @@ export class MapIndexes<K, V> {
 
   /**
    * Fetches in one round trip what writing these values will read: the old values, their shares, the list of generations,
-   * and the owners of their unique keys. Another one fetches the unique keys that they give up, if any.
+   * and the owners of their unique keys. Further ones fetch the unique keys that they give up or take over, if any.
    */
   prefetch(tx: TxView, writes: ReadonlyArray<readonly [Key, Value]>): void {
     const keys = writes.map(([cellKey]) => cellKey)
@@ -303,8 +297,10 @@ export class MapIndexes<K, V> {
     const ranges = unique.flatMap((index) => [Entries.firstNotes(index), index.firstFlaw])
     tx.prefetch([...this.#keysToWrite(tx, keys), ...cells.flat()], ranges)
     if (writes.length === 1) return
-    tx.prefetch(this.#storedUniqueCells(tx, keys), [])
-    unique.forEach((index, i) => index.prefetchHolders(tx, cells[i]!))
+    for (const [i, index] of unique.entries()) {
+      index.prefetchOwn(tx, keys)
+      index.prefetchHolders(tx, cells[i]!)
+    }
   }
 
   /**
