@@ -22,7 +22,7 @@ import type { Law } from "./concurrentLaws.ts"
 const User = Schema.Struct({ email: Schema.String })
 type User = typeof User.Type
 
-const usersOf = (name: string, email: Partial<DMap.IndexOptions<Schema.String, number, User>> = {}) =>
+const usersOf = (name: string, email: Omit<DMap.IndexOptions<Schema.String, number, User>, "fields" | "key"> = {}) =>
   DMap.indexed(name, {
     key: Schema.Int,
     value: User,

@@ -15,7 +15,7 @@ type Order = typeof Order.Type
 
 const options = { key: Schema.Int, value: Order }
 
-const ordersOf = (name: string, sales: Partial<DMap.TotalOptions<Schema.Int, number, Order>> = {}) =>
+const ordersOf = (name: string, sales: Omit<DMap.TotalOptions<Schema.Int, number, Order>, "fields" | "key"> = {}) =>
   DMap.indexed(name, {
     ...options,
     totals: { sales: { key: Schema.Int, of: ({ shop }) => [shop], sum: ({ cents }) => cents, ...sales } }
