@@ -61,5 +61,14 @@ export const newRelease = (step: 2 | 4, onEntry = () => {}) =>
     key,
     value: After,
     migrations: step === 2 ? [Migrations.migration(Before, up)] : [],
-    indexes: { ...indexes, maintainer: { key: text, of: ({ maintainer }) => (onEntry(), [maintainer]) } }
+    indexes: {
+      ...indexes,
+      maintainer: {
+        key: text,
+        of: ({ maintainer }) => {
+          onEntry()
+          return [maintainer]
+        }
+      }
+    }
   })

@@ -12,6 +12,7 @@ import type { Store } from "../../src/store/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import * as FarStore from "../../testing/FarStore.ts"
 import { Sim } from "../../testing/Sim.ts"
+import { until } from "../../testing/until.ts"
 
 const count = 3_000
 const [key, text] = [Schema.Int, Schema.String]
@@ -21,9 +22,13 @@ const migrations = [Migrations.migration(Before, (user) => ({ ...user, plan: "fr
 type Of = (user: typeof Before.Type) => ReadonlyArray<string>
 
 let calls = 0
-const original: Of = (user) => (calls++, [user.email])
-const minified: Of = (e) => (calls++, [e.email])
-const lowerCase: Of = (e) => (calls++, [e.email.toLowerCase()])
+const counted = (key: string) => {
+  calls++
+  return [key]
+}
+const original: Of = (user) => counted(user.email)
+const minified: Of = (e) => counted(e.email)
+const lowerCase: Of = (e) => counted(e.email.toLowerCase())
 
 const indexesOf = (of: Of) => ({ email: { key: text, of, unique: true as const } })
 const usersOf = (of: Of) => DMap.indexed("users", { key, value: After, indexes: indexesOf(of) })
@@ -54,10 +59,11 @@ it("no write waits for a pass after a migration was deleted or `of` was minified
       const start = yield* deployed
       const step4 = yield* start(original)
       expect([step4.waitedFor < 200, step4.inBackground]).toEqual([true, 0])
-      // This process ends in the middle of its pass, and the next one goes on from there.
-      const short = yield* start(minified, () => calls > 1_500)
-      expect([short.write, short.waitedFor < 800]).toEqual(["Success", true])
-      expect((yield* start(minified)).inBackground).toBe(count - 500)
+      // These processes end in the middle of their pass, and each goes on from where the last one was.
+      const shortLife = start(minified, () => calls > 2_800)
+      const first = yield* shortLife
+      expect([first.write, first.waitedFor < 800, first.inBackground < count]).toEqual(["Success", true, true])
+      yield* until(shortLife, ({ inBackground }) => inBackground === 0, { maxPauses: 8 })
       for (const each of [minified, original]) expect(yield* start(each)).toEqual(step4)
     })
   ))
@@ -107,7 +113,14 @@ it("many entries that another release has changed cost a unique index only a few
     Effect.gen(function* () {
       const far = FarStore.remote(MemoryBackend.make())
       let reads = 0
-      const counting = { ...far, read: (request: ReadRequest) => (reads++, far.read(request)) }
+      const counting = {
+        ...far,
+        read: (request: ReadRequest) =>
+          Effect.tap(
+            far.read(request),
+            Effect.sync(() => reads++)
+          )
+      }
       const [users, plain] = [usersOf(original), DMap.make("users", { key, value: After })]
       const ids = (from: number) => Array.from({ length: 200 }, (_, i) => from + i)
       const from = (first: number) => ids(first).map((id) => [id, { email: `${id % 1_000}`, plan: "free" }] as const)

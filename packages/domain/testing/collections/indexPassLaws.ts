@@ -33,7 +33,10 @@ export const indexPassLaws: ReadonlyArray<Law> = [
     run: Effect.gen(function* () {
       const name = "pass-decodes"
       let decodes = 0
-      const decode = SchemaGetter.transform((stored: string) => (decodes++, new Date(Number(stored))))
+      const decode = SchemaGetter.transform((stored: string) => {
+        decodes++
+        return new Date(Number(stored))
+      })
       const encode = SchemaGetter.transform((date: Date) => String(date.getTime()))
       const Old = text.pipe(Schema.decodeTo(Schema.Date, { decode, encode }))
       const by = (divisor: number) => ({ key, of: (millis: number) => [Math.floor(millis / divisor)] })
@@ -119,7 +122,10 @@ export const indexPassLaws: ReadonlyArray<Law> = [
         const plain = DMap.make(name, { key, value: text })
         yield* plain.setMany(numbered((i) => `${i}`))
         let hasRead = false
-        const map = textsOf(name, (value) => ((hasRead ||= value === "600"), [value]))
+        const map = textsOf(name, (value) => {
+          hasRead ||= value === "600"
+          return [value]
+        })
         yield* map.size
         const change = isCleared ? plain.clear : Effect.andThen(map.remove(599), plain.set(600, "601"))
         const overtake = Effect.andThen(
@@ -164,6 +170,19 @@ export const indexPassLaws: ReadonlyArray<Law> = [
       yield* DMap.make("pass-owner", { key, value: text }).set(2, "ada")
       yield* map.remove(2)
       assert.deepEqual(yield* map.by.text.get("ada"), Option.some([1, "ada"]))
+    })
+  },
+  {
+    name: "index pass: an `of` that only gives fewer keys is a difference, too, and `migrate` mends the counts",
+    run: Effect.gen(function* () {
+      const name = "pass-fewer"
+      const fewer = () => textsOf(name, (value) => (value === "1100" ? [] : [value]))
+      yield* textsOf(name).setMany(numbered((i) => `${i}`))
+      assert.deepEqual(yield* problemsOf(fewer()), ["changed"])
+      assert.equal(yield* reasonOf(fewer().by.text.get("1100")), "SchemaMismatch")
+      yield* isStopped(fewer())
+      yield* Migrations.migrate(fewer())
+      assert.equal(yield* fewer().by.text.count(), count - 1)
     })
   },
   {

@@ -480,8 +480,8 @@ export class IndexCells<K, V> {
   }
 
   /** Checks that this process's `of` agrees with the stored index for some entries. Returns `SchemaMismatch` if not. */
-  compare(tx: TxView, entrySuffixes: ReadonlyArray<Key>, maxCells = maxComparedCells): StoreError | undefined {
-    const [missing] = this.missingAmong(tx, entrySuffixes, maxCells)
+  compare(tx: TxView, entrySuffixes: ReadonlyArray<Key>): StoreError | undefined {
+    const [missing] = this.missingAmong(tx, entrySuffixes, maxComparedCells)
     return missing === undefined ? undefined : this.differsAt(missing)
   }
 
@@ -596,37 +596,46 @@ export class IndexCells<K, V> {
 
   #removeStale(tx: TxView, stale: ReadonlyArray<Row>): void {
     if (stale.length === 0) return
-    const mismatch = this.compare(
-      tx,
-      stale.map(({ entrySuffix }) => entrySuffix)
-    )
+    const [surplus] = this.#unmarked(tx, stale)
+    const suffixes = stale.map(({ entrySuffix }) => entrySuffix)
+    const mismatch = surplus === undefined ? this.compare(tx, suffixes) : this.differsAt(surplus)
     if (mismatch !== undefined) throw mismatch
     for (const { key } of stale) tx.delete(key)
   }
 
+  /** Returns the suffixes of those stale cells that have no mark. By the invariant, a different `of` has written them. */
+  #unmarked(tx: TxView, stale: ReadonlyArray<Row>): ReadonlyArray<Key> {
+    const marks = stale.map(({ entrySuffix }) => this.marks + markOf(entrySuffix))
+    tx.prefetch(marks, [])
+    return stale.filter((_, i) => tx.get(marks[i]!) === undefined).map(({ entrySuffix }) => entrySuffix)
+  }
+
+  /** Compares cells with their entries. The transaction has only peeked at them, so this reads them again. */
+  #byStatus(tx: TxView, cells: ReadonlyArray<Item>): Partial<Record<Status, ReadonlyArray<Row>>> {
+    const keys = cells.map(({ key }) => key)
+    tx.prefetch(keys, [])
+    const rows = keys.flatMap((key) => {
+      const value = tx.get(key)
+      return value === undefined ? [] : [this.#rowOf({ key, value })]
+    })
+    this.#prefetchStatus(tx, rows)
+    return Object.groupBy(rows, (row) => this.#statusOf(tx, row))
+  }
+
+  /** Returns the suffixes of those cells that this process's `of` does not give, and that no mark explains. */
+  surplusAmong(tx: TxView, cells: ReadonlyArray<Item>): ReadonlyArray<Key> {
+    return this.#unmarked(tx, this.#byStatus(tx, cells).stale ?? [])
+  }
+
   /**
-   * Removes the stale ones among some cells that the transaction has not read yet. Looks only at those whose entries have
-   * one of the `marks`. Returns the marks that must stay, because this process can't tell whether a cell is stale.
+   * Removes the stale ones among some cells, as far as their entries have one of the `marks`. Returns the marks that must
+   * stay, because this process can't tell whether a cell is stale.
    */
   removeMarked(tx: TxView, cells: ReadonlyArray<Item>, marks: ReadonlyMap<Key, unknown>): ReadonlyArray<Key> {
-    const marked = cells.map((cell) => this.#rowOf(cell)).filter(({ entrySuffix }) => marks.has(markOf(entrySuffix)))
-    tx.prefetch(
-      marked.map(({ key }) => key),
-      []
-    )
-    this.#prefetchStatus(tx, marked)
-    const stale: Array<Row> = []
-    const kept: Array<Key> = []
-    for (const { key } of marked) {
-      const value = tx.get(key)
-      if (value === undefined) continue
-      const row = this.#rowOf({ key, value })
-      const status = this.#statusOf(tx, row)
-      if (status === "stale") stale.push(row)
-      else if (status !== "current") kept.push(markOf(row.entrySuffix))
-    }
+    const marked = cells.filter((cell) => marks.has(markOf(this.#rowOf(cell).entrySuffix)))
+    const { expired = [], hidden = [], stale = [], trusted = [] } = this.#byStatus(tx, marked)
     this.#removeStale(tx, stale)
-    return kept
+    return [...expired, ...hidden, ...trusted].map(({ entrySuffix }) => markOf(entrySuffix))
   }
 }
 

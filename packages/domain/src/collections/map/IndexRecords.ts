@@ -37,8 +37,8 @@ export interface Definition extends Pick<Generation, "name" | "version" | "isUni
   readonly verifiedCode?: ReadonlyArray<number> | undefined
   /** Set once code that was not compared with all entries may have changed cells or values. No fingerprint counts then. */
   readonly isOnTrial?: true | undefined
-  /** The suffixes of entries that such a process has found missing. Each process compares them at its start. */
-  readonly disputed?: ReadonlyArray<Key> | undefined
+  /** The fingerprints of code that has failed its trial, each with the suffix of an entry that differs. */
+  readonly refutedCode?: ReadonlyArray<readonly [number, Key]> | undefined
   /** Set if `migrate` has built this generation because another one lacked cells. */
   readonly mends?: Mending | undefined
 }
@@ -210,8 +210,14 @@ export class IndexRecords {
     this.amend(tx, id, { verifiedCode: verifiedCode.slice(-maxVerifiedCode), isOnTrial: undefined })
   }
 
+  /** Records that a generation does not fit code that has used it. So it may not fit any other code either. */
+  setRefuted(tx: TxView, id: number, code: number, entrySuffix: Key): void {
+    const refutedCode = [...(this.definitionOf(tx, id)?.refutedCode ?? []), [code, entrySuffix] as const]
+    this.amend(tx, id, { verifiedCode: [], refutedCode: refutedCode.slice(-maxVerifiedCode) })
+  }
+
   /** Changes what is known about the code of a generation. Writes nothing if that is no change. */
-  amend(tx: TxView, id: number, change: Pick<Definition, "verifiedCode" | "isOnTrial" | "disputed">): void {
+  amend(tx: TxView, id: number, change: Pick<Definition, "verifiedCode" | "isOnTrial" | "refutedCode">): void {
     const stored = this.definitionOf(tx, id)
     const next = { ...stored, ...change }
     if (stored !== undefined && JSON.stringify(next) !== JSON.stringify(stored))

@@ -362,11 +362,12 @@ export class MapIndexes<K, V> {
         const index = openCells(this.base, this.key, generation, options)
         if (this.records.isVerifiedFor(tx, generation.id, code)) index.verified = "all"
         if (generation.state !== "ready") return index
-        const { disputed = [], mends } = this.records.definitionOf(tx, generation.id)!
+        const { mends, refutedCode } = this.records.definitionOf(tx, generation.id)!
+        const refuted = refutedCode?.find(([each]) => each === code)
         index.mismatch =
+          (refuted && index.differsAt(refuted[1])) ??
           Entries.compareWitnesses(index, tx, mends?.witnesses.slice(0, limit) ?? []) ??
-          Entries.compareSample(index, tx, limit) ??
-          index.compare(tx, disputed.slice(0, limit), Infinity)
+          Entries.compareSample(index, tx, limit)
         return index
       })
     return Effect.catchIf(inSmallSteps(sampleItems, find), isTooLarge, () => find(0))

@@ -233,7 +233,10 @@ export const checkFlaws = (index: Index, tx: TxView, after: Key | undefined, lim
   const entrySuffixes = suffixesIn(tx, index.flawedEntries, after, limit)
   const entries = readEntries(index, tx, entrySuffixes, Infinity)
   const flaws = flawsOf(index, tx, entries)
-  const mended = entries.filter(({ entrySuffix, found }) => prune && Result.isSuccess(found) && !flaws.has(entrySuffix))
+  // An expired entry keeps its record, by which its removal finds its cells.
+  const isMended = ({ entrySuffix, found, isLive }: IndexedEntry) =>
+    Result.isSuccess(found) && !flaws.has(entrySuffix) && (isLive || found.success.size === 0)
+  const mended = prune ? entries.filter(isMended) : []
   // `store` records the flaw again if the entry can't have a key, so the records go first.
   for (const { entrySuffix } of mended) tx.delete(index.flawedEntries + entrySuffix)
   index.store(tx, mended)

@@ -11,7 +11,7 @@ import type { IndexCells } from "./IndexCells.ts"
 import { checkFlaws, flawsOfChanged, maxBuildItems } from "./indexEntries.ts"
 import type { Pace, Work } from "./indexPass.ts"
 import type { Declared } from "./IndexRecords.ts"
-import { findMissing, markVerified, type Verification, replace } from "./indexVerification.ts"
+import { findDifferences, markVerified, type Verification, replace } from "./indexVerification.ts"
 import type { MapIndexes } from "./MapIndexes.ts"
 import type { StoredIndex } from "./MapTypes.ts"
 import { removeStaleCells } from "./staleCells.ts"
@@ -31,7 +31,7 @@ export interface IndexProblem {
   readonly index: string
   /**
    * - `unbuilt`: the first use builds it, if the user may write.
-   * - `changed`: its `of` has changed without a new `version`, so it lacks entries.
+   * - `changed`: its `of` has changed without a new `version`, so it lacks entries or has too many.
    * - `flawed`: entries share a unique key, or can't be indexed.
    */
   readonly kind: "unbuilt" | "changed" | "flawed"
@@ -128,7 +128,7 @@ export class IndexUpkeep {
       const problems: Array<IndexProblem> = []
       const stored = yield* Effect.forEach(indexes.declared, (declared) => indexes.find(declared))
       const fitting = stored.flatMap((index) => (index === undefined || index.mismatch !== undefined ? [] : [index]))
-      const found = yield* findMissing(indexes, fitting, verification)
+      const found = yield* findDifferences(indexes, fitting, verification)
       for (const [i, index] of stored.entries()) {
         const { isTotal, name } = indexes.declared[i]!.definition
         const add = (kind: IndexProblem["kind"], message: string) => problems.push({ index: name, kind, message })
@@ -168,7 +168,7 @@ export class IndexUpkeep {
   }
 
   /**
-   * For `migrate`, when no old value is left. Verifies the declared indexes, and builds those anew that lack entries. Removes
+   * For `migrate`, when no old value is left. Verifies the declared indexes, and builds those anew that differ. Removes
    * stale cells, the records of mended flaws, and the empty keys of totals.
    */
   mend<E, R>(verification: Verification<E, R>): Effect.Effect<void, StoreError | E, any> {
@@ -180,7 +180,7 @@ export class IndexUpkeep {
         const used = yield* indexes.operation((tx) =>
           open.map(({ definition }) => indexes.usedIn(tx, definition.name)!)
         )
-        const found = yield* findMissing(indexes, used, verification)
+        const found = yield* findDifferences(indexes, used, verification)
         const again: Array<Declared<any, any>> = []
         for (const [i, index] of used.entries()) {
           const [declared, missing] = [open[i]!, found.get(index)]

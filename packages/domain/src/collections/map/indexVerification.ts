@@ -12,6 +12,7 @@ import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Base64Url from "effect/encoding/Base64Url"
 import * as Result from "effect/Result"
+import * as Stream from "effect/Stream"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { fromBytes, type Key, toBytes } from "../../core/keys/Key.ts"
 import { murmur3 } from "../../core/keys/murmur3.ts"
@@ -22,6 +23,7 @@ import type { IndexCells } from "./IndexCells.ts"
 import { maxBuildItems, witnessOf } from "./indexEntries.ts"
 import { build, type Indexes, inSteps, type Pace, readRun, thenYield, type Work } from "./indexPass.ts"
 import { type Declared, jsonOf, jsonValue } from "./IndexRecords.ts"
+import { Checksums, surplusPages } from "./staleCells.ts"
 import { openCells } from "./TotalCells.ts"
 
 type Index = IndexCells<any, any>
@@ -64,7 +66,10 @@ const runGrowth = 4
 /** Most witnesses that a generation records. */
 const maxWitnesses = 8
 
-/** A cursor is the prefix of the generation's cells, and the suffix of the last entry that was compared. */
+/** After all entries, the search for surplus cells goes through the index. Its positions begin with this byte, as no suffix does. */
+const inIndex = "\xff"
+
+/** A cursor is the prefix of the generation's cells, and a position: at first the suffix of the last entry that was compared. */
 const positionIn = (index: Index, cursors: ReadonlyArray<string>): Key =>
   cursors
     .map((cursor) => fromBytes(Result.getOrElse(Base64Url.decode(cursor), () => new Uint8Array())))
@@ -73,10 +78,10 @@ const positionIn = (index: Index, cursors: ReadonlyArray<string>): Key =>
     .reduce((a, b) => (a < b ? b : a), "")
 
 /**
- * Returns for each index the suffixes of some entries that it lacks, which are none if it has all. It returns nothing for
+ * Returns for each index the suffixes of some entries that lack cells, or have too many. They are none if it fits. It returns nothing for
  * an index that is not `ready`, or if it stops at `maxEntries`.
  */
-export const findMissing = Effect.fnUntraced(function* <E, R>(
+export const findDifferences = Effect.fnUntraced(function* <E, R>(
   map: Indexes,
   indexes: ReadonlyArray<Index>,
   { maxEntries, onIndexProgress, pace, resumeAt = [] }: Verification<E, R>
@@ -85,12 +90,33 @@ export const findMissing = Effect.fnUntraced(function* <E, R>(
   const isReady = (tx: TxView, { id }: Index) => map.records.stateOf(tx, id) === "ready"
   const stillOpen = map.operation((tx) => indexes.filter((index) => !found.has(index) && isReady(tx, index)))
   let open = yield* stillOpen
+  // A total has one share for each entry, so it can't have too many.
+  const sums = new Map(open.flatMap((index) => (index.kind === "index" ? [[index, new Checksums()] as const] : [])))
   // If an index is known to differ, its cursor may lie behind the entries that show it.
-  let [after = ""] = open.map((index) => (index.mismatch === undefined ? positionIn(index, resumeAt) : "")).sort()
+  const startOf = (index: Index) => (index.mismatch === undefined ? positionIn(index, resumeAt) : "")
+  let [after = ""] = open.map(startOf).sort()
+  let compared = 0
+  const report = Effect.fnUntraced(function* ({ cells, name }: Index, position: Key) {
+    if (onIndexProgress === undefined) return
+    const size = yield* map.operation((tx) => tx.counter(map.base.sizeKey))
+    const cursor = Base64Url.encode(toBytes(cells + position))
+    yield* onIndexProgress({ collection: map.base.name, index: name, compared, size, cursor })
+  })
+  const surplusOf = (index: Index, expected: Checksums) => {
+    const from = startOf(index).startsWith(inIndex) ? startOf(index).slice(inIndex.length) : undefined
+    return surplusPages(map, index, expected, pace, from).pipe(
+      Stream.takeUntil(({ result }) => result.length > 0),
+      Stream.tap(({ next, result }) => (next && result.length === 0 ? report(index, inIndex + next) : Effect.void)),
+      Stream.flatMap(({ result }) => Stream.fromArray(result)),
+      Stream.runCollect
+    )
+  }
   let length = onIndexProgress === undefined ? Infinity : maxBuildItems
-  for (let compared = 0; open.length > 0 && compared < maxEntries; length *= runGrowth) {
+  for (; open.length > 0 && compared < maxEntries; length *= runGrowth) {
     const run = yield* readRun(map, open, after, Math.min(length, maxEntries - compared), pace)
     for (const { failed, index, records } of run.expected) {
+      const own = sums.get(index)
+      if (own !== undefined) for (const record of records) own.add(record)
       const compareAgain = (tx: TxView, suspects: ReadonlyArray<Key>) => {
         if (!isReady(tx, index)) return false
         const missing = suspects.length === 0 ? [] : index.missingAmong(tx, suspects)
@@ -103,14 +129,10 @@ export const findMissing = Effect.fnUntraced(function* <E, R>(
     compared += run.count
     after = run.last
     open = yield* stillOpen
-    if (onIndexProgress !== undefined && after !== "") {
-      const size = yield* map.operation((tx) => tx.counter(map.base.sizeKey))
-      for (const { cells, name } of open) {
-        const cursor = Base64Url.encode(toBytes(cells + after))
-        yield* onIndexProgress({ collection: map.base.name, index: name, compared, size, cursor })
-      }
-    }
-    if (!run.hasMore) for (const index of open.splice(0)) found.set(index, [])
+    if (run.count > 0) for (const index of open) yield* report(index, after)
+    if (run.hasMore) continue
+    for (const index of open.splice(0))
+      found.set(index, sums.has(index) ? yield* surplusOf(index, sums.get(index)!) : [])
   }
   return found
 })
@@ -150,7 +172,7 @@ const withNewCode = Effect.fnUntraced(function* (map: Indexes, chosen: Chosen, v
 export const verifySample = Effect.fnUntraced(function* (map: Indexes, chosen: Chosen) {
   const indexes = yield* withNewCode(map, chosen, "none")
   if (indexes.length === 0) return
-  const found = yield* findMissing<never, never>(map, indexes, { maxEntries: maxBuildItems, pace: thenYield })
+  const found = yield* findDifferences<never, never>(map, indexes, { maxEntries: maxBuildItems, pace: thenYield })
   for (const index of indexes) {
     const missing = found.get(index)
     if (missing === undefined) {
@@ -184,20 +206,26 @@ export const verifyRest = Effect.fnUntraced(function* (map: Indexes, chosen: Cho
       if (map.records.stateOf(tx, index.id) !== "ready") return
       tx.set(index.progress, jsonValue([chosen.get(index)!.code, cursor] satisfies Progress))
     })
-  const found = yield* findMissing(map, indexes, { maxEntries: Infinity, pace: thenPause, resumeAt, onIndexProgress })
-  for (const [index, missing] of found)
-    yield* missing.length === 0 ? markVerified(map, index, [chosen.get(index)!.code]) : stop(map, index, missing)
+  const found = yield* findDifferences(map, indexes, {
+    maxEntries: Infinity,
+    pace: thenPause,
+    resumeAt,
+    onIndexProgress
+  })
+  for (const [index, [differing]] of found) {
+    const { code } = chosen.get(index)!
+    yield* differing === undefined ? markVerified(map, index, [code]) : stop(map, index, code, differing)
+  }
 })
 
 /** Stops an index that this process has used, and may have spoiled for all other code. */
-const stop = Effect.fnUntraced(function* (map: Indexes, index: Index, missing: ReadonlyArray<Key>) {
-  const mismatch = (index.mismatch = index.differsAt(missing[0]!))
-  const disputed = missing.slice(0, maxWitnesses)
-  yield* tryToRecord(map, (tx) => map.records.amend(tx, index.id, { verifiedCode: [], disputed }))
+const stop = Effect.fnUntraced(function* (map: Indexes, index: Index, code: number, entrySuffix: Key) {
+  const mismatch = (index.mismatch = index.differsAt(entrySuffix))
+  yield* tryToRecord(map, (tx) => map.records.setRefuted(tx, index.id, code, entrySuffix))
   const { engine }: StoreShape = yield* map.base.store
   engine.reporter?.failed(`${map.base.name}.${index.name}`, Cause.fail(mismatch))
   yield* Effect.logError(
-    `The ${index.label} is stopped. Until now, its reads may have missed entries${index.isUnique ? ", and writes may have added duplicates" : ""}. From now on they fail with: ${mismatch.reason.message}`
+    `The ${index.label} is stopped. Until now, its reads may have been wrong${index.isUnique ? ", and writes may have added duplicates" : ""}. From now on they fail with: ${mismatch.reason.message}`
   )
 })
 

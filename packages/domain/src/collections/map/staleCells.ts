@@ -1,54 +1,65 @@
-/**
- * Removes the stale cells of an index, and then its marks. It reads all cells of the index, but only the entries that have a
- * mark. Reads are exact without it. They only decode more.
- */
+/** Searches an index for cells that don't fit their entries. It reads all cells of the index, but only few entries. */
 import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Stream from "effect/Stream"
+import { ownerIn } from "../../core/commits/Generations.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
-import { inSmallSteps } from "../../store/StepLimit.ts"
+import { StepLimit } from "../../store/StepLimit.ts"
 import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import type { IndexCells } from "./IndexCells.ts"
 import { maxBuildItems } from "./indexEntries.ts"
 import { type Indexes, inSteps, type Pace } from "./indexPass.ts"
 
-/** Returns what `use` makes of each page of the cells with a prefix. It does not conflict with their writers. */
-const fromPages = Effect.fnUntraced(function* <A>(
+/**
+ * Calls `use` in a transaction for each page of the cells with a prefix, beginning at `prefix + from`. Emits its results, each
+ * with the position of the next page. It does not conflict with the writers of these cells.
+ */
+const pagesOf = <A>(
   map: Indexes,
   prefix: Key,
   pace: Pace,
-  use: (tx: TxView, cells: ReadonlyArray<Item>) => ReadonlyArray<A>
-) {
-  const all: Array<A> = []
-  let start: Key | undefined = prefix
-  const step = inSmallSteps(maxBuildItems, (limit) =>
-    map.operation((tx) => {
-      const cells = tx.peek({ start: start!, end: prefixEnd(prefix), limit })
-      return { found: use(tx, cells), next: cells.length < limit ? undefined : successor(cells.at(-1)!.key) }
-    })
-  )
-  while (start !== undefined) {
-    const { found, next } = yield* pace(step)
-    all.push(...found)
-    start = next
-  }
-  return all
-})
+  use: (tx: TxView, cells: ReadonlyArray<Item>) => A,
+  from: Key = ""
+) =>
+  Stream.suspend(() => {
+    const limits = new StepLimit(maxBuildItems)
+    const read = (at: Key) => (limit: number) =>
+      map.operation((tx) => {
+        const cells = tx.peek({ start: prefix + at, end: prefixEnd(prefix), limit })
+        const next = cells.length < limit ? undefined : successor(cells.at(-1)!.key).slice(prefix.length)
+        return [[{ result: use(tx, cells), next }], Option.fromUndefinedOr(next)] as const
+      })
+    return Stream.paginate(from, (at) => pace(limits.run(read(at))))
+  })
 
+/** Calls `keep` once with each result of `pagesOf`. `use` can't do that, because a transaction may run again. */
+const forPages = <A>(
+  map: Indexes,
+  prefix: Key,
+  pace: Pace,
+  use: (tx: TxView, cells: ReadonlyArray<Item>) => A,
+  keep: (result: A) => void
+) => Stream.runForEach(pagesOf(map, prefix, pace, use), ({ result }) => Effect.sync(() => keep(result)))
+
+/** Removes the stale cells of an index, and then its marks. Reads are exact without that. They only decode more. */
 export const removeStaleCells = Effect.fnUntraced(function* (map: Indexes, index: IndexCells<any, any>, pace: Pace) {
   const isReady = (tx: TxView) => map.records.stateOf(tx, index.id) === "ready"
   // A build may still write stale cells.
   const epoch = yield* map.operation((tx) => (isReady(tx) ? tx.epoch : undefined))
   if (epoch === undefined) return
-  const versions = yield* fromPages(map, index.marks, pace, (tx, cells) => {
+  const marks = new Map<Key, Version>()
+  const versionsOf = (tx: TxView, cells: ReadonlyArray<Item>) => {
     const keys = cells.map(({ key }) => key)
     tx.prefetch(keys, [])
-    return keys.map((key): readonly [Key, Version] => [key.slice(index.marks.length), tx.versionOf(key)])
-  })
-  if (versions.length === 0) return
-  const marks = new Map(versions)
-  const kept = new Set(yield* fromPages(map, index.cells, pace, (tx, cells) => index.removeMarked(tx, cells, marks)))
-  const done = [...marks.keys()].filter((mark) => !kept.has(mark))
-  yield* inSteps(map, done, pace, (tx, some) => {
+    return keys.map((key) => [key.slice(index.marks.length), tx.versionOf(key)] as const)
+  }
+  yield* forPages(map, index.marks, pace, versionsOf, (found) => found.forEach((each) => marks.set(...each)))
+  if (marks.size === 0) return
+  const done = new Set(marks.keys())
+  const remove = (tx: TxView, cells: ReadonlyArray<Item>) => (isReady(tx) ? index.removeMarked(tx, cells, marks) : [])
+  yield* forPages(map, index.cells, pace, remove, (kept) => kept.forEach((mark) => done.delete(mark)))
+  yield* inSteps(map, [...done], pace, (tx, some) => {
     if (!isReady(tx) || tx.epoch !== epoch) return false
     tx.prefetch(
       some.map((mark) => index.marks + mark),
@@ -59,3 +70,57 @@ export const removeStaleCells = Effect.fnUntraced(function* (map: Indexes, index
     return true
   })
 })
+
+/** Sums of the hashes of records, in 65,536 groups. Where two sets of records differ, so does the sum of that group. */
+export class Checksums {
+  readonly #sums = new Int32Array(0x10000)
+
+  add(record: Key, sign = 1): void {
+    const hash = hashOf(record)
+    this.#sums[hash >>> 16]! += sign * hash
+  }
+
+  differsAt(record: Key): boolean {
+    return this.#sums[hashOf(record) >>> 16] !== 0
+  }
+
+  get differ(): boolean {
+    return this.#sums.some((sum) => sum !== 0)
+  }
+}
+
+/** FNV-1a, which needs no bytes, and so takes a fraction of the time of `murmur3`. It is never 0. */
+const hashOf = (record: Key): number => {
+  let hash = 0x811c9dc5
+  for (let i = 0; i < record.length; i++) hash = Math.imul(hash ^ record.charCodeAt(i), 0x01000193)
+  return hash | 1
+}
+
+const recordOf = ({ key, value }: Item): Key => key + ownerIn(value)
+
+/**
+ * Emits, page by page, the suffixes of entries that have more cells than this process's `of` gives. `expected` has the records
+ * of a pass over the map. That pass may have begun in the middle, and writers have changed entries since. So a group that
+ * differs is only a reason to compare its cells. With a position `from`, it compares all cells from there on.
+ */
+export const surplusPages = (
+  map: Indexes,
+  index: IndexCells<any, any>,
+  expected: Checksums,
+  pace: Pace,
+  from?: Key
+) => {
+  const compare = (tx: TxView, cells: ReadonlyArray<Item>) => {
+    // Writers ignore a generation that is being dropped.
+    if (map.records.stateOf(tx, index.id) !== "ready") return []
+    return index.surplusAmong(
+      tx,
+      from === undefined ? cells.filter((cell) => expected.differsAt(recordOf(cell))) : cells
+    )
+  }
+  const compared = pagesOf(map, index.cells, pace, compare, from)
+  if (from !== undefined) return compared
+  const subtract = (records: ReadonlyArray<Key>) => records.forEach((record) => expected.add(record, -1))
+  const subtracted = forPages(map, index.cells, pace, (_, cells) => cells.map(recordOf), subtract)
+  return Stream.unwrap(Effect.map(subtracted, () => (expected.differ ? compared : Stream.empty)))
+}
