@@ -296,7 +296,10 @@ const build = <K, V>(name: string, options: MakeOptions<any, any, any>, declared
       total === undefined && Object.keys(declared?.indexes ?? {}).length === 0
         ? undefined
         : { open: () => indexes.open, catchUp: () => indexes.catchUp() },
-    prepareRewrite: (tx, items) => Items.prepareRewrite(base, tx, items),
+    prepareRewrite: (tx, items) => {
+      indexes.prefetchRewrite(tx)
+      return Items.prepareRewrite(base, tx, items)
+    },
     removal: () => Items.removalOf(base, key)
   }
   const base = new Collection<V>({ ...options, name, kind: "DMap", key, value: codec }, hooks)

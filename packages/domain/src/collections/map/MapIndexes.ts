@@ -272,6 +272,11 @@ export class MapIndexes<K, V> {
     for (const index of this.#uniqueIn(tx)) index.prefetchOwn(tx, cellKeys)
   }
 
+  /** Reads what `update` will for `migrate`. A later fetch would make the step convert all its values again. */
+  prefetchRewrite(tx: TxView): void {
+    for (const { id } of this.#listToWrite(tx)) this.records.isBeforeMigration(tx, id)
+  }
+
   /** Whether the map has no index at all, neither in this process nor in the store. */
   areNone(tx: TxView): boolean {
     return this.declared.length === 0 && this.records.listToWrite(tx).length === 0
