@@ -4,11 +4,15 @@ import * as Logger from "effect/Logger"
 import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
 import * as Migrations from "../../src/admin/migrate/Migrations.ts"
+import type { ReadRequest } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import type { StoreError } from "../../src/backend/StoreError.ts"
 import * as DMap from "../../src/collections/map/DMap.ts"
+import type { Store } from "../../src/store/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import * as FarStore from "../../testing/FarStore.ts"
 import { Sim } from "../../testing/Sim.ts"
+import { until } from "../../testing/until.ts"
 
 const count = 3_000
 const [key, text] = [Schema.Int, Schema.String]
@@ -18,9 +22,13 @@ const migrations = [Migrations.migration(Before, (user) => ({ ...user, plan: "fr
 type Of = (user: typeof Before.Type) => ReadonlyArray<string>
 
 let calls = 0
-const original: Of = (user) => (calls++, [user.email])
-const minified: Of = (e) => (calls++, [e.email])
-const lowerCase: Of = (e) => (calls++, [e.email.toLowerCase()])
+const counted = (key: string) => {
+  calls++
+  return [key]
+}
+const original: Of = (user) => counted(user.email)
+const minified: Of = (e) => counted(e.email)
+const lowerCase: Of = (e) => counted(e.email.toLowerCase())
 
 const indexesOf = (of: Of) => ({ email: { key: text, of, unique: true as const } })
 const usersOf = (of: Of) => DMap.indexed("users", { key, value: After, indexes: indexesOf(of) })
@@ -51,10 +59,11 @@ it("no write waits for a pass after a migration was deleted or `of` was minified
       const start = yield* deployed
       const step4 = yield* start(original)
       expect([step4.waitedFor < 200, step4.inBackground]).toEqual([true, 0])
-      // This process ends in the middle of its pass, and the next one goes on from there.
-      const short = yield* start(minified, () => calls > 1_500)
-      expect([short.write, short.waitedFor < 800]).toEqual(["Success", true])
-      expect((yield* start(minified)).inBackground).toBe(count - 500)
+      // These processes end in the middle of their pass, and each goes on from where the last one was.
+      const shortLife = start(minified, () => calls > 2_800)
+      const first = yield* shortLife
+      expect([first.write, first.waitedFor < 800, first.inBackground < count]).toEqual(["Success", true, true])
+      yield* until(shortLife, ({ inBackground }) => inBackground === 0, { maxPauses: 8 })
       for (const each of [minified, original]) expect(yield* start(each)).toEqual(step4)
     })
   ))
@@ -96,5 +105,41 @@ it("a parallel load checks unique keys without a range for each", () =>
       expect(yield* run(users.by.email.count())).toBe(900)
       const { writes } = yield* run(Tx.explain(users.set(-1, { email: "new", plan: "free" })))
       expect(writes).toContain("sets users: index email")
+    })
+  ))
+
+it("many entries that another release has changed cost a unique index only a few round trips", () =>
+  inSim(
+    Effect.gen(function* () {
+      const far = FarStore.remote(MemoryBackend.make())
+      let reads = 0
+      const counting = {
+        ...far,
+        read: (request: ReadRequest) =>
+          Effect.tap(
+            far.read(request),
+            Effect.sync(() => reads++)
+          )
+      }
+      const [users, plain] = [usersOf(original), DMap.make("users", { key, value: After })]
+      const ids = (from: number) => Array.from({ length: 200 }, (_, i) => from + i)
+      const from = (first: number) => ids(first).map((id) => [id, { email: `${id % 1_000}`, plan: "free" }] as const)
+      const steps: Record<string, Effect.Effect<unknown, StoreError, Store>> = {
+        "remove entries with notes": Effect.andThen(plain.setMany(from(0)), users.removeMany(ids(0))),
+        "take over stale keys": Effect.all([
+          users.setMany(from(0)),
+          plain.removeMany(ids(0)),
+          users.setMany(from(1_000))
+        ]),
+        "read duplicates": Effect.andThen(plain.setMany(from(2_000)), users.by.email.entries()),
+        "remove duplicates": users.removeMany(ids(2_000))
+      }
+      for (const [name, step] of Object.entries(steps)) {
+        const { run } = yield* FarStore.openProcess(counting)
+        yield* run(users.size)
+        reads = 0
+        yield* run(step)
+        expect(reads, name).toBeLessThan(30)
+      }
     })
   ))

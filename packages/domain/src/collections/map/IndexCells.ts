@@ -291,7 +291,8 @@ export class IndexCells<K, V> {
     const owner = tx.get(cell)
     if (owner !== undefined && ownerIn(owner) === entrySuffix) return tx.delete(cell, owner)
     // The entry is a duplicate, or has only a note, or has lost the key when it expired.
-    if (tx.get(cell + entrySuffix) !== undefined) tx.delete(cell + entrySuffix, presenceMarker)
+    if (this.#hasDuplicates(tx) && tx.get(cell + entrySuffix) !== undefined)
+      tx.delete(cell + entrySuffix, presenceMarker)
   }
 
   /** Writes a cell. It takes a unique key only from an owner that is stale or has expired, and is else a duplicate. */
@@ -327,10 +328,33 @@ export class IndexCells<K, V> {
     return tx.range(this.firstFlaw).length > 0
   }
 
-  /** Fetches what `otherHolder` reads for these cells, apart from the entries. */
+  /** Fetches what `otherHolder` reads for these cells. */
   prefetchHolders(tx: TxView, cells: ReadonlyArray<Key>): void {
     tx.prefetch(cells, [this.firstFlaw])
-    if (this.#hasDuplicates(tx)) tx.prefetch([], cells.map(holdersOf))
+    const ranges = this.#hasDuplicates(tx) ? cells.map(holdersOf) : []
+    tx.prefetch([], ranges)
+    const owners = cells.flatMap((key) => {
+      const value = tx.get(key)
+      return value === undefined ? [] : [{ key, value }]
+    })
+    this.#prefetchStatus(
+      tx,
+      [...owners, ...ranges.flatMap((range) => tx.peek(range))].map((cell) => this.#rowOf(cell))
+    )
+  }
+
+  /** Fetches what `update` of a unique index reads to remove the cells of some stored entries. */
+  prefetchOwn(tx: TxView, items: ReadonlyArray<Item>): void {
+    const own = items.flatMap(({ key: cellKey, value }) => {
+      const cells = Result.getOrElse(this.cellsToRead(tx, cellKey, value), () => noCells)
+      return Array.from(cells, (cell) => ({ cell, asDuplicate: cell + this.suffixOf(cellKey) }))
+    })
+    if (own.length === 0) return
+    tx.prefetch(
+      own.map(({ cell }) => cell),
+      [this.firstFlaw]
+    )
+    tx.prefetch(this.#hasDuplicates(tx) ? own.map(({ asDuplicate }) => asDuplicate) : [], [])
   }
 
   /**
@@ -456,8 +480,8 @@ export class IndexCells<K, V> {
   }
 
   /** Checks that this process's `of` agrees with the stored index for some entries. Returns `SchemaMismatch` if not. */
-  compare(tx: TxView, entrySuffixes: ReadonlyArray<Key>, maxCells = maxComparedCells): StoreError | undefined {
-    const [missing] = this.missingAmong(tx, entrySuffixes, maxCells)
+  compare(tx: TxView, entrySuffixes: ReadonlyArray<Key>): StoreError | undefined {
+    const [missing] = this.missingAmong(tx, entrySuffixes, maxComparedCells)
     return missing === undefined ? undefined : this.differsAt(missing)
   }
 
@@ -482,6 +506,13 @@ export class IndexCells<K, V> {
   #rowOf(cell: Item): Row {
     const { entrySuffix, next, part } = splitIndexCell(cell, this.cells.length)
     return { key: cell.key, part, next, entrySuffix, cellKey: this.base.items + entrySuffix }
+  }
+
+  /** Fetches what `#statusOf` reads: the entries, and the cells of the owners beside duplicates. */
+  #prefetchStatus(tx: TxView, rows: ReadonlyArray<Row>): void {
+    const keys = rows.map(({ cellKey }) => cellKey)
+    if (this.isUnique) for (const { key, next } of rows) if (next < key.length) keys.push(key.slice(0, next))
+    tx.prefetch(keys, [])
   }
 
   #statusOf(tx: TxView, { cellKey, entrySuffix, key, next, part }: Row): Status {
@@ -548,10 +579,7 @@ export class IndexCells<K, V> {
     let { end, start } = range
     for (let count = range.limit; out.length < limit; count = Math.max(count, Math.min(2 * count, maxRemovedCells))) {
       const rows = tx.range({ start, end, limit: count, reverse }).map((cell) => this.#rowOf(cell))
-      tx.prefetch(
-        rows.filter(needsEntry).map(({ cellKey }) => cellKey),
-        []
-      )
+      this.#prefetchStatus(tx, rows.filter(needsEntry))
       for (const row of rows) {
         if (out.length === limit) break
         const status = statusOf(row)
@@ -568,36 +596,46 @@ export class IndexCells<K, V> {
 
   #removeStale(tx: TxView, stale: ReadonlyArray<Row>): void {
     if (stale.length === 0) return
-    const mismatch = this.compare(
-      tx,
-      stale.map(({ entrySuffix }) => entrySuffix)
-    )
+    const [surplus] = this.#unmarked(tx, stale)
+    const suffixes = stale.map(({ entrySuffix }) => entrySuffix)
+    const mismatch = surplus === undefined ? this.compare(tx, suffixes) : this.differsAt(surplus)
     if (mismatch !== undefined) throw mismatch
     for (const { key } of stale) tx.delete(key)
   }
 
+  /** Returns the suffixes of those stale cells that have no mark. By the invariant, a different `of` has written them. */
+  #unmarked(tx: TxView, stale: ReadonlyArray<Row>): ReadonlyArray<Key> {
+    const marks = stale.map(({ entrySuffix }) => this.marks + markOf(entrySuffix))
+    tx.prefetch(marks, [])
+    return stale.filter((_, i) => tx.get(marks[i]!) === undefined).map(({ entrySuffix }) => entrySuffix)
+  }
+
+  /** Compares cells with their entries. The transaction has only peeked at them, so this reads them again. */
+  #byStatus(tx: TxView, cells: ReadonlyArray<Item>): Partial<Record<Status, ReadonlyArray<Row>>> {
+    const keys = cells.map(({ key }) => key)
+    tx.prefetch(keys, [])
+    const rows = keys.flatMap((key) => {
+      const value = tx.get(key)
+      return value === undefined ? [] : [this.#rowOf({ key, value })]
+    })
+    this.#prefetchStatus(tx, rows)
+    return Object.groupBy(rows, (row) => this.#statusOf(tx, row))
+  }
+
+  /** Returns the suffixes of those cells that this process's `of` does not give, and that no mark explains. */
+  surplusAmong(tx: TxView, cells: ReadonlyArray<Item>): ReadonlyArray<Key> {
+    return this.#unmarked(tx, this.#byStatus(tx, cells).stale ?? [])
+  }
+
   /**
-   * Removes the stale ones among some cells that the transaction has not read yet. Looks only at those whose entries have
-   * one of the `marks`. Returns the marks that must stay, because this process can't tell whether a cell is stale.
+   * Removes the stale ones among some cells, as far as their entries have one of the `marks`. Returns the marks that must
+   * stay, because this process can't tell whether a cell is stale.
    */
   removeMarked(tx: TxView, cells: ReadonlyArray<Item>, marks: ReadonlyMap<Key, unknown>): ReadonlyArray<Key> {
-    const marked = cells.map((cell) => this.#rowOf(cell)).filter(({ entrySuffix }) => marks.has(markOf(entrySuffix)))
-    tx.prefetch(
-      marked.flatMap(({ cellKey, key }) => [key, cellKey]),
-      []
-    )
-    const stale: Array<Row> = []
-    const kept: Array<Key> = []
-    for (const { key } of marked) {
-      const value = tx.get(key)
-      if (value === undefined) continue
-      const row = this.#rowOf({ key, value })
-      const status = this.#statusOf(tx, row)
-      if (status === "stale") stale.push(row)
-      else if (status !== "current") kept.push(markOf(row.entrySuffix))
-    }
+    const marked = cells.filter((cell) => marks.has(markOf(this.#rowOf(cell).entrySuffix)))
+    const { expired = [], hidden = [], stale = [], trusted = [] } = this.#byStatus(tx, marked)
     this.#removeStale(tx, stale)
-    return kept
+    return [...expired, ...hidden, ...trusted].map(({ entrySuffix }) => markOf(entrySuffix))
   }
 }
 

@@ -265,19 +265,18 @@ export class MapIndexes<K, V> {
     return this.declared.flatMap(({ definition: { isUnique, name } }) => (isUnique && this.usedIn(tx, name)) || [])
   }
 
-  /** Returns the cells that the stored values of some entries have in unique indexes. A change reads who owns these. */
-  #storedUniqueCells(tx: TxView, items: ReadonlyArray<Item>): ReadonlyArray<Key> {
-    return this.#uniqueIn(tx).flatMap((index) =>
-      items.flatMap(({ key, value }) => cellsIn(index.cellsToRead(tx, key, value)))
-    )
-  }
-
   /** Fetches the shares and unique cells of entries that are about to be removed. Each would otherwise cost a round trip. */
   prefetchRemovals(tx: TxView, items: ReadonlyArray<Item>): void {
     if (items.length === 0) return
     const cellKeys = items.map(({ key }) => key)
     const totals = this.#listToWrite(tx).filter(({ isTotal, state }) => isTotal === true && state !== "dropping")
-    tx.prefetch([...this.#sharesOf(totals, cellKeys), ...this.#storedUniqueCells(tx, items)], [])
+    if (totals.length > 0) tx.prefetch(this.#sharesOf(totals, cellKeys), [])
+    for (const index of this.#uniqueIn(tx)) index.prefetchOwn(tx, items)
+  }
+
+  /** Reads what `update` will for `migrate`. A later fetch would make the step convert all its values again. */
+  prefetchRewrite(tx: TxView): void {
+    for (const { id } of this.#listToWrite(tx)) this.records.isBeforeMigration(tx, id)
   }
 
   /** Whether the map has no index at all, neither in this process nor in the store. */
@@ -296,7 +295,7 @@ export class MapIndexes<K, V> {
 
   /**
    * Fetches in one round trip what writing these values will read: the old values, their shares, the list of generations,
-   * and the owners of their unique keys. Another one fetches the unique keys that they give up, if any.
+   * and the owners of their unique keys. Further ones fetch the unique keys that they give up or take over, if any.
    */
   prefetch(tx: TxView, writes: ReadonlyArray<readonly [Key, Value]>): void {
     const keys = writes.map(([cellKey]) => cellKey)
@@ -305,8 +304,10 @@ export class MapIndexes<K, V> {
     const ranges = unique.flatMap((index) => [Entries.firstNotes(index), index.firstFlaw])
     tx.prefetch([...this.#keysToWrite(tx, keys), ...cells.flat()], ranges)
     if (writes.length === 1) return
-    if (unique.length > 0) tx.prefetch(this.#storedUniqueCells(tx, itemsAt(tx, keys)), [])
-    unique.forEach((index, i) => index.prefetchHolders(tx, cells[i]!))
+    for (const [i, index] of unique.entries()) {
+      index.prefetchOwn(tx, itemsAt(tx, keys))
+      index.prefetchHolders(tx, cells[i]!)
+    }
   }
 
   /**
@@ -368,11 +369,12 @@ export class MapIndexes<K, V> {
         const index = openCells(this.base, this.key, generation, options)
         if (this.records.isVerifiedFor(tx, generation.id, code)) index.verified = "all"
         if (generation.state !== "ready") return index
-        const { disputed = [], mends } = this.records.definitionOf(tx, generation.id)!
+        const { mends, refutedCode } = this.records.definitionOf(tx, generation.id)!
+        const refuted = refutedCode?.find(([each]) => each === code)
         index.mismatch =
+          (refuted && index.differsAt(refuted[1])) ??
           Entries.compareWitnesses(index, tx, mends?.witnesses.slice(0, limit) ?? []) ??
-          Entries.compareSample(index, tx, limit) ??
-          index.compare(tx, disputed.slice(0, limit), Infinity)
+          Entries.compareSample(index, tx, limit)
         return index
       })
     return Effect.catchIf(inSmallSteps(sampleItems, find), isTooLarge, () => find(0))
