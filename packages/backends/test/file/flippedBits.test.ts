@@ -86,11 +86,11 @@ const flipping = (name: string, choose: (file: string, random: Prng.Prng) => Rea
     isFullScale ? 3_600_000 : 300_000
   )
 
-/** The offsets of the pages of these tables and indexes that have rows or pointers, in the order of their keys. */
-const pagesOf = (file: string, names: string): ReadonlyArray<number> => {
+/** The offsets of the pages of tables and indexes that have rows or pointers. */
+const pagesOf = (file: string): ReadonlyArray<number> => {
   const db = new DatabaseSync(file, { readOnly: true })
-  const sql = "SELECT pgoffset FROM dbstat WHERE name GLOB ? AND pagetype != 'overflow' ORDER BY path"
-  const offsets = db.prepare(sql).all(names)
+  const sql = "SELECT pgoffset FROM dbstat WHERE name != 'sqlite_schema' AND pagetype != 'overflow'"
+  const offsets = db.prepare(sql).all()
   db.close()
   return offsets.map((row) => Number(row["pgoffset"]))
 }
@@ -103,12 +103,24 @@ flipping("a flipped bit anywhere is reported or harmless", (file, random) =>
 )
 
 flipping("a flipped bit in the header of a page, or in its first pointers, is reported or harmless", (file, random) => {
-  const bits = pagesOf(file, "*b*").flatMap((page) => bitsOf(page, 16))
+  const bits = pagesOf(file).flatMap((page) => bitsOf(page, 16))
   return isFullScale ? bits : Array.from({ length: flips }, () => random.pick(bits))
 })
 
-flipping("a page of the log can't hide rows, also not the last ones", (file) => {
-  const pages = pagesOf(file, "batches")
-  // The fifth byte of a page has the number of its rows.
-  return [pages[0]!, pages[1]!, pages.at(-2)!, pages.at(-1)!].flatMap((page) => bitsOf(page + 4, 1).slice(0, 4))
-})
+/** A flipped bit in the number of a page's rows hides the last ones. That leaves the same as a deletion. */
+for (const [which, seq] of [
+  ["last", commits + 1],
+  ["last but one", commits]
+] as const) {
+  it.live(`a log without its ${which} row is reported`, () =>
+    Effect.gen(function* () {
+      const { file } = yield* makeStore()
+      const db = new DatabaseSync(file)
+      db.exec(`DELETE FROM batches WHERE seq = ${seq}`)
+      db.close()
+      const missing = new RegExp(`log row ${seq} .* is missing`)
+      assert.match(String(yield* Effect.flip(using(file, contents))), missing)
+      assert.match((yield* FileBackend.integrity({ path: file })).corruptions.join(), missing)
+    })
+  )
+}

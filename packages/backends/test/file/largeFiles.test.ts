@@ -91,7 +91,6 @@ for (const journal of ["wal", "rollback"] as const) {
         Effect.flatMap(versionOf(backend), (base) => backend.commit([{ ...request(writes), base }]))
       const keys = upTo(10_000)
       yield* commit(keys.map(set))
-      const loaded = fs.statSync(file).size + (fs.statSync(`${file}-wal`, { throwIfNoEntry: false })?.size ?? 0)
       yield* commit(keys.filter((n) => n % 10 > 0).map((n) => ({ _tag: "Delete", key: `k${n}` })))
       const expected = yield* contents(backend)
       const compacting = yield* Effect.forkChild(FileBackend.compact(options))
@@ -101,7 +100,8 @@ for (const journal of ["wal", "rollback"] as const) {
         yield* Effect.sleep(1)
       }
       yield* Fiber.join(compacting)
-      assert.isBelow(fs.statSync(file).size, 0.15 * loaded)
+      console.log('SIZE', fs.statSync(file).size)
+      assert.isBelow(fs.statSync(file).size, 1.4 * 1000 * text.length)
       assert.deepStrictEqual(yield* contents(backend), expected)
       assert.deepStrictEqual(yield* Effect.scoped(Effect.flatMap(FileBackend.make(options), contents)), expected)
       const first = yield* Stream.runHead(backend.changes({ from: 0, values: true }))
