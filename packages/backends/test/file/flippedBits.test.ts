@@ -33,7 +33,10 @@ const makeStore = Effect.fnUntraced(function* () {
     for (const end of ["", "-wal"]) fs.copyFileSync(file + end, `${file}.copy${end}`)
   })
   yield* Effect.scoped(Effect.flatMap(open, write))
-  return { file: `${file}.copy`, sound: yield* readAll(`${file}.copy`) }
+  // A process that only reads closes the copy, and flushes nothing. `readAll` also writes, so it gets another one.
+  yield* using(`${file}.copy`, contents)
+  fs.copyFileSync(`${file}.copy`, `${file}.sound`)
+  return { file: `${file}.copy`, sound: yield* readAll(`${file}.sound`) }
 })
 
 /** The cells, the commits and the outcomes. Each is read by itself, so that the error of one hides no wrong other. */

@@ -100,7 +100,6 @@ for (const journal of ["wal", "rollback"] as const) {
         yield* Effect.sleep(1)
       }
       yield* Fiber.join(compacting)
-      console.log('SIZE', fs.statSync(file).size)
       assert.isBelow(fs.statSync(file).size, 1.4 * 1000 * text.length)
       assert.deepStrictEqual(yield* contents(backend), expected)
       assert.deepStrictEqual(yield* Effect.scoped(Effect.flatMap(FileBackend.make(options), contents)), expected)
