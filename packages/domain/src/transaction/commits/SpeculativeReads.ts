@@ -255,13 +255,13 @@ export class SpeculativeReads {
 
   /** Whether `changesSince` would go through many commits or writes. */
   private isFarBehind(version: Version, position: number): boolean {
+    const isSince = (pending: PendingCommit | undefined): pending is PendingCommit =>
+      pending !== undefined && pending.position > position && pending.settledAt > version
+    if (isSince(this.recent.at(-maxComparedCommits))) return true
     let writes = 0
-    for (let back = 1; back <= maxComparedCommits; back++) {
-      const pending = this.recent.at(-back)
-      if (pending === undefined || pending.position <= position || pending.settledAt <= version) return false
-      if (pending.status !== "failed" && (writes += pending.effects.length) > maxComparedWrites) return true
-    }
-    return true
+    for (let back = 1, pending; back < maxComparedCommits && isSince((pending = this.recent.at(-back))); back++)
+      if (pending.status !== "failed") writes += pending.effects.length
+    return writes > maxComparedWrites
   }
 
   /**
