@@ -28,6 +28,8 @@ const start = (task: Task) =>
   Effect.acquireRelease(
     Effect.sync(() =>
       fork(join(import.meta.dirname, "worker.ts"), [JSON.stringify(task)], {
+        // Node chooses this in a container of 512 MB. On a large machine it collects later, and `migrate` reaches 600 MB.
+        execArgv: [...process.execArgv, "--max-old-space-size=256"],
         stdio: ["ignore", "ignore", "inherit", "ipc"]
       })
     ),

@@ -34,7 +34,7 @@ export type Pace = <A>(step: Work<A>) => Work<A>
 export const thenYield: Pace = (step) => Effect.tap(step, Effect.yieldNow)
 
 /** Most bytes of the records of a run. Each also counts `recordOverheadBytes`. */
-const maxRunBytes = 32 * 1024 * 1024
+const maxRunBytes = 16 * 1024 * 1024
 const recordOverheadBytes = 32
 
 /** Records that one transaction writes or looks for. */

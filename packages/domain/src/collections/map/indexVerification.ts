@@ -45,7 +45,7 @@ export interface IndexProgress {
 
 /** Options of the comparison of indexes with their maps. */
 export interface VerificationOptions<E, R> {
-  /** Runs for each index after the first 500 entries, and then after ever more, up to 32 MiB of index cells. */
+  /** Runs for each index after the first 500 entries, and then after ever more, up to 16 MiB of index cells. */
   readonly onIndexProgress?: ((progress: IndexProgress) => Effect.Effect<unknown, E, R>) | undefined
   /**
    * The last `cursor` of each index, from an earlier call with the same code. That index is compared from there on. A
