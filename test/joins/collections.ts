@@ -85,10 +85,15 @@ const map = subject(
   (h) => h.set(1, 1),
   (h) => h.entries()
 )
-const scores = DMap.indexed("scores", { key: value, value, indexes: { n: byValue }, totals: { sum: byValue } })
+const scores = DMap.indexed("scores", {
+  key: value,
+  value,
+  indexes: { n: byValue, id: { ...byValue, unique: true } },
+  totals: { sum: byValue }
+})
 // The first read builds an index, and that stays after a rollback.
 const indexed = {
-  open: Effect.as(Effect.all([scores.by.n.get(0), scores.totals.sum.get(0)]), scores),
+  open: Effect.as(Effect.all([scores.by.n.get(0), scores.by.id.get(0), scores.totals.sum.get(0)]), scores),
   fill: () => scores.set(1, 1)
 }
 const news = DTopic.make("news", { value })
@@ -287,11 +292,15 @@ export const collectionRows: ReadonlyArray<Row> = [
     joins: {
       get: (h) => h.by.n.get(1),
       entries: (h) => h.by.n.entries(),
+      keys: (h) => h.by.n.keys(),
+      count: (h) => h.by.n.count(),
+      removeRange: (h) => h.by.n.removeRange({ from: 0 }),
       results: (h) => h.by.n.results(),
       page: (h) => h.by.n.page({ limit: 9 })
     },
     isRefused: { follow: (h) => h.by.n.follow() }
   }),
+  ...rowsOf("UniqueIndex", indexed, { joins: { get: (h) => h.by.id.get(1) } }),
   ...rowsOf("MapTotal", indexed, {
     joins: {
       get: (h) => h.totals.sum.get(1),

@@ -8,9 +8,11 @@ import { Collection, type Hooks } from "../collections/base/Collection.ts"
 import * as Items from "../collections/base/Items.ts"
 import { ShardedCapacity } from "../collections/base/ShardedCapacity.ts"
 import { evictCounters } from "../collections/counters/evictCounters.ts"
+import { rangeWithin } from "../collections/map/IndexRecords.ts"
 import { MapIndexes } from "../collections/map/MapIndexes.ts"
 import { QueueCells } from "../collections/queue/QueueCells.ts"
 import { Retention } from "../collections/topic/Retention.ts"
+import { cellPrefix, type Generation, indexCellsPrefix, splitIndexCell } from "../core/commits/Generations.ts"
 import { type Key, prefixEnd } from "../core/keys/Key.ts"
 import { encodePart, stampLength } from "../core/keys/KeyCodec.ts"
 import { decode, decodePart } from "../core/keys/KeyDecode.ts"
@@ -37,25 +39,31 @@ type Sweep = (tx: TxView, base: Collection<unknown>, limit: number) => number | 
 const sweepMap: Sweep = (tx, { index, items, meta, name }, limit) => {
   const hooks: Hooks = {
     beforeChange: (tx, key, before, after) => indexes.update(tx, key, before, after),
-    beforeRemovals: (tx, keys) => indexes.prefetchRemovals(tx, keys)
+    beforeRemovals: (tx, removed) => indexes.prefetchRemovals(tx, removed)
   }
   const base = new Collection<unknown>({ name, kind: "DMap" }, hooks)
   // A removal decodes no key, so any Schema will do.
   const indexes = new MapIndexes(base, new KeyOf(Schema.String, name))
-  if (indexes.records.list(tx).length === 0) return Items.evictSome(base, tx, limit)
-  const indexCells = meta + encodePart("by")
-  return continuePass(tx, base, limit, {
+  const generations = indexes.records.list(tx)
+  if (generations.length === 0) return Items.evictSome(base, tx, limit)
+  const next = continuePass(tx, base, limit, {
     items: index,
     isOrdered: true,
     expiryOf: ({ key }) => decodePart(key, index.length).part as number,
     remove: (expired) => Items.evictExpired(base, tx, expired.length),
-    indexCells,
-    itemOf: (key) => {
-      const afterName = decodePart(key, indexCells.length).next
-      const afterGeneration = decodePart(key, afterName).next
-      return items + key.slice(decodePart(key, afterGeneration).next)
-    }
+    indexCells: indexCellsPrefix(meta),
+    itemOf: (cell) => items + splitIndexCell(cell, decodePart(cell.key, meta.length).next).entrySuffix
   })
+  return generations.some((each) => removeMarksIfEmpty(tx, meta, each, limit)) ? tx.nowMillis() : next
+}
+
+/** An index without cells has no stale ones, so it needs no marks. Returns whether some may be left. */
+const removeMarksIfEmpty = (tx: TxView, meta: Key, generation: Generation, limit: number): boolean => {
+  const first = (kind: "by" | "stale", limit: number) => ({ ...rangeWithin(cellPrefix(meta, kind, generation)), limit })
+  if (generation.state !== "ready" || tx.range(first("by", 1)).length > 0) return false
+  const marks = tx.range(first("stale", limit))
+  for (const { key } of marks) tx.delete(key)
+  return marks.length === limit
 }
 
 /** An item in flight may come back, and has then kept its expiry time. Returns when to look for such items. */
@@ -84,7 +92,7 @@ const sweepTuples: Sweep = (tx, base, limit) => {
       new ShardedCapacity(base.meta + encodePart("capacity")).release(tx, stored.length)
     },
     indexCells: base.index,
-    itemOf: (key) => base.items + key.slice(-stampLength)
+    itemOf: ({ key }) => base.items + key.slice(-stampLength)
   })
   return Math.min(next, nextInFlight(tx, base.meta + encodePart("flight"), limit))
 }

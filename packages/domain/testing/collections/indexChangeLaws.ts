@@ -8,19 +8,21 @@ import * as Migrations from "../../src/admin/migrate/Migrations.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
 import * as Description from "../../src/collections/base/Description.ts"
 import * as DMap from "../../src/collections/map/DMap.ts"
-import { type Part, prefixEnd } from "../../src/core/keys/Key.ts"
+import { indexCellsPrefix } from "../../src/core/commits/Generations.ts"
+import { type Key, type Part, prefixEnd } from "../../src/core/keys/Key.ts"
 import { encode } from "../../src/core/keys/KeyCodec.ts"
 import { Store } from "../../src/store/Store.ts"
 import * as Operation from "../../src/transaction/run/Operation.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import * as Prng from "../Prng.ts"
 import { isFullScale } from "../scale.ts"
+import { until } from "../until.ts"
 import type { Law } from "./concurrentLaws.ts"
 
 const User = Schema.Struct({ email: Schema.String })
 type User = typeof User.Type
 
-const usersOf = (name: string, email: Partial<DMap.IndexOptions<Schema.String, number, User>> = {}) =>
+const usersOf = (name: string, email: Omit<DMap.IndexOptions<Schema.String, number, User>, "fields" | "key"> = {}) =>
   DMap.indexed(name, {
     key: Schema.Int,
     value: User,
@@ -35,15 +37,19 @@ const keysOf = <K, R>(read: Effect.Effect<ReadonlyArray<readonly [K, unknown]>, 
 export const reasonOf = <A, R>(self: Effect.Effect<A, StoreError, R>) =>
   Effect.match(self, { onFailure: ({ reason }) => reason._tag, onSuccess: () => "none" })
 
-/** The keys and versions of all cells that begin with these parts. */
-export const cellsOf = (...parts: ReadonlyArray<Part>) => {
-  const start = encode(parts)
-  return Operation.make(Store, "cells", (tx) =>
+const cellsBelow = (start: Key) =>
+  Operation.make(Store, "cells", (tx) =>
     tx.range({ start, end: prefixEnd(start) }).map(({ key }) => [key, tx.versionOf(key)])
   )
-}
 
-const logsOf = <A, E, R>(self: Effect.Effect<A, E, R>) =>
+/** The keys and versions of all cells that begin with these parts. */
+export const cellsOf = (...parts: ReadonlyArray<Part>) => cellsBelow(encode(parts))
+
+/** The number of cells in all indexes of a map. */
+export const indexCellsOf = (name: string) =>
+  Effect.map(cellsBelow(indexCellsPrefix(encode([name, null]))), ({ length }) => length)
+
+export const logsOf = <A, E, R>(self: Effect.Effect<A, E, R>) =>
   Effect.suspend(() => {
     const lines: Array<string> = []
     const logger = Logger.layer([Logger.make(({ message }) => void lines.push(String(message)))])
@@ -98,7 +104,7 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
         const key = random.below(10)
         const write = random.chance(0.2) ? writer.remove(key) : writer.set(key, randomUser())
         const wanted = of(randomUser())
-        const find: Effect.Effect<unknown, StoreError, Store> = map.by.email.get(wanted)
+        const find: Effect.Effect<unknown, StoreError, Store> = map.by.email.entries({ equals: wanted })
         const found = yield* random.chance(0.3) ? Tx.transact(Effect.andThen(write, find)) : Effect.andThen(write, find)
         const expected = (yield* plain.entries()).filter(([, user]) => of(user) === wanted)
         assert.deepEqual(found, expected, `step ${step}. Replay: WEFT_SEED=${random.seed}`)
@@ -111,14 +117,14 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
     run: Effect.gen(function* () {
       const { cents, euros } = pricesOf("changed-migration", Cents)
       yield* euros.set("tea", { price: 3 })
-      assert.deepEqual(yield* keysOf(cents.by.price.get(300)), ["tea"])
-      assert.deepEqual(yield* cents.by.price.get(3), [])
+      assert.deepEqual(yield* keysOf(cents.by.price.entries({ equals: 300 })), ["tea"])
+      assert.deepEqual(yield* cents.by.price.entries({ equals: 3 }), [])
       yield* euros.set("rope", { price: 7 })
       assert.deepEqual(yield* keysOf(euros.by.price.entries()), ["tea", "rope"])
       assert.equal(yield* reasonOf(cents.set("salt", { price: 700, currency: "EUR" })), "NotUnique")
 
       yield* cents.set("salt", { price: 100, currency: "EUR" })
-      assert.equal(yield* reasonOf(euros.by.price.get(1)), "Undecodable")
+      assert.equal(yield* reasonOf(euros.by.price.entries({ equals: 1 })), "Undecodable")
       assert.equal(yield* reasonOf(euros.by.price.page({ limit: 1 })), "Undecodable")
       assert.equal(yield* reasonOf(euros.set("soap", { price: 1 })), "Undecodable")
       const results = yield* euros.by.price.results({ from: 7 })
@@ -147,8 +153,8 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
         [[true, "ready"]]
       )
       // An old process that still runs is fenced off, so it can't build its index again.
-      assert.equal(yield* reasonOf(euros.by.price.get(3)), "SchemaMismatch")
-      assert.deepEqual(yield* keysOf(withoutMigration.by.price.get(300)), ["tea"])
+      assert.equal(yield* reasonOf(euros.by.price.entries({ equals: 3 })), "SchemaMismatch")
+      assert.deepEqual(yield* keysOf(withoutMigration.by.price.entries({ equals: 300 })), ["tea"])
       yield* DMap.dropUnusedIndexes(withoutMigration)
       assert.deepEqual(yield* DMap.storedIndexes(withoutMigration), stored)
       assert.deepEqual(yield* Migrations.check([withoutMigration]), [])
@@ -183,7 +189,8 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
       yield* newer.set(2, { email: "ada", phone: "1" })
       yield* older.set(3, { email: "ada" })
       assert.deepEqual(yield* cellsOf(name, null, "todo"), [])
-      for (const { by } of [older, newer]) assert.deepEqual(yield* keysOf(by.email.get("ada")), [1, 2, 3])
+      for (const { by } of [older, newer])
+        assert.deepEqual(yield* keysOf(by.email.entries({ equals: "ada" })), [1, 2, 3])
       assert.equal((yield* DMap.storedIndexes(newer)).length, 1)
     })
   },
@@ -198,11 +205,17 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
       yield* before.set(1, { email: "Ada" })
       assert.equal(yield* reasonOf(early.by.email.entries()), "SchemaMismatch")
       const late = usersOf(name, { of: lowerCase })
-      assert.match((yield* Effect.flip(late.by.email.get("ada"))).message, /SchemaMismatch.*`version: 2`/)
+      assert.match(
+        (yield* Effect.flip(late.by.email.entries({ equals: "ada" }))).message,
+        /SchemaMismatch.*`version: 2`/
+      )
       assert.deepEqual(yield* problemsOf(late), ["changed"])
       yield* late.set(2, { email: "Bob" })
       assert.deepEqual(yield* keysOf(before.by.email.entries()), [1, 2])
-      assert.deepEqual(yield* keysOf(usersOf(name, { of: lowerCase, version: 2 }).by.email.get("ada")), [1])
+      assert.deepEqual(
+        yield* keysOf(usersOf(name, { of: lowerCase, version: 2 }).by.email.entries({ equals: "ada" })),
+        [1]
+      )
     })
   },
   {
@@ -229,39 +242,18 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
       assert.match(`${found?.severity} ${found?.message}`, /^error .*other keys for entry 530/)
       assert.deepEqual(yield* Migrations.check([after()], { maxIndexEntries: 500 }), [])
 
-      // A process needs no check to notice it, and leaves the index as it is.
-      assert.equal(yield* reasonOf(after().by.email.get("ada")), "SchemaMismatch")
+      // A process needs no check to notice it, but does so only in the background. Those after it know at once.
+      yield* until(reasonOf(after().by.email.entries({ equals: "ada" })), (reason) => reason === "SchemaMismatch")
       assert.equal(yield* reasonOf(after().set(1_000, { email: "ada" })), "SchemaMismatch")
 
       const mended = after()
       yield* Migrations.migrate(mended)
-      assert.deepEqual(yield* keysOf(mended.by.email.get("ada")), [530])
+      assert.deepEqual(yield* keysOf(mended.by.email.entries({ equals: "ada" })), [530])
       assert.equal(yield* reasonOf(mended.set(1_000, { email: "ADA" })), "NotUnique")
-      assert.equal((yield* cellsOf(name, null, "by")).length, 560)
+      assert.equal(yield* indexCellsOf(name), 560)
       // Processes with the other `of` must not miss the entry in turn.
-      for (const old of [running, before()]) assert.equal(yield* reasonOf(old.by.email.get("Ada")), "SchemaMismatch")
-    })
-  },
-  {
-    name: "index change: an `of` with another text and the same keys is compared with all entries once",
-    run: Effect.gen(function* () {
-      const name = "changed-text"
-      let calls = 0
-      const reworded = () =>
-        usersOf(name, {
-          of: ({ email }) => {
-            calls++
-            return [email]
-          }
-        })
-      yield* usersOf(name).setMany(Array.from({ length: 510 }, (_, i) => [i, { email: `${i}` }] as const))
-      // Before its verification, a process only leaves a note.
-      yield* reworded().set(1_000, { email: "new" })
-      assert.equal((yield* cellsOf(name, null, "todo")).length, 1)
-      assert.deepEqual(yield* keysOf(reworded().by.email.get("new")), [1_000])
-      calls = 0
-      assert.deepEqual(yield* keysOf(reworded().by.email.get("7")), [7])
-      assert.ok(calls < 200, `${calls} calls of \`of\``)
+      for (const old of [running, before()])
+        assert.equal(yield* reasonOf(old.by.email.entries({ equals: "Ada" })), "SchemaMismatch")
     })
   },
   {
@@ -297,7 +289,7 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
       assert.deepEqual(yield* problemsOf(unique), ["unbuilt"])
       const log = yield* logsOf(Effect.flip(unique.set(1_000, { email: "518" })))
       assert.match(log, /unique index "email" .* same key for entries 0 and 519/)
-      assert.deepEqual(yield* keysOf(unique.by.email.get("0")), [0, 519])
+      assert.deepEqual(yield* keysOf(unique.by.email.entries({ equals: "0" })), [0, 519])
       assert.deepEqual(yield* problemsOf(unique), ["flawed"])
       yield* unique.remove(0)
       assert.deepEqual(yield* problemsOf(unique), [])
@@ -307,7 +299,7 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
       const plain = DMap.make(name, { key: Schema.Int, value: User })
       const writes = Effect.forEach([1_001, 1_002], (key) => plain.set(key, { email: "twice" }))
       assert.match(yield* logsOf(writes), /^[^\n]* unique index "email", which this process does not declare[^\n]*$/)
-      assert.deepEqual(yield* keysOf(unique.by.email.get("twice")), [1_001, 1_002])
+      assert.deepEqual(yield* keysOf(unique.by.email.entries({ equals: "twice" })), [1_001, 1_002])
       assert.deepEqual(yield* problemsOf(unique), ["flawed"])
     })
   },
@@ -342,17 +334,17 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
       const old = usersOf(name, { unique: true })
       const next = usersOf(name, { of: lowerCase, version: 2 })
       yield* old.setMany(Array.from({ length: 1_100 }, (_, i) => [i, { email: `A${i}` }] as const))
-      yield* next.by.email.get("a1")
+      yield* next.by.email.entries({ equals: "a1" })
       const dropped = yield* DMap.dropUnusedIndexes(next)
       assert.deepEqual(
         dropped.map(({ version }) => version),
         [1]
       )
-      assert.equal((yield* cellsOf(name, null, "by")).length, 1_100)
+      assert.equal(yield* indexCellsOf(name), 1_100)
       yield* next.set(2_000, { email: "Bob" })
       assert.deepEqual(yield* cellsOf(name, null, "todo"), [])
       assert.equal(yield* reasonOf(old.set(2_001, { email: "Bob" })), "NotUnique")
-      assert.deepEqual(yield* keysOf(old.by.email.get("A1099")), [1_099])
+      assert.deepEqual(yield* keysOf(old.by.email.entries({ equals: "A1099" })), [1_099])
 
       yield* DMap.dropUnusedIndexes(DMap.make(name, { key: Schema.Int, value: User }))
       assert.equal((yield* cellsOf(name, null)).length, 1, "only the size is left")
@@ -371,7 +363,13 @@ export const indexChangeTimeLaws: ReadonlyArray<Law> = [
       const older = DMap.make(name, options)
       const read = Tx.transact(Effect.all([keysOf(users.by.email.entries()), keysOf(users.totals.uses.entries())]))
       yield* users.set(1, { email: "ada" })
-      const { length } = yield* cellsOf(name)
+      // Marks stay until a read needs to be rid of them.
+      const cells = Effect.zipWith(
+        cellsOf(name),
+        cellsOf(name, null, "stale"),
+        (all, marks) => all.length - marks.length
+      )
+      const length = yield* cells
       const later = Effect.all([TestClock.withLive(Effect.sleep(1)), TestClock.adjust(100)])
       // The first change leaves notes. The second leaves only a stale cell and an empty counter.
       for (const change of [
@@ -379,8 +377,8 @@ export const indexChangeTimeLaws: ReadonlyArray<Law> = [
         Effect.andThen(users.set(2, { email: "cy" }), older.remove(2))
       ]) {
         yield* change
-        assert.ok((yield* cellsOf(name)).length > length)
-        while ((yield* cellsOf(name)).length > length) assert.deepEqual(yield* Effect.tap(read, later), [[1], ["bob"]])
+        assert.ok((yield* cells) > length)
+        while ((yield* cells) > length) assert.deepEqual(yield* Effect.tap(read, later), [[1], ["bob"]])
       }
     })
   },
@@ -392,7 +390,10 @@ export const indexChangeTimeLaws: ReadonlyArray<Law> = [
       yield* users.set(1, { email: "ada" })
       yield* DMap.make(name, { key: Schema.Int, value: User }).set(1, { email: "bob" })
       const before = yield* cellsOf(name)
-      const both = Effect.all([keysOf(users.by.email.get("ada")), keysOf(users.by.email.get("bob"))])
+      const both = Effect.all([
+        keysOf(users.by.email.entries({ equals: "ada" })),
+        keysOf(users.by.email.entries({ equals: "bob" }))
+      ])
       assert.deepEqual(yield* Tx.transact(both), [[], [1]])
       assert.deepEqual(yield* cellsOf(name), before)
     })

@@ -19,7 +19,8 @@ import * as Tx from "../../src/transaction/Tx.ts"
 import * as Prng from "../Prng.ts"
 import { isFullScale } from "../scale.ts"
 import type { Law } from "./concurrentLaws.ts"
-import { indexChangeLaws } from "./indexChangeLaws.ts"
+import { cellsOf, indexCellsOf, indexChangeLaws } from "./indexChangeLaws.ts"
+import { indexPassLaws } from "./indexPassLaws.ts"
 import { pageLaws } from "./pageLaws.ts"
 import { totalLaws } from "./totalLaws.ts"
 
@@ -59,6 +60,7 @@ const steps = isFullScale ? 4_000 : 150
 
 const laws: ReadonlyArray<Law> = [
   ...indexChangeLaws,
+  ...indexPassLaws,
   ...pageLaws,
   ...totalLaws,
   {
@@ -184,7 +186,7 @@ const laws: ReadonlyArray<Law> = [
         errors,
         Array.from({ length: 19 }, () => "NotUnique")
       )
-      const [[key]] = (yield* users.by.email.get("ada")) as [readonly [number, User]]
+      const [[key]] = (yield* users.by.email.entries({ equals: "ada" })) as [readonly [number, User]]
       // The entry itself may be set again, and its key is free once it is gone.
       yield* users.set(key, user("ada"))
       yield* Tx.transact(Effect.andThen(users.remove(key), users.set(100, user("ada"))))
@@ -203,7 +205,7 @@ const laws: ReadonlyArray<Law> = [
         return yield* Effect.flip(users.set(1, ada))
       })
       assert.equal((yield* Tx.transact(setBoth)).reason._tag, "NotUnique")
-      assert.deepEqual(yield* users.by.email.get("ada"), [[2, ada]])
+      assert.deepEqual(yield* users.by.email.entries({ equals: "ada" }), [[2, ada]])
       assert.deepEqual(yield* users.entries(), [[2, ada]])
     })
   },
@@ -219,11 +221,11 @@ const laws: ReadonlyArray<Law> = [
       // A program that starts now finds both, and can mend them.
       const later = makeUserMaps("indexed-mixed").users
       assert.deepEqual(
-        (yield* later.by.email.get("ada")).map(([key]) => key),
+        (yield* later.by.email.entries({ equals: "ada" })).map(([key]) => key),
         [1, 3]
       )
       yield* later.set(3, { email: "bob", tags: [] })
-      assert.deepEqual(yield* later.by.email.get("ada"), [[1, ada]])
+      assert.deepEqual(yield* later.by.email.entries({ equals: "ada" }), [[1, ada]])
     })
   },
   {
@@ -260,12 +262,15 @@ const laws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "an index that no program declares any more keeps nothing of new entries that are removed",
+    name: "an index that no program declares any more keeps only marks of new entries that are removed",
     run: Effect.gen(function* () {
       const { withoutIndexes, users } = makeUserMaps("indexed-abandoned")
       yield* users.set(0, { email: "", tags: [] })
-      const meta = encode(["indexed-abandoned", null])
-      const cells = Operation.make(Store, "cells", (tx) => tx.range({ start: meta, end: prefixEnd(meta) }).length)
+      const cells = Effect.zipWith(
+        cellsOf("indexed-abandoned", null),
+        cellsOf("indexed-abandoned", null, "stale"),
+        (all, marks) => all.length - marks.length
+      )
       const before = yield* cells
       for (const key of [1, 2, 3]) {
         yield* withoutIndexes.set(key, { email: "", tags: [] })
@@ -278,13 +283,12 @@ const laws: ReadonlyArray<Law> = [
     name: "an index keeps nothing of what a program without it has removed or replaced, once it was read",
     run: Effect.gen(function* () {
       const { withoutIndexes, users } = makeUserMaps("indexed-removed")
-      const by = encode(["indexed-removed", null, "by", "tag"])
-      const cells = Operation.make(Store, "cells", (tx) => tx.range({ start: by, end: prefixEnd(by) }).length)
       for (const key of [1, 2, 3]) yield* users.set(key, { email: `${key}`, tags: [7] })
       yield* withoutIndexes.remove(1)
       yield* withoutIndexes.set(2, { email: "", tags: [] })
       assert.equal((yield* users.by.tag.get(7)).length, 1)
-      assert.equal(yield* cells, 1)
+      assert.equal((yield* users.by.email.entries()).length, 2)
+      assert.equal(yield* indexCellsOf("indexed-removed"), 3)
     })
   },
   {
@@ -294,7 +298,7 @@ const laws: ReadonlyArray<Law> = [
       yield* users.set(1, { email: "ada", tags: [] })
       const meta = encode(["indexed-replaced", null])
       yield* Operation.make(Store, "replace", (tx) => tx.deleteRange(meta, prefixEnd(meta)))
-      assert.equal((yield* users.by.email.get("ada")).length, 1)
+      assert.equal((yield* users.by.email.entries({ equals: "ada" })).length, 1)
     })
   },
   {
@@ -311,7 +315,7 @@ const laws: ReadonlyArray<Law> = [
       yield* users.set(0, { email: "", role: "user" })
       yield* newer.set(1, ada)
       assert.equal((yield* Effect.flip(users.set(2, { email: "ada", role: "user" }))).reason._tag, "NotUnique")
-      assert.equal((yield* Effect.flip(users.by.email.get("ada"))).reason._tag, "Undecodable")
+      assert.equal((yield* Effect.flip(users.by.email.entries({ equals: "ada" }))).reason._tag, "Undecodable")
       const results = yield* users.by.email.results()
       assert.deepEqual(
         results.map(([id, { _tag }]) => [id, _tag]),
@@ -322,7 +326,7 @@ const laws: ReadonlyArray<Law> = [
       )
       // The older version comes first to what one without the index has written.
       yield* withoutIndexes.set(3, bob)
-      assert.equal((yield* Effect.flip(users.by.email.get("bob"))).reason._tag, "Undecodable")
+      assert.equal((yield* Effect.flip(users.by.email.entries({ equals: "bob" }))).reason._tag, "Undecodable")
       assert.deepEqual(yield* newer.by.email.entries({ from: "a" }), [
         [1, ada],
         [3, bob]
@@ -339,10 +343,10 @@ const laws: ReadonlyArray<Law> = [
       yield* before.set("ada", 1)
       yield* DMap.make("indexed-newer-key", newer).set("eve", 2)
       yield* before.set("bob", 3)
-      assert.deepEqual(yield* before.by.value.get(3), [["bob", 3]])
+      assert.deepEqual(yield* before.by.value.entries({ equals: 3 }), [["bob", 3]])
       // This one must build its index first.
       const later = DMap.indexed("indexed-newer-key", { ...older, indexes: { later: value } })
-      assert.deepEqual(yield* later.by.later.get(1), [["ada", 1]])
+      assert.deepEqual(yield* later.by.later.entries({ equals: 1 }), [["ada", 1]])
     })
   }
 ]

@@ -6,8 +6,6 @@
  * written behind its position, and an item moves there if it returns to its queue. So it looks again, until the whole
  * collection has no old value at one version. Then it retires the old schemas.
  */
-import * as Clock from "effect/Clock"
-import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
@@ -15,11 +13,12 @@ import { unavailable, undecodable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Collection } from "../../collections/base/Collection.ts"
 import type { Entry } from "../../core/commits/Commit.ts"
-import type { Key } from "../../core/keys/Key.ts"
+import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { format } from "../../core/keys/KeyDecode.ts"
 import { isFenced, raiseGeneration } from "../../schema/generation.ts"
-import { readPage } from "../../schema/valueCells.ts"
+import { readPage, type ValuePlaces } from "../../schema/valueCells.ts"
 import { scan } from "../../store/scan.ts"
+import { thenPause } from "../../store/thenPause.ts"
 import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
 import type { Opening } from "../../transaction/kernel/OperationSpec.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
@@ -47,22 +46,6 @@ const valueErrors: ReadonlyArray<string> = ["Undecodable", "InvalidInput", "Limi
 
 /** One attempt, so a step never gets priority over the writers that it conflicts with. */
 const oneAttempt = { retry: RetryPolicy.times(0), escalate: false } as const
-
-/**
- * The pause after a step, as a multiple of the time that the step took. A step takes longer on a busy store, because it
- * waits for the other writers. So it delays only few of their commits.
- */
-const pauseFactor = 3n
-
-/** Runs a step, then leaves the store to others. */
-export const thenPause = <A, E, R>(step: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
-  Effect.gen(function* () {
-    const start = yield* Clock.monotonicTimeNanos
-    const result = yield* step
-    const nanos = (yield* Clock.monotonicTimeNanos) - start
-    yield* nanos > 0n ? Effect.sleep(Duration.nanos(pauseFactor * nanos)) : Effect.yieldNow
-    return result
-  })
 
 /** One call of `migrate`. */
 export class Rewriter<E, R> {
@@ -93,6 +76,13 @@ export class Rewriter<E, R> {
 
   get #progress(): MigrateProgress {
     return { collection: this.#base.name, rewritten: this.#rewritten, scanned: this.#scanned }
+  }
+
+  /** The ranges that may have values. Most cells of a map may be those of its indexes, which need not be read. */
+  get #spans(): ValuePlaces["spans"] {
+    const { items, registration } = this.#base
+    const isMap = registration.description.kind === "DMap"
+    return isMap ? Effect.succeed([{ start: items, end: prefixEnd(items) }]) : registration.places.spans
   }
 
   #operation<A>(run: (tx: TxView) => A): Effect.Effect<A, StoreError, any> {
@@ -209,22 +199,21 @@ export class Rewriter<E, R> {
   /** Reads the collection as of one version, up to its first old value. */
   get #findFirstOld(): Effect.Effect<Option.Option<Key>, StoreError | E, any> {
     return Effect.gen({ self: this }, function* () {
-      const { places } = this.#base.registration
       const { engine }: StoreShape = yield* this.#base.store
-      const spans = yield* places.spans
+      const spans = yield* this.#spans
       const first = yield* scan(spans, { name: "Migrations.migrate", backend: engine.patient, past: engine.past }).pipe(
         Stream.mapEffect(({ entries }) => Effect.tap(this.#oldAmong(entries), Effect.yieldNow)),
         Stream.flattenIterable,
         Stream.runHead
       )
       // An old value may have moved to a new place before the scan began.
-      return Option.isNone(first) && (yield* places.spans).length > spans.length ? yield* this.#findFirstOld : first
+      return Option.isNone(first) && (yield* this.#spans).length > spans.length ? yield* this.#findFirstOld : first
     })
   }
 
   #rewriteFrom(first: Key): Effect.Effect<void, StoreError | E, any> {
     return Effect.gen({ self: this }, function* () {
-      const spans = yield* this.#base.registration.places.spans
+      const spans = yield* this.#spans
       const at = spans.findIndex(({ end, start }) => start <= first && first < end)
       for (const [i, { end, start }] of spans.entries())
         if (i >= at) yield* this.#rewriteSpan(i === at ? first : start, end)

@@ -13,7 +13,7 @@ import {
   generationsOf
 } from "../../core/commits/Generations.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import { type Key, prefixEnd } from "../../core/keys/Key.ts"
+import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { murmur3 } from "../../core/keys/murmur3.ts"
 import * as Lineage from "../../core/values/Lineage.ts"
@@ -23,16 +23,22 @@ import { decodeString, encodeString } from "../../core/values/ValueCodec.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { getUsuallyAbsent } from "../../transaction/reads/guesses.ts"
 import type { Collection } from "../base/Collection.ts"
-import type { TotalOptions } from "./MapTypes.ts"
+import type { Keyed } from "./MapTypes.ts"
 
 /** Everything that decides which index cells a stored entry has, except the code of `of` and of migrations. */
 export interface Definition extends Pick<Generation, "name" | "version" | "isUnique" | "isTotal"> {
+  /** Set for an index by fields, which has no `of` of the user. */
+  readonly fields?: ReadonlyArray<string> | undefined
   readonly key: Shape.Shape
   readonly value: Shape.Shape
   /** The Schemas that migrations convert from, also those that have left the application. */
   readonly migrations: ReadonlyArray<Shape.Shape>
   /** The fingerprints of the code that has built the generation, or was compared with all of it (`codeOf`). */
   readonly verifiedCode?: ReadonlyArray<number> | undefined
+  /** Set once code that was not compared with all entries may have changed cells or values. No fingerprint counts then. */
+  readonly isOnTrial?: true | undefined
+  /** The fingerprints of code that has failed its trial, each with the suffix of an entry that differs. */
+  readonly refutedCode?: ReadonlyArray<readonly [number, Key]> | undefined
   /** Set if `migrate` has built this generation because another one lacked cells. */
   readonly mends?: Mending | undefined
 }
@@ -67,20 +73,23 @@ const fits = (stored: Definition, own: Definition): boolean =>
   stored.version === own.version &&
   stored.isUnique === own.isUnique &&
   stored.isTotal === own.isTotal &&
+  JSON.stringify(stored.fields) === JSON.stringify(own.fields) &&
   Shape.equal(stored.key, own.key) &&
   includesAll(stored.migrations, own.migrations) &&
   includesAll(own.migrations, stored.migrations) &&
   (Lineage.fits(stored.value, own.value) || Lineage.fits(own.value, stored.value))
 
 /** The part of a definition that the options of an index give. The rest comes from the map's Schema and migrations. */
-type DeclaredDefinition = Omit<Definition, "value" | "migrations" | "verifiedCode" | "mends">
+type DeclaredDefinition = Pick<Definition, "name" | "version" | "isUnique" | "isTotal" | "fields" | "key">
 
 /** An index or a total that this process declares. */
 export interface Declared<K, V> {
   readonly definition: DeclaredDefinition
-  readonly options: TotalOptions<any, K, V>
+  readonly options: Keyed<K, V>
   /** The fingerprint of `of`, of `sum` and of the migrations. */
   readonly code: number
+  /** The fingerprint that the next release has, if it only deletes the migrations. */
+  readonly codeWithoutMigrations: number
 }
 
 /** A generation remembers so many fingerprints, the latest ones. */
@@ -96,6 +105,8 @@ export class IndexRecords {
    */
   readonly listKey: Key
   readonly #base: Collection<any>
+  /** `migrate` asks for each entry. An id is the hash of a definition, so the answer holds in every store. */
+  readonly #isBefore = new Map<number, boolean>()
   #cached: { readonly of: Value; readonly list: ReadonlyArray<Generation> } | undefined
 
   constructor(base: Collection<any>) {
@@ -142,11 +153,15 @@ export class IndexRecords {
    * without that migration.
    */
   isBeforeMigration(tx: TxView, id: number): boolean {
+    const known = this.#isBefore.get(id)
+    if (known !== undefined) return known
     const stored = this.definitionOf(tx, id)
-    return this.#base.registration.migrations.some(
-      ({ shape }) =>
-        stored !== undefined && Lineage.fits(stored.value, shape) && !includesAll(stored.migrations, [shape])
+    if (stored === undefined) return false
+    const isBefore = this.#base.registration.migrations.some(
+      ({ shape }) => Lineage.fits(stored.value, shape) && !includesAll(stored.migrations, [shape])
     )
+    this.#isBefore.set(id, isBefore)
+    return isBefore
   }
 
   /** Returns the generation that this process uses for an index, if there is one. */
@@ -185,15 +200,28 @@ export class IndexRecords {
   }
 
   isVerifiedFor(tx: TxView, id: number, code: number): boolean {
-    return this.definitionOf(tx, id)?.verifiedCode?.includes(code) === true
+    const stored = this.definitionOf(tx, id)
+    return stored?.isOnTrial !== true && stored?.verifiedCode?.includes(code) === true
   }
 
-  /** Records that a generation fits this code. Without `code`, forgets all code that it was known to fit. */
-  setVerified(tx: TxView, id: number, code: number | undefined): void {
+  /** Records that a generation fits this code. */
+  setVerified(tx: TxView, id: number, codes: ReadonlyArray<number>): void {
+    const verifiedCode = [...new Set([...(this.definitionOf(tx, id)?.verifiedCode ?? []), ...codes])]
+    this.amend(tx, id, { verifiedCode: verifiedCode.slice(-maxVerifiedCode), isOnTrial: undefined })
+  }
+
+  /** Records that a generation does not fit code that has used it. So it may not fit any other code either. */
+  setRefuted(tx: TxView, id: number, code: number, entrySuffix: Key): void {
+    const refutedCode = [...(this.definitionOf(tx, id)?.refutedCode ?? []), [code, entrySuffix] as const]
+    this.amend(tx, id, { verifiedCode: [], refutedCode: refutedCode.slice(-maxVerifiedCode) })
+  }
+
+  /** Changes what is known about the code of a generation. Writes nothing if that is no change. */
+  amend(tx: TxView, id: number, change: Pick<Definition, "verifiedCode" | "isOnTrial" | "refutedCode">): void {
     const stored = this.definitionOf(tx, id)
-    if (stored === undefined || (code !== undefined && this.isVerifiedFor(tx, id, code))) return
-    const verifiedCode = code === undefined ? [] : [...(stored.verifiedCode ?? []), code].slice(-maxVerifiedCode)
-    tx.set(this.#definitionKey(id), jsonValue({ ...stored, verifiedCode }))
+    const next = { ...stored, ...change }
+    if (stored !== undefined && JSON.stringify(next) !== JSON.stringify(stored))
+      tx.set(this.#definitionKey(id), jsonValue(next))
   }
 
   setState(tx: TxView, id: number, state: Generation["state"]): void {
@@ -201,14 +229,13 @@ export class IndexRecords {
   }
 
   /**
-   * For an import that empties the map in steps. Between two steps, the counters of a total no longer fit the entries, and
-   * a reader can't tell. So each step gives up the totals, and the last one removes their records. Readers build them anew.
+   * For an import that empties the map in steps. Between two steps, cells and counters no longer fit the entries, and a
+   * reader can't tell. So each step gives up the generations, and the last one removes their records. Readers build them anew.
    */
-  abandonTotals(tx: TxView, isMapEmpty: boolean): void {
-    for (const { id, isTotal, state } of this.list(tx)) {
-      if (isTotal !== true) continue
-      if (!isMapEmpty && state !== "dropping") this.setState(tx, id, "dropping")
-      if (isMapEmpty) this.dropStep(tx, id, 1)
+  abandon(tx: TxView, isMapEmpty: boolean): void {
+    for (const generation of this.list(tx)) {
+      if (!isMapEmpty && generation.state !== "dropping") this.setState(tx, generation.id, "dropping")
+      if (isMapEmpty && generation.state === "dropping") this.#forget(tx, generation)
     }
   }
 
@@ -217,15 +244,21 @@ export class IndexRecords {
     const generation = this.list(tx).find((each) => each.id === id)
     if (generation?.state !== "dropping") return true
     for (const kind of cellKindsOf(generation)) {
-      const cells = tx.range({ ...rangeWithin(cellPrefix(this.#base.meta, kind, generation)), limit })
-      for (const { key } of cells) tx.delete(key)
-      if (cells.length > 0) return false
+      // No process writes these cells any more, so the commit need not validate them.
+      const cells = tx.peek({ ...rangeWithin(cellPrefix(this.#base.meta, kind, generation)), limit })
+      if (cells.length === 0) continue
+      tx.deleteRange(cells[0]!.key, successor(cells.at(-1)!.key))
+      return false
     }
-    const rest = this.list(tx).filter((each) => each.id !== id)
+    this.#forget(tx, generation)
+    return true
+  }
+
+  #forget(tx: TxView, generation: Generation): void {
+    const rest = this.list(tx).filter(({ id }) => id !== generation.id)
     if (rest.length === 0) tx.delete(this.listKey)
     else tx.set(this.listKey, jsonValue(rest))
-    tx.delete(this.#definitionKey(id))
+    tx.delete(this.#definitionKey(generation.id))
     tx.delete(cellPrefix(this.#base.meta, "build", generation))
-    return true
   }
 }

@@ -1,24 +1,27 @@
-/** The reads of an index: `get`, `entries`, `results`, `page` and `follow`. */
+/** The operations of an index. */
 import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import { isDenial } from "../../backend/errors.ts"
+import { ifBounded } from "../../backend/selections.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import type { Reads } from "../../core/commits/Reads.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { scheduleEviction } from "../../due/scheduleEviction.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
-import { type Range, rangeOf } from "../../schema/KeyRange.ts"
+import { type Range, rangeOf, type SelectedRange } from "../../schema/KeyRange.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
-import { attemptOf } from "../../transaction/run/runTransaction.ts"
+import { attemptOf, transact } from "../../transaction/run/runTransaction.ts"
 import { outdatedIndex } from "../base/Collection.ts"
 import { inPages, type RangePage } from "../base/inPages.ts"
+import { removeByIndex, removeFirstByIndex } from "../base/removeByKeys.ts"
 import { followIndex, type Row } from "./followIndex.ts"
-import type { IndexCells, Match } from "./IndexCells.ts"
+import { holdersOf, type IndexCells, type Match } from "./IndexCells.ts"
 import { catchUp, firstNotes, maxIndexWrites, mayBelongTo, type UnreadableEntry } from "./indexEntries.ts"
 import { rangeWithin } from "./IndexRecords.ts"
 import type { MapIndexes } from "./MapIndexes.ts"
-import type { MapIndex } from "./MapTypes.ts"
+import type { DMap, MapIndex, UniqueIndex } from "./MapTypes.ts"
 import { planPage } from "./pages.ts"
 
 /**
@@ -27,14 +30,17 @@ import { planPage } from "./pages.ts"
  */
 const maxUndoneWrites = 500
 
-/** What a read wants: a range of cells, or single counters of a total. */
-type Plan = { readonly cells: CellRange } | { readonly keys: ReadonlyArray<Key> }
+/** What a read wants: a range of cells and `further` ones, or single counters of a total. */
+type Plan =
+  | { readonly cells: CellRange; readonly further?: ReadonlyArray<CellRange> }
+  | { readonly keys: ReadonlyArray<Key> }
 
 /** The plan for one page of a range. */
 interface PagePlan {
-  readonly range: CellRange
+  readonly range: SelectedRange
   readonly page: RangePage
   readonly cells: CellRange
+  readonly further: ReadonlyArray<CellRange>
 }
 
 /** What a read works with. */
@@ -76,7 +82,7 @@ export const read = <K, V, P extends Plan, A>(
     const { listKey } = indexes.records
     const reads =
       "cells" in plan
-        ? { keys: [listKey], ranges: [firstNotes(index), plan.cells] }
+        ? { keys: [listKey], ranges: [firstNotes(index), plan.cells, ...(plan.further ?? [])] }
         : { keys: [listKey, ...plan.keys], ranges: [firstNotes(index)] }
     return (planned = { index, plan, reads })
   }
@@ -113,40 +119,64 @@ export const readRange = <K, V, A>(
   indexes: MapIndexes<K, V>,
   name: string,
   label: string,
-  cellsOf: (index: IndexCells<K, V>) => CellRange,
+  cellsOf: (index: IndexCells<K, V>) => SelectedRange,
   run: (reading: Reading<K, V>) => ReadonlyArray<A>
 ): Effect.Effect<ReadonlyArray<A>, StoreError, any> =>
   inPages(indexes.base, `${name}.${label}`, (page) => {
     const planOf = (index: IndexCells<K, V>): PagePlan => {
       const range = cellsOf(index)
-      return { range, page, cells: page.within(range) }
+      const usesRows = label === "keys" || label === "count" || range.offset !== undefined
+      return { range, page, cells: page.within(range), further: usesRows ? index.doubts : [] }
     }
     return read(indexes, name, label, planOf, run)
   })
 
+/** Returns the cells of a page behind the offset, without their entries. */
+const rowsOf = ({ index, plan: { page, range }, tx }: Reading<any, any>) =>
+  page.read(range, (cells) => index.rows(tx, cells))
+
+/** Returns the cells of a page behind the offset, with their entries. Leaves out the entries whose keys are in `skipped`. */
+const matchesOf = (reading: Reading<any, any>, skipped?: ReadonlyMap<Key, unknown>): ReadonlyArray<Match> => {
+  const { index, plan, tx } = reading
+  if (plan.range.offset === undefined || (skipped?.size ?? 0) > 0)
+    return plan.page.read(plan.range, (cells) => index.matches(tx, cells, skipped))
+  // `matches` would read the entries before the offset, too.
+  const cells = rowsOf(reading)
+  tx.prefetch(
+    cells.map(({ cellKey }) => cellKey),
+    []
+  )
+  return cells.flatMap(({ cellKey, key }) => {
+    const value = tx.get(cellKey)
+    return value === undefined ? [] : [{ key, item: { key: cellKey, value } }]
+  })
+}
+
 /** Makes the handle of an index. */
-export const indexHandle = <K, V>(indexes: MapIndexes<K, V>, name: string): MapIndex<any, K, V, any> => {
+export const indexHandle = <K, V>(
+  map: DMap<K, V, any>,
+  indexes: MapIndexes<K, V>,
+  name: string,
+  isUnique: boolean
+): MapIndex<any, K, V, any> | UniqueIndex<any, K, V, any> => {
   const { base, key } = indexes
   const keyOf = (cellKey: string) => key.decode(cellKey, base.items.length)
   const entriesOf = (tx: TxView, matches: ReadonlyArray<Match>) =>
     matches.map(({ item }) => [keyOf(item.key), base.values.decode(tx, item.value, item.key)] as const)
-  const entries = ({ index, plan: { page, range }, tx }: Reading<K, V>) =>
-    entriesOf(
-      tx,
-      page.read(range, (cells) => index.matches(tx, cells))
-    )
+  const entries = (reading: Reading<K, V>) => entriesOf(reading.tx, matchesOf(reading))
+  const keys = (reading: Reading<K, V>) => rowsOf(reading).map(({ cellKey }) => keyOf(cellKey))
   /**
    * Returns the entries as rows, each with the key of its cell in the map. An entry with several index keys in the
    * range occurs several times.
    */
-  const rows = ({ index, plan, tx, unreadable }: Reading<K, V>): ReadonlyArray<readonly [string, Row<K, V>]> => {
+  const rows = (reading: Reading<K, V>): ReadonlyArray<readonly [string, Row<K, V>]> => {
+    const { plan, tx, unreadable } = reading
     const unplaced = new Map(unreadable.map((each) => [base.items + each.entrySuffix, each.error]))
     const row = (cellKey: string, stored: Row<K, V>["stored"], value: Row<K, V>["value"]) =>
       [cellKey, { stored, key: keyOf(cellKey), value }] as const
     // An entry that could not be indexed may still have index cells, but these belong to an earlier value. So `matches`
     // skips such entries, and they are added at the end.
-    const matches = plan.page.read(plan.range, (cells) => index.matches(tx, cells, unplaced))
-    const placed = matches.map(({ item }) =>
+    const placed = matchesOf(reading, unplaced).map(({ item }) =>
       row(
         item.key,
         item.value,
@@ -158,8 +188,19 @@ export const indexHandle = <K, V>(indexes: MapIndexes<K, V>, name: string): MapI
   }
   const results = (reading: Reading<K, V>) => rows(reading).map(([, { key, value }]) => [key, value] as const)
   const within = (range: Range<any> | undefined) => (index: IndexCells<K, V>) => rangeOf(index.cells, index.key, range)
-  return {
+  const handle: MapIndex<any, K, V, any> = {
     get: (at) => readRange(indexes, name, "get", (index) => rangeWithin(index.key.encode(index.cells, at)), entries),
+    keys: (range) => readRange(indexes, name, "keys", within(range), keys),
+    count: (range) => Effect.map(readRange(indexes, name, "count", within(range), rowsOf), ({ length }) => length),
+    removeRange: (bounds) => {
+      const atomically = <A>(body: Effect.Effect<A, StoreError, any>) =>
+        transact(body, base.store, { label: `${base.name}.${name}.removeRange` })
+      const steps = removeByIndex((limit) => atomically(removeFirstByIndex(handle, map, { ...bounds, limit })))
+      return ifBounded(
+        bounds,
+        Effect.withFiber((fiber) => (attemptOf(fiber) === undefined ? steps : atomically(steps)))
+      )
+    },
     entries: (range) => readRange(indexes, name, "entries", within(range), entries),
     results: (range) => readRange(indexes, name, "results", within(range), results),
     follow: (range) => {
@@ -175,4 +216,13 @@ export const indexHandle = <K, V>(indexes: MapIndexes<K, V>, name: string): MapI
       })
     }
   }
+  if (!isUnique) return handle
+  const onlyEntry = (reading: Reading<K, V>) => {
+    const found = matchesOf(reading)
+    if (found.length > 1) throw reading.index.sharedBy(found.map(({ item }) => item.key))
+    return entriesOf(reading.tx, found)
+  }
+  const holders = (at: unknown) => (index: IndexCells<K, V>) => holdersOf(index.key.encode(index.cells, at))
+  const get = (at: unknown) => readRange(indexes, name, "get", holders(at), onlyEntry)
+  return { ...handle, get: (at) => Effect.map(get(at), ([entry]) => Option.fromUndefinedOr(entry)) }
 }
