@@ -384,7 +384,8 @@ export class Driver {
     }
   }
 
-  private fail(error: unknown): void {
+  /** Stops the node at once, and passes the reason to `Probe.fatal`. */
+  fail(error: unknown): void {
     if (this.hasEnded) return
     this.end()
     this.options.probe?.fatal?.(error)

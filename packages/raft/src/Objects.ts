@@ -33,6 +33,13 @@ const numberCommand = { payload: Schema.Number, success: Schema.Number }
 /** The usual order of numbers, and of strings by their UTF-16 code units. */
 const ascending = <A>(a: A, b: A): -1 | 0 | 1 => (a < b ? -1 : a > b ? 1 : 0)
 
+/** An order is code, which no declaration shows. For numbers and strings, its direction does show. */
+const directionOf = <A>(item: Codec<A>, order: Order.Order<A>): string | undefined => {
+  const samples: ReadonlyArray<unknown> = { Number: [1, 2], String: ["a", "b"] }[item.ast._tag as string] ?? []
+  const [low, high] = samples.filter(Schema.is(item))
+  return low !== undefined && high !== undefined && order(low, high) > 0 ? "descending" : undefined
+}
+
 /** A number. Each command returns the new one. */
 export const counter = define({
   state: Schema.Number,
@@ -152,6 +159,7 @@ export const list = <A>(item: Codec<A>, order: Order.Order<A> = ascending) => {
     state: arrayOf(item),
     initial: [],
     trusted: true,
+    settings: { order: directionOf(item, order) },
     commands: {
       reset: { payload: items },
       set: { payload: indexAndValue, error: NotFound },
@@ -196,6 +204,7 @@ export const queue = <A>(item: Codec<A>, { maxSize = Infinity }: { readonly maxS
     state: mapOf(Schema.Number, item),
     initial: PersistentMap.from<number, A>([]),
     trusted: true,
+    settings: { maxSize },
     commands: {
       /** Returns false if the queue is full. */
       put: { payload: item, success: Schema.Boolean },
@@ -230,6 +239,7 @@ export const priorityQueue = <A>(
     state: arrayOf(item),
     initial: [],
     trusted: true,
+    settings: { maxSize, order: directionOf(item, order) },
     commands: {
       /** Returns false if the queue is full. */
       put: { payload: item, success: Schema.Boolean },

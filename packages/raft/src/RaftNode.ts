@@ -448,7 +448,8 @@ const open = Effect.fnUntraced(function* (
 export const make = (options: Options): Effect.Effect<RaftNode, RaftError | LogStorageError, Scope.Scope> =>
   Effect.gen(function* () {
     const scope = yield* Scope.fork(yield* Effect.scope)
-    const stop = Scope.close(scope, Exit.void)
+    // A node that fails stops by itself. A second call waits for that, so that its caller can open the log again.
+    const stop = Effect.uninterruptible(yield* Effect.cached(Scope.close(scope, Exit.void)))
     const stepper = new Stepper()
     const node = yield* open(options, { closeScope: stop, stepper }).pipe(
       Scope.provide(scope),

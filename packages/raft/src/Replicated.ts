@@ -25,6 +25,7 @@ import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import type * as Scope from "effect/Scope"
+import type * as Stream from "effect/Stream"
 import type { LogStorageError } from "./LogStorage.ts"
 import type { RaftError } from "./RaftError.ts"
 import type * as RaftNode from "./RaftNode.ts"
@@ -87,7 +88,8 @@ export const since = <State, C extends Commands>(
 /**
  * Returns the state of an object, which later commands do not change. Never modify it. Default `linearizable`.
  *
- * - Errors: `RaftError`, for example `Refused` or `Stopped`. A `local` read never fails.
+ * - Errors: `RaftError`, for example `Refused` or `Stopped`. A `local` read has none. It dies if the node has
+ *   stopped because its state differs from that of the majority.
  * - Conflicts: none.
  */
 export interface Read<out State> {
@@ -109,7 +111,7 @@ export interface Read<out State> {
 type Arguments<P> = undefined extends P ? [payload?: P] : [payload: P]
 
 /**
- * An object of the cluster, as the processes on one node use it: a function for each command, and `read`.
+ * An object of the cluster, as the processes on one node use it: a function for each command, `read` and `changes`.
  *
  * - Errors: those that the command declares, and `RaftError`. After `Refused`, `InvalidPayload` and `CommandFailed`,
  *   the state is unchanged. After `OutcomeUnknown`, the command may have taken effect. `Stopped` means that this node
@@ -123,7 +125,19 @@ export type Handle<D> =
         readonly [Name in keyof C]: (
           ...payload: Arguments<Payload<C[Name]>>
         ) => Effect.Effect<Success<C[Name]>, Failure<C[Name]> | RaftError>
-      } & { readonly read: Read<State> }
+      } & {
+        readonly read: Read<State>
+        /**
+         * The state on this node, and then the state after each command that changes it, whichever node has sent that. A
+         * node that gets a snapshot skips the states before it. A reader that is more than 1,024 states behind misses the
+         * oldest. Ends when the node stops.
+         *
+         * - Errors: `RaftError` with the reason `Stopped`, if the node had to stop by itself.
+         * - Conflicts: none.
+         * - Cost: no round trip.
+         */
+        readonly changes: Stream.Stream<State, RaftError>
+      }
     : never
 
 /** The commands of an object, without their results. */
@@ -153,7 +167,8 @@ export interface Replicated<Objects extends Definitions> {
 /**
  * Starts a node with replicated objects. It stops at the end of the scope.
  *
- * - Errors: `LogStorageError` if the log can't be read. `RaftError` with the reason `Stopped` if the node can't start.
+ * - Errors: `LogStorageError` if the log can't be read. `RaftError` with the reason `Stopped` if the node can't start,
+ *   for example because its objects do not fit those in its log.
  * - Conflicts: none.
  * - Cost: loads the last snapshot, and applies the commands after it. All states stay in memory.
  *
@@ -187,15 +202,13 @@ export interface Replicated<Objects extends Definitions> {
 export const make = <const Objects extends Definitions>(
   options: MakeOptions<Objects>
 ): Effect.Effect<Replicated<Objects>, RaftError | LogStorageError, Scope.Scope> =>
-  Effect.map(startObjects(options), ({ machine, node, read, send }) => ({
+  Effect.map(startObjects(options), ({ changes, machine, node, read, send }) => ({
     node,
     ...handlesOf(options.objects, {
       id: node.id,
+      changes,
       send,
-      read: (object, consistency) => {
-        const state = Effect.sync(() => machine.instances.get(object)!.state)
-        return consistency === "local" ? state : Effect.andThen(read(consistency), state)
-      }
+      read: (object, consistency) => Effect.map(read(consistency), () => machine.instances.get(object)!.state)
     })
   }))
 

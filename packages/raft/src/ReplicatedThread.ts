@@ -14,12 +14,15 @@ import * as Layer from "effect/Layer"
 import * as Record from "effect/Record"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
+import * as Stream from "effect/Stream"
 import { errorText } from "./core/clients/Replica.ts"
 import { inRealTime } from "./node/NodeRequests.ts"
 import { OutcomeUnknown, RaftError, Stopped } from "./RaftError.ts"
 import type { NodeStatus, RaftNode } from "./RaftNode.ts"
 import type { Definitions, MakeOptions, Replicated } from "./Replicated.ts"
+import { entryOf } from "./replicated/Declaration.ts"
 import { handlesOf, type ObjectsNode } from "./replicated/handles.ts"
+import { isSame } from "./replicated/Shape.ts"
 import { startObjects } from "./replicated/startObjects.ts"
 import type { FromThread, Request, Results, ToThread } from "./replicated/threadMessages.ts"
 
@@ -34,7 +37,8 @@ export interface Options<Objects extends Definitions> {
 
 /**
  * The objects of a node in another thread. If the thread ends, commands that wait fail with `OutcomeUnknown`, and later
- * ones with `Stopped`. A local read then returns the state that was read last.
+ * ones with `Stopped`. A local read then returns the state that was read last. `changes` reads the state whenever it has
+ * changed, so it skips those that were replaced meanwhile.
  */
 export interface ReplicatedThread<Objects extends Definitions>
   extends Omit<Replicated<Objects>, "node">, Pick<RaftNode, "switchVersion" | "transfer"> {
@@ -51,6 +55,7 @@ const operations: Readonly<globalThis.Record<Request["_tag"], RaftError["operati
   Start: "start",
   Send: "propose",
   Read: "read",
+  Change: "read",
   Status: "read",
   SwitchVersion: "propose",
   Transfer: "transfer"
@@ -61,6 +66,8 @@ class Thread {
   /** The name of the node, once it has started. */
   id = "in a thread"
   readonly ended = Deferred.makeUnsafe<void, RaftError>()
+  /** Whether the node has stopped because its state differs from that of the majority. */
+  isWrong = false
   private readonly worker: Worker
   private readonly open = new Map<number, (message: FromThread | undefined) => void>()
   private lastNumber = 0
@@ -70,8 +77,9 @@ class Thread {
   constructor({ argv = [], module }: Options<Definitions>) {
     this.worker = new Worker(module, { argv: [...argv], name: "weft-raft-node" })
     this.worker.on("message", (message: FromThread) => {
-      if ("failure" in message) this.failure ??= message.failure
-      else this.open.get(message.number)?.(message)
+      if (!("failure" in message)) return this.open.get(message.number)?.(message)
+      this.failure ??= message.failure
+      this.isWrong = message.isWrong
     })
     this.worker.on("error", (error) => (this.failure ??= errorText(error)))
     this.worker.on("exit", (code) => {
@@ -131,15 +139,16 @@ export const make = Effect.fnUntraced(function* <const Objects extends Definitio
   )
   const { id, objects } = yield* thread.ask({ _tag: "Start" }, (started) => started)
   thread.id = id
-  const missing = Object.keys(options.objects).find((name) => !objects.includes(name))
-  if (missing !== undefined) {
-    const detail = `the thread has no object "${missing}". Give \`make\` and \`serve\` the same objects`
-    return yield* new RaftError({ node: id, operation: "start", reason: new Stopped({ detail }) })
-  }
   const copies = Record.map<string, Definitions[string], ReturnType<Definitions[string]["start"]>>(
     options.objects,
     ({ start }) => start()
   )
+  // The node would send payloads that it can't read itself.
+  const other = Object.keys(copies).find((name) => !isSame(copies[name]!.declaration, entryOf(objects, name)))
+  if (other !== undefined) {
+    const detail = `the thread has no object "${other}", or another one. Give \`make\` and \`serve\` the same objects`
+    return yield* new RaftError({ node: id, operation: "start", reason: new Stopped({ detail }) })
+  }
   const read: ObjectsNode["read"] = (object, consistency) => {
     const copy = copies[object]!
     const asked = thread.ask({ _tag: "Read", object, consistency }, (chunks) => {
@@ -149,15 +158,27 @@ export const make = Effect.fnUntraced(function* <const Objects extends Definitio
       restore.finish()
       return copy.state
     })
-    return consistency === "local" ? Effect.orElseSucceed(asked, () => copy.state) : asked
+    const orLast = (error: RaftError) => (thread.isWrong ? Effect.die(error) : Effect.succeed(copy.state))
+    return consistency === "local" ? Effect.catch(asked, orLast) : asked
   }
+  const stopped = Deferred.await(thread.ended)
+  const changes: ObjectsNode["changes"] = (object) =>
+    Stream.unfold(-1, (revision) =>
+      Effect.flatMap(
+        thread.ask({ _tag: "Change", object, revision }, (next) => next),
+        (next) => Effect.map(read(object, "local"), (state) => [state, next] as const)
+      )
+    ).pipe(
+      Stream.changesWith(Object.is),
+      Stream.catch(() => Stream.fromEffectDrain(stopped))
+    )
   const send: ObjectsNode["send"] = (mode, command) => thread.ask({ _tag: "Send", mode, command }, (outcome) => outcome)
   return {
-    ...handlesOf(options.objects, { id, read, send }),
+    ...handlesOf(options.objects, { changes, id, read, send }),
     status: thread.ask({ _tag: "Status" }, (status) => status),
     switchVersion: (version) => thread.ask({ _tag: "SwitchVersion", version }, () => {}),
     transfer: (to) => thread.ask({ _tag: "Transfer", to }, (leader) => leader),
-    stopped: Deferred.await(thread.ended)
+    stopped
   }
 })
 
@@ -167,7 +188,7 @@ export const layer = <Id, Objects extends Definitions>(
   options: Options<Objects>
 ): Layer.Layer<Id, RaftError> => Layer.effect(service, make(options))
 
-const answerOf = ({ machine, node, read, send }: Effect.Success<ReturnType<typeof startObjects>>) => {
+const answerOf = ({ changes, machine, node, read, send }: Effect.Success<ReturnType<typeof startObjects>>) => {
   const sentStates = new Map<string, unknown>()
   const changedState = (object: string): Results["Read"] => {
     const instance = machine.instances.get(object)!
@@ -182,12 +203,17 @@ const answerOf = ({ machine, node, read, send }: Effect.Success<ReturnType<typeo
   return (request: Request): Effect.Effect<() => Results[Request["_tag"]], RaftError> => {
     switch (request._tag) {
       case "Start":
-        return Effect.succeed(() => ({ id: node.id, objects: [...machine.instances.keys()] }))
+        return Effect.succeed(() => ({ id: node.id, objects: machine.agreement.own.objects }))
       case "Send":
         return Effect.map(send(request.mode, request.command), (outcome) => () => new Uint8Array(outcome))
       case "Read": {
         const { consistency, object } = request
-        return Effect.as(consistency === "local" ? Effect.void : read(consistency), () => changedState(object))
+        return Effect.as(read(consistency), () => changedState(object))
+      }
+      case "Change": {
+        const instance = machine.instances.get(request.object)!
+        const changed = Stream.filter(changes(request.object), () => instance.revision !== request.revision)
+        return Effect.as(Stream.runHead(changed), () => instance.revision)
       }
       case "Status":
         return Effect.map(node.status, (status) => () => status)
@@ -212,8 +238,10 @@ export const serve = async <E>(
   if (port === null)
     throw new Error("ReplicatedThread.serve works only in a thread that ReplicatedThread.make has started")
   const post = (message: FromThread): void => port.postMessage(message)
+  let checks = { isWrong: false }
   const run = Effect.gen(function* () {
     const started = yield* startObjects(Effect.isEffect(options) ? yield* options : options)
+    checks = started.machine.checks
     const answer = answerOf(started)
     const fork = Effect.runForkWith(yield* Effect.context<never>())
     const untilStop = Effect.callback<void>((resume) => {
@@ -231,7 +259,7 @@ export const serve = async <E>(
     yield* Effect.raceFirst(untilStop, started.node.stopped)
   })
   const exit = await Effect.runPromiseExit(Effect.scoped(run))
-  if (Exit.isFailure(exit)) post({ failure: errorText(Cause.squash(exit.cause)) })
+  if (Exit.isFailure(exit)) post({ failure: errorText(Cause.squash(exit.cause)), isWrong: checks.isWrong })
   // In a worker thread, this ends only the thread.
   process.exit(0)
 }

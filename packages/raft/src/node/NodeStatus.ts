@@ -13,8 +13,8 @@ export interface NodeStatus extends RaftView {
   /** The random identity that the cluster got at its birth or last recovery. Undefined until this node knows it. */
   readonly identity: string | undefined
   /**
-   * Nodes of other clusters that were heard from in the last minute, and first members that a new cluster waits for. Each
-   * text says what to do.
+   * Nodes of other clusters that were heard from in the last minute, first members that a new cluster waits for, and
+   * replicated objects whose states differ. Each text says what to do.
    */
   readonly problems: ReadonlyArray<string>
   /** Members that messages of this node can reach at the moment. */

@@ -15,6 +15,7 @@ import * as Semaphore from "effect/Semaphore"
 import { inRealTime } from "../node/NodeRequests.ts"
 import { OutcomeUnknown, RaftError, Refused } from "../RaftError.ts"
 import type { RaftNode } from "../RaftNode.ts"
+import { widen } from "./declare.ts"
 import {
   bytesOfCommand,
   decodeOutcomes,
@@ -128,23 +129,25 @@ export class CommandSender {
     })
   }
 
-  /** The first entry opens the session. The others wait for it. */
+  /** The first entry opens the session, and the cluster's first one declares the objects. The others wait for it. */
   private hasRoom(): boolean {
-    if (this.session === undefined) return this.sentCommands === 0
+    if (this.session === undefined || this.machine.agreement.agreed === undefined) return this.sentCommands === 0
     const { nextSequence, openSequences } = this.session
     const [oldest = nextSequence] = openSequences
     return nextSequence - oldest < this.options.maxOpenEntries
   }
 
-  /** Takes commands for an entry, all of one version. So a version that is refused does no harm to older commands. */
+  /** Takes commands for an entry that need the same of the cluster. So one that is too new does no harm to others. */
   private takeCalls(): ReadonlyMap<OutgoingCommand, (response: EntryResponse) => void> {
     const taken = new Map<OutgoingCommand, (response: EntryResponse) => void>()
     const [[first] = []] = this.waiting
     const maxBytes = Math.min(MAX_ENTRY_BYTES, this.options.maxCommandBytes)
+    const isAccepted = this.machine.accepts(first!)
+    const isLikeFirst = (call: OutgoingCommand) => call.since === first!.since && this.machine.accepts(call) === isAccepted
     let bytes = ENTRY_HEAD_BYTES
     for (const [call, resume] of this.waiting) {
       bytes += bytesOfCommand(call)
-      if (taken.size > 0 && (bytes > maxBytes || call.since !== first?.since)) break
+      if (taken.size > 0 && (bytes > maxBytes || !isLikeFirst(call))) break
       taken.set(call, resume)
       this.waiting.delete(call)
     }
@@ -157,7 +160,7 @@ export class CommandSender {
     const responses = Effect.gen({ self: this }, function* () {
       const now = yield* Clock.currentTimeMillis
       const seed = yield* Random.nextIntBetween(0, 2 ** 32, { halfOpen: true })
-      return decodeOutcomes(yield* inRealTime(this.transmit(encodeCommands(calls, now, seed), calls[0]!.since)))
+      return decodeOutcomes(yield* inRealTime(this.transmit(encodeCommands(calls, now, seed), calls)))
     })
     return Effect.map(Effect.exit(responses), (exit) => {
       this.sentCommands -= calls.length
@@ -169,11 +172,11 @@ export class CommandSender {
     })
   }
 
-  /** Proposes an entry until it has a response. `since`: the code version that its commands need. */
-  private transmit(bytes: Uint8Array, since: number): EntryResponse {
+  /** Proposes the entry of these commands until it has a response. */
+  private transmit(bytes: Uint8Array, calls: ReadonlyArray<OutgoingCommand>): EntryResponse {
     const { session } = this
-    if (session === undefined || this.machine.declaredVersion < since) {
-      return Effect.flatMap(this.prepare(since), () => this.transmit(bytes, since))
+    if (session === undefined || this.node.driver.replica.version < calls[0]!.since || !this.acceptsAll(calls)) {
+      return Effect.flatMap(this.prepare(calls), () => this.transmit(bytes, calls))
     }
     const sequence = session.nextSequence++
     session.openSequences.add(sequence)
@@ -190,17 +193,20 @@ export class CommandSender {
       Effect.ensuring(Effect.sync(() => session.openSequences.delete(sequence))),
       Effect.catchIf(isRefused("SessionUnknown"), () => {
         if (this.session === session) this.session = undefined
-        return this.transmit(bytes, since)
+        return this.transmit(bytes, calls)
       })
     )
   }
 
-  /**
-   * Opens a session, switches the code version if no member is too old for it, and tells the cluster which commands
-   * this process has (`ObjectsMachine.declaration`).
-   */
-  private prepare(since: number): Effect.Effect<void, RaftError> {
+  private acceptsAll(calls: ReadonlyArray<OutgoingCommand>): boolean {
+    return calls.every((call) => this.machine.accepts(call))
+  }
+
+  /** Opens a session. If the commands need it and no member is too old, raises the code version and the declaration. */
+  private prepare(calls: ReadonlyArray<OutgoingCommand>): Effect.Effect<void, RaftError> {
     const { machine, node } = this
+    const { since } = calls[0]!
+    const isEnough = () => this.acceptsAll(calls)
     const steps = Effect.gen({ self: this }, function* () {
       if (this.session === undefined)
         this.session = { id: yield* node.openSession, nextSequence: 1, openSequences: new Set() }
@@ -210,7 +216,7 @@ export class CommandSender {
           since <= node.driver.replica.version ? Effect.void : Effect.fail(error)
         )
       }
-      if (since > machine.declaredVersion) yield* node.propose(machine.declaration(node.driver.replica.version))
+      if (!isEnough()) yield* widen(node, machine.agreement, isEnough)
     })
     // All of them are idempotent.
     return Effect.catchIf(this.preparing.withPermit(retryUntilKnown(this.retryWhileBusy(steps))), isUnknown, () =>

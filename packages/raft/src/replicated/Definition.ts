@@ -5,6 +5,8 @@
 import * as Schema from "effect/Schema"
 import * as SchemaBinary from "effect/encoding/SchemaBinary"
 import type { ChunkRestore } from "../core/Types.ts"
+import type { ObjectDeclaration, Settings } from "./Declaration.ts"
+import type { Shape } from "./Shape.ts"
 
 /** A Schema that needs no services. */
 export type Codec<A = unknown> = Schema.ConstraintCodec<A, unknown>
@@ -59,6 +61,8 @@ export interface SnapshotCodec<State> {
   readonly empty?: State | undefined
   /** Whether a state has no elements. If this is set, the one to which `decode` adds the first chunk must have none. */
   readonly isEmpty?: (state: State) => boolean
+  /** Set by `inChunks`: the state is an iterable of these, and a chunk is an array of them. */
+  readonly element?: Codec
 }
 
 export interface Options<State, C extends Commands> {
@@ -71,7 +75,12 @@ export interface Options<State, C extends Commands> {
    * states with byte arrays or private fields, which can't be frozen and are otherwise copied for each command and read.
    */
   readonly trusted?: boolean | undefined
-  readonly commands: C & { readonly read?: never }
+  /**
+   * The values that the functions in `apply` use besides their arguments, such as a maximum size. A node with other
+   * settings than its cluster does not start.
+   */
+  readonly settings?: Settings | undefined
+  readonly commands: C & { readonly read?: never; readonly changes?: never }
   readonly apply: {
     readonly [Name in keyof C]: (
       draft: Draft<NoInfer<State>, Failure<C[Name]>>,
@@ -98,8 +107,19 @@ export type CommandContext = Pick<Draft<unknown>, "now" | "random" | "number" | 
 /** One replicated object on one node. */
 export interface Instance<out State = unknown> {
   readonly state: State
-  /** Applies a command. Returns its encoded `Outcome`, and never throws. */
+  readonly declaration: ObjectDeclaration
+  /** Counts the changes of the state. */
+  readonly revision: number
+  /** Each is called after each change of the state. */
+  readonly watchers: Set<() => void>
+  /** Applies a command, and returns its encoded `Outcome`. Throws only `ProgramTooOld`, if it can't read the payload. */
   readonly apply: (command: string, payload: Uint8Array, decided: CommandContext) => Uint8Array
+  /** Returns whether a payload of this process uses nothing that an older shape lacks. */
+  readonly fits: (command: string, payload: Uint8Array, older: Shape) => boolean
+  /** Returns whether this process reads all of a chunk that a newer release has written. */
+  readonly readsAll: (chunk: Uint8Array) => boolean
+  /** Returns the steps that compute the digest of the present state. Later commands do not change it. */
+  readonly digest: () => Generator<void, number>
   /** Returns the present state in chunks. Later commands do not change them. */
   readonly snapshot: () => Iterable<Uint8Array>
   readonly restore: () => ChunkRestore

@@ -7,10 +7,14 @@
  *
  * Payloads and results cross as bytes, so no object is shared with the caller.
  */
-import { errorText } from "../core/clients/Replica.ts"
+import * as Schema from "effect/Schema"
+import { errorText, ProgramTooOld } from "../core/clients/Replica.ts"
 import type { ChunkRestore } from "../core/Types.ts"
+import { declaredSettings, type ObjectDeclaration, sorted } from "./Declaration.ts"
 import * as Definition from "./Definition.ts"
+import { type Digesting, digestOf, digestOfElements, digestOfFields, finish } from "./digest.ts"
 import { freeze, freezeDecoded } from "./freeze.ts"
+import { fits, type Shape, shapeOf } from "./Shape.ts"
 import { asOneChunk } from "./snapshots.ts"
 
 /** Thrown by `Draft.fail`. */
@@ -27,7 +31,23 @@ const fail = (error: unknown): never => {
 
 type Apply<State> = (draft: Definition.Draft<State, unknown>, payload: unknown) => unknown
 
+/** The shape of what has no Schema: a missing payload or result, or a state with a codec of its own. */
+const noShape: Shape = { t: "leaf", name: "none" }
+
+const shapeOr = (schema: Definition.Codec | undefined): Shape => (schema === undefined ? noShape : shapeOf(schema.ast))
+
+const declaredCommands = (commands: Definition.Commands): ObjectDeclaration["commands"] =>
+  sorted(
+    Object.entries(commands).map(([name, { error = Schema.Never, payload, success }]) => [
+      name,
+      { payload: shapeOr(payload), success: shapeOr(success), error: shapeOr(error) }
+    ])
+  )
+
 export class ObjectInstance<State, C extends Definition.Commands> implements Definition.Instance<State> {
+  readonly declaration: ObjectDeclaration
+  readonly watchers = new Set<() => void>()
+  revision = 0
   private current: State
   /** The state as a snapshot, while a part of it can't be frozen. */
   private saved: ReadonlyArray<Uint8Array> | undefined = undefined
@@ -35,13 +55,18 @@ export class ObjectInstance<State, C extends Definition.Commands> implements Def
   /** What a snapshot is added to. */
   private readonly empty: State
   private readonly codec: Definition.SnapshotCodec<State>
+  /** The Schema of a chunk of a snapshot, unless the state has a codec of its own. */
+  private readonly chunk: Definition.Codec | undefined
+  private readonly schemas: Definition.Commands
   private readonly commands: ReadonlyMap<string, ReturnType<typeof Definition.commandCodecs>>
   private readonly functions: Readonly<Record<string, Apply<State>>>
 
-  constructor({ apply, commands, initial, state, trusted = false }: Definition.Options<State, C>) {
+  constructor({ apply, commands, initial, settings = {}, state, trusted = false }: Definition.Options<State, C>) {
     this.current = initial
     this.isTrusted = trusted
     this.codec = "encode" in state ? state : asOneChunk(state)
+    this.chunk = "encode" in state ? state.element && Schema.Array(state.element) : state
+    this.schemas = commands
     this.empty = this.codec.empty ?? initial
     freeze(this.empty)
     if (this.codec.isEmpty?.(this.empty) === false)
@@ -55,6 +80,12 @@ export class ObjectInstance<State, C extends Definition.Commands> implements Def
     // The type of the options says that each function fits the Schemas of its command.
     this.functions = apply as unknown as Readonly<Record<string, Apply<State>>>
     this.accept(initial)
+    this.declaration = {
+      state: shapeOr(this.chunk),
+      initial: finish(this.digest()),
+      settings: declaredSettings(settings),
+      commands: declaredCommands(commands)
+    }
   }
 
   /** Makes a state the current one. If it throws, the old state stays. */
@@ -67,7 +98,10 @@ export class ObjectInstance<State, C extends Definition.Commands> implements Def
         ? undefined
         : Array.from(this.codec.encode(state), (chunk) => chunk.slice())
     }
+    if (Object.is(state, this.current)) return
     this.current = state
+    this.revision++
+    for (const watcher of this.watchers) watcher()
   }
 
   /** Neither a command nor a reader can change the current state through it. */
@@ -78,10 +112,11 @@ export class ObjectInstance<State, C extends Definition.Commands> implements Def
   }
 
   apply(command: string, bytes: Uint8Array, decided: Definition.CommandContext): Uint8Array {
-    const { error, payload, success } = this.commands.get(command)!
+    const { error, success } = this.commands.get(command)!
+    const payload = this.payloadOf(command, bytes)
     try {
       const draft: Definition.Draft<State, unknown> = { ...decided, state: this.state, fail }
-      const result = success.encode(this.functions[command]!(draft, freezeDecoded(payload.decode(bytes))))
+      const result = success.encode(this.functions[command]!(draft, freezeDecoded(payload)))
       this.accept(draft.state)
       return Definition.encodeOutcome(Definition.Outcome.success, result)
     } catch (cause) {
@@ -92,6 +127,51 @@ export class ObjectInstance<State, C extends Definition.Commands> implements Def
         return Definition.encodeThrown(errorText(cause))
       }
     }
+  }
+
+  /** The sender could read the payload, so other nodes may apply it. This one must not take it for a failed command. */
+  private payloadOf(command: string, bytes: Uint8Array): unknown {
+    try {
+      return this.commands.get(command)!.payload.decode(bytes)
+    } catch (cause) {
+      throw new ProgramTooOld(
+        `this process can't read the payload of a command "${command}" in the log: ${errorText(cause)}. ` +
+          `The node has stopped before it, and its data is intact. Start it with checks and transformations that accept the payload`
+      )
+    }
+  }
+
+  fits(command: string, bytes: Uint8Array, older: Shape): boolean {
+    const { payload } = this.schemas[command]!
+    if (payload === undefined) return true
+    return fits(Schema.encodeSync(payload)(this.payloadOf(command, bytes)), older)
+  }
+
+  readsAll(chunk: Uint8Array): boolean {
+    try {
+      // Decoding skips unknown fields, so the value then has fewer bytes.
+      const { decode, encode } = Definition.byteCodec(this.chunk!)
+      return encode(decode(chunk)).length >= chunk.length
+    } catch {
+      return false
+    }
+  }
+
+  digest(): Digesting {
+    const { chunk, codec, current } = this
+    if (chunk === undefined) return this.digestOfCopy(current)
+    // `inChunks` takes only iterable states.
+    return codec.element ? digestOfElements(current as Iterable<unknown>, codec.element) : digestOf(current, chunk)
+  }
+
+  /** Without a Schema, only the codec knows what belongs to a state, and what is a cache. */
+  private *digestOfCopy(state: State): Digesting {
+    let copy = this.empty
+    for (const chunk of this.codec.encode(state)) {
+      copy = this.codec.decode(copy, chunk)
+      yield
+    }
+    return yield* digestOfFields(copy)
   }
 
   snapshot(): Iterable<Uint8Array> {

@@ -1,23 +1,29 @@
 /**
  * The state machine that a Raft node runs for replicated objects. Passes each command in the log to its object.
  *
- * The cluster keeps a list of the commands that it knows, and refuses all others. A process declares its commands when
- * it first uses a code version. So if only some members have a command, none of them applies it, even if its author
- * forgot to say in which version it was added.
+ * A node either applies a command as all others do, or stops. `Agreement` keeps commands out of the log that a member
+ * could not read. `DigestChecks` notices what no declaration shows.
  */
+import { crc32 } from "node:zlib"
 import { MalformedBytes, Reader, Writer } from "../core/encoding/Bytes.ts"
 import { nextRandom, makeRandom } from "../core/Random.ts"
 import { ProgramTooOld } from "../core/clients/Replica.ts"
-import type { ApplyContext, ChunkRestore, StateMachine } from "../core/Types.ts"
+import { type ApplyContext, type ChunkRestore, defaultLimits, type Limits, type StateMachine } from "../core/Types.ts"
+import { Agreement, type Saved } from "./Agreement.ts"
+import { type Declaration, declaredSettings, entryOf, sorted } from "./Declaration.ts"
 import * as Definition from "./Definition.ts"
+import { DigestChecks } from "./DigestChecks.ts"
+import { EntryType, type Notice, readNotice } from "./Notice.ts"
+import { conflict } from "./Shape.ts"
 
-/** The first byte of a log entry: what it contains. */
-const EntryType = { commands: 1, declaration: 2 } as const
+const SNAPSHOT_FORMAT = 2
 
-/** Distinguishes a declaration from other bytes, because a node that lacks one of its commands stops. */
-const DECLARATION_MARK = "weft declares"
-
-const SNAPSHOT_FORMAT = 1
+/** The first chunk of a snapshot, after the format. */
+interface SnapshotHead extends Saved {
+  readonly commandCount: number
+  /** The declaration of the node that made the snapshot. */
+  readonly writer: Declaration
+}
 
 interface KnownCommand {
   readonly object: string
@@ -65,16 +71,17 @@ export class ObjectsMachine implements StateMachine {
   readonly instances: ReadonlyMap<string, Definition.Instance>
   /** The highest code version that this process has commands for. */
   readonly supports: number
-  /** The code version for which commands were last declared, -1 before the first time. */
-  declaredVersion = -1
+  readonly agreement: Agreement
+  readonly checks: DigestChecks
   /** Number of commands applied so far. */
   private commandCount = 0
   /** All commands of this process. */
   private readonly programCommands = new Map<string, KnownCommand>()
-  /** The commands that the cluster knows. */
-  private clusterCommands: ReadonlyMap<string, KnownCommand> = new Map()
 
-  constructor(definitions: Readonly<Record<string, Definition.Definition<unknown, Definition.Commands>>>) {
+  constructor(
+    definitions: Readonly<Record<string, Definition.Definition<unknown, Definition.Commands>>>,
+    limits: Partial<Limits> = {}
+  ) {
     const instances = new Map<string, Definition.Instance>()
     for (const [object, definition] of Object.entries(definitions)) {
       const instance = definition.start()
@@ -88,23 +95,38 @@ export class ObjectsMachine implements StateMachine {
     }
     this.instances = instances
     this.supports = Math.max(0, ...[...this.programCommands.values()].map(({ since }) => since))
+    const { maxSessionBytes, maxSessionResults, maxSessions } = { ...defaultLimits, ...limits }
+    this.agreement = new Agreement({
+      limits: declaredSettings({ maxSessionBytes, maxSessionResults, maxSessions }),
+      objects: sorted(Array.from(instances, ([name, { declaration }]) => [name, declaration]))
+    })
+    this.checks = new DigestChecks(crc32(JSON.stringify(this.agreement.own)))
   }
 
-  /** Encodes a log entry that tells the cluster the commands of this process in a code version. */
-  declaration(version: number): Uint8Array {
-    const names = [...this.programCommands].filter(([, { since }]) => since <= version).map(([name]) => name)
-    const writer = new Writer()
-    writer.byte(EntryType.declaration)
-    writer.text(DECLARATION_MARK)
-    writer.uint(version)
-    for (const name of names) writer.text(name)
-    return writer.done()
+  /** Whether the declaration of the cluster has all that a command of this process uses. */
+  accepts({ name, payload }: EncodedCommand): boolean {
+    if (this.agreement.isOwnAgreed) return true
+    const known = this.programCommands.get(Buffer.from(name).toString())!
+    const agreed = this.agreedOf(known)
+    return agreed !== undefined && known.instance.fits(known.command, payload, agreed.payload)
   }
 
-  apply(bytes: Uint8Array, { version }: ApplyContext): Uint8Array {
+  private agreedOf({ command, object }: KnownCommand) {
+    return entryOf(entryOf(this.agreement.agreed?.objects, object)?.commands, command)
+  }
+
+  /** The objects that the cluster knows. Others have had no commands yet, and older members do not have them at all. */
+  private agreedInstances() {
+    return Object.keys(this.agreement.agreed?.objects ?? {}).map((name) => [name, this.instances.get(name)!] as const)
+  }
+
+  apply(bytes: Uint8Array, { index, version }: ApplyContext): Uint8Array {
     const reader = new Reader(bytes)
     const kind = reader.byte()
-    if (kind === EntryType.declaration) return this.applyDeclaration(reader, version)
+    if (kind === EntryType.notice) {
+      this.applyNotice(readNotice(reader), index)
+      return new Uint8Array(0)
+    }
     if (kind !== EntryType.commands) throw new MalformedBytes("commands", 0)
     const now = reader.float()
     const generator = makeRandom(reader.uint())
@@ -112,6 +134,7 @@ export class ObjectsMachine implements StateMachine {
     // Read all of them before the first one changes anything.
     const commands: Array<readonly [string, Uint8Array]> = []
     while (!reader.atEnd) commands.push([reader.text(), reader.blob()])
+    this.checks.isDue = true
     const writer = new Writer()
     for (const [name, payload] of commands) {
       writer.blob(this.applyCommand(name, payload, { now, random, version, number: ++this.commandCount }))
@@ -120,65 +143,51 @@ export class ObjectsMachine implements StateMachine {
   }
 
   private applyCommand(name: string, payload: Uint8Array, decided: Definition.CommandContext): Uint8Array {
-    const known = this.clusterCommands.get(name)
-    if (known !== undefined) return known.instance.apply(known.command, payload, decided)
-    return Definition.encodeThrown(
-      `the cluster does not know the command "${name}" in code version ${decided.version}. ` +
-        `If it is new, set its "since" to the next code version`
-    )
+    const known = this.programCommands.get(name)
+    if (known === undefined || !(this.agreement.isOwnAgreed || this.agreedOf(known) !== undefined))
+      return Definition.encodeThrown(`the cluster does not know the command "${name}"`)
+    return known.instance.apply(known.command, payload, decided)
   }
 
-  private applyDeclaration(reader: Reader, version: number): Uint8Array {
-    if (reader.text() !== DECLARATION_MARK) throw new MalformedBytes("a declaration", 1)
-    const declared = reader.uint()
-    const names: Array<string> = []
-    while (!reader.atEnd) names.push(reader.text())
-    if (declared === version && this.declaredVersion < version) {
-      this.clusterCommands = this.commandsNamed(names, version)
-      this.declaredVersion = version
+  private applyNotice(notice: Notice, index: number): void {
+    switch (notice._tag) {
+      case "Announce":
+      case "Adopt":
+        // A node that has started has applied its log again, perhaps with other code.
+        this.checks.isDue = true
+        return this.agreement.apply(notice)
+      case "Check": {
+        const states = this.agreedInstances().map(([name, instance]) => [name, instance.digest()] as const)
+        return this.checks.begin(index, notice.voters, states)
+      }
+      case "Report":
+        return this.checks.add(notice)
+      default:
+        throw new ProgramTooOld(`log entry ${index} is of an unknown kind. Start a newer Weft`)
     }
-    return new Uint8Array(0)
-  }
-
-  /** The commands with these names. Throws if this process lacks one, because the node could not apply it. */
-  private commandsNamed(names: ReadonlyArray<string>, version: number): ReadonlyMap<string, KnownCommand> {
-    const missing = names.filter((name) => !this.programCommands.has(name))
-    if (missing.length > 0) {
-      throw new ProgramTooOld(
-        `this process has no command ${missing.join(", ")}, but the cluster uses it in code version ${version}. ` +
-          `The node has stopped, and its data is intact. Start it with the code of the other members`
-      )
-    }
-    return new Map(names.map((name) => [name, this.programCommands.get(name)!]))
   }
 
   /** The first chunk has what all objects share. Then each chunk of an object follows the name of the object. */
   snapshot(): Iterable<Uint8Array> {
+    const { agreement, commandCount } = this
     const head = new Writer()
     head.uint(SNAPSHOT_FORMAT)
-    head.uint(this.commandCount)
-    head.uint(this.declaredVersion + 1)
-    for (const name of this.clusterCommands.keys()) head.text(name)
+    head.text(JSON.stringify({ ...agreement.save(), commandCount, writer: agreement.own } satisfies SnapshotHead))
     return allChunks(
       head.done(),
-      Array.from(objectsOf(this.clusterCommands), (name) => [name, this.instances.get(name)!.snapshot()])
+      this.agreedInstances().map(([name, instance]) => [name, instance.snapshot()])
     )
   }
 
   restoreChunks(): ChunkRestore {
     const objects = new Map<string, ChunkRestore>()
-    let install: (() => void) | undefined
+    let head: SnapshotHead | undefined
     let object: ChunkRestore | undefined
     return {
       add: (chunk) => {
-        if (install === undefined) {
-          const { known, ...head } = this.readHead(new Reader(chunk))
-          for (const name of objectsOf(known)) objects.set(name, this.instances.get(name)!.restore())
-          install = () => {
-            this.clusterCommands = known
-            this.commandCount = head.count
-            this.declaredVersion = head.declaredVersion
-          }
+        if (head === undefined) {
+          head = this.readHead(new Reader(chunk))
+          for (const name of Object.keys(head.agreed?.objects ?? {})) objects.set(name, this.restoreOf(name, head.writer))
         } else if (object === undefined) object = objects.get(Buffer.from(chunk).toString())
         else {
           object.add(chunk)
@@ -187,20 +196,36 @@ export class ObjectsMachine implements StateMachine {
       },
       finish: () => {
         for (const object of objects.values()) object.finish()
-        install?.()
+        this.agreement.restore(head!)
+        this.commandCount = head!.commandCount
+        this.checks.isDue = true
       }
     }
   }
 
-  private readHead(reader: Reader) {
+  private readHead(reader: Reader): SnapshotHead {
     const format = reader.uint()
     if (format !== SNAPSHOT_FORMAT)
       throw new ProgramTooOld(`the snapshot has format ${format}. Start a newer version of the application`)
-    const count = reader.uint()
-    const declaredVersion = reader.uint() - 1
-    const names: Array<string> = []
-    while (!reader.atEnd) names.push(reader.text())
-    return { count, declaredVersion, known: this.commandsNamed(names, declaredVersion) }
+    const head = JSON.parse(reader.text()) as SnapshotHead
+    this.agreement.check(head.agreed)
+    return head
+  }
+
+  /** The functions of a newer release may have put something into a state that no command has brought. */
+  private restoreOf(name: string, writer: Declaration): ChunkRestore {
+    const instance = this.instances.get(name)!
+    const restore = instance.restore()
+    const lacks = conflict(writer.objects[name]!.state, instance.declaration.state, `${name}: state`)
+    if (lacks === undefined) return restore
+    const add = (chunk: Uint8Array): void => {
+      if (instance.readsAll(chunk)) return restore.add(chunk)
+      throw new ProgramTooOld(
+        `a snapshot has values that this process can't read (${lacks}). ` +
+          `The node has stopped, and its data is intact. Start it with the newer release`
+      )
+    }
+    return { ...restore, add }
   }
 
   /** Never called, because snapshots are restored in chunks. */
@@ -208,10 +233,6 @@ export class ObjectsMachine implements StateMachine {
     throw new Error("replicated objects are restored in chunks")
   }
 }
-
-/** The objects that the cluster knows. Others have no commands yet, and older members do not have them at all. */
-const objectsOf = (known: ReadonlyMap<string, KnownCommand>): ReadonlySet<string> =>
-  new Set(Array.from(known.values(), ({ object }) => object))
 
 function* allChunks(
   head: Uint8Array,

@@ -101,7 +101,8 @@ const kindOfPrototype = (prototype: Parts): Kind => {
   if (ids.some((id) => id.startsWith("~effect/Schema"))) return "ordinary"
   if (Option.isOption(prototype) || Result.isResult(prototype)) return "ordinary"
   if (ids.some((id) => id.endsWith("/DateTime"))) return "time"
-  return ids.length > 0 ? "effect" : inherited
+  // The nodes of a `HashMap` have no id, and cache their hash.
+  return ids.length > 0 || "subtreeHash" in prototype ? "effect" : inherited
 }
 
 const refuse = (): never => {

@@ -1,6 +1,7 @@
 /** Makes the functions by which a program uses replicated objects. Their node may run in another thread. */
 import * as Effect from "effect/Effect"
 import * as Record from "effect/Record"
+import type * as Stream from "effect/Stream"
 import { errorText } from "../core/clients/Replica.ts"
 import { CommandFailed, InvalidPayload, RaftError } from "../RaftError.ts"
 import type { OutgoingCommand } from "./CommandSender.ts"
@@ -30,6 +31,7 @@ export interface ObjectsNode {
   readonly send: (mode: Mode, command: OutgoingCommand) => Effect.Effect<Uint8Array, RaftError>
   /** Returns the state of an object. A local read never fails. */
   readonly read: (object: string, consistency: Consistency) => Effect.Effect<unknown, RaftError>
+  readonly changes: (object: string) => Stream.Stream<unknown, RaftError>
 }
 
 /** Returns the handles for each mode. They have the names and types of `objects`. */
@@ -39,7 +41,8 @@ export const handlesOf = (objects: Definitions, node: ObjectsNode): Readonly<Rec
       ...Record.map(definition.commands, (command, name) =>
         callOf(nameOf(object, name), command, sinceOf(definition, command), node, mode)
       ),
-      read: (consistency: Consistency = "linearizable") => node.read(object, consistency)
+      read: (consistency: Consistency = "linearizable") => node.read(object, consistency),
+      changes: node.changes(object)
     }))
   return { objects: inMode("objects"), all: inMode("all"), bestEffort: inMode("bestEffort") }
 }
@@ -68,6 +71,8 @@ const callOf = (name: string, command: Command, since: number, node: ObjectsNode
       let encoded: Uint8Array
       try {
         encoded = payload.encode(value)
+        // A transformation may encode what it can't decode. In the log, such a payload would stop every node.
+        payload.decode(encoded)
       } catch (cause) {
         return fail(new InvalidPayload({ command: name, detail: errorText(cause) }))
       }

@@ -47,6 +47,7 @@ export const inChunks = <State extends Iterable<A>, A>(
   return {
     encode: (state) => encodeChunks(state, encode),
     decode: (state, chunk) => add(state, freezeDecoded(decode(chunk))),
+    element,
     empty,
     isEmpty: (state) => state[Symbol.iterator]().next().done === true
   }

@@ -1,18 +1,25 @@
 /** Starts a node whose state machine has replicated objects, and sends encoded commands through it. */
 import * as Effect from "effect/Effect"
+import * as Queue from "effect/Queue"
+import * as Stream from "effect/Stream"
 import { defaultLimits } from "../core/Types.ts"
+import type { RaftError } from "../RaftError.ts"
 import * as RaftNode from "../RaftNode.ts"
 import { CommandSender, type OutgoingCommand } from "./CommandSender.ts"
+import { declare } from "./declare.ts"
 import type { Commands, Definition } from "./Definition.ts"
+import type { Consistency } from "./handles.ts"
 import { ObjectsMachine } from "./ObjectsMachine.ts"
 
 export type Definitions = Readonly<Record<string, Definition<unknown, Commands>>>
 
 export interface MakeOptions<Objects extends Definitions> extends Omit<RaftNode.Options, "machine"> {
-  /** The objects of the cluster by name. All nodes must have the same. */
+  /** The objects of the cluster by name. A release may add to them, and change nothing else. */
   readonly objects: Objects
   /** Commands of this node without a response, then `Busy`. Default 100,000. */
   readonly maxOpenCommands?: number
+  /** How often the nodes compare their states while these change, in milliseconds. Default 5,000. */
+  readonly digestMillis?: number
 }
 
 /** When a command returns. These are the members of `Replicated`. */
@@ -21,13 +28,23 @@ export type Mode = "objects" | "all" | "bestEffort"
 /** Entries of `all` that wait at the same time, because each opens a connection to every voter. */
 const MAX_ENTRIES_TO_ALL = 8
 
+/** States that a reader of `changes` may be behind. Beyond that it misses the oldest ones. */
+const MAX_BUFFERED_STATES = 1024
+
 const noBytes = new Uint8Array(0)
 
 export const startObjects = Effect.fnUntraced(function* (options: MakeOptions<Definitions>) {
-  const { leaderWaitMillis = 10_000, limits = {}, maxOpenCommands = 100_000, objects, ...nodeOptions } = options
-  const machine = new ObjectsMachine(objects)
+  const { digestMillis = 5000, leaderWaitMillis = 10_000, limits = {}, maxOpenCommands = 100_000, objects, ...nodeOptions } = options
+  const machine = new ObjectsMachine(objects, limits)
+  const { agreement, checks, instances } = machine
   const supports = Math.max(machine.supports, options.supports ?? 0)
-  const node = yield* RaftNode.make({ ...nodeOptions, leaderWaitMillis, limits, machine, supports })
+  const bare = yield* RaftNode.make({ ...nodeOptions, leaderWaitMillis, limits, machine, supports })
+  const status = Effect.map(bare.status, (known) =>
+    checks.problem === undefined ? known : { ...known, problems: [...known.problems, checks.problem] }
+  )
+  const node: RaftNode.RaftNode = { ...bare, status }
+  yield* declare(node, agreement, leaderWaitMillis)
+  yield* checks.run(node, digestMillis)
   const context = yield* Effect.context<never>()
   const { maxCommandBytes, maxSessionResults } = { ...defaultLimits, ...limits }
   const senderOf = (propose: RaftNode.RaftNode["propose"], maxOpenEntries = maxSessionResults) => {
@@ -42,11 +59,28 @@ export const startObjects = Effect.fnUntraced(function* (options: MakeOptions<De
     ),
     bestEffort: senderOf((command, session) => Effect.as(node.append(command, session), noBytes))
   }
+  /** Fails if the state of this node is known to be wrong. */
+  const requireRight = Effect.suspend(() => (checks.isWrong ? node.stopped : Effect.void))
+  const changes = (object: string) =>
+    Stream.callback<unknown, RaftError>(
+      (queue) => {
+        const instance = instances.get(object)!
+        const offer = () => void Queue.offerUnsafe(queue, instance.state)
+        const watch = Effect.acquireRelease(
+          Effect.sync(() => void (offer(), instance.watchers.add(offer))),
+          () => Effect.sync(() => instance.watchers.delete(offer))
+        )
+        return Queue.into(Effect.all([requireRight, watch, node.stopped], { discard: true }), queue)
+      },
+      { bufferSize: MAX_BUFFERED_STATES, strategy: "sliding" }
+    )
   return {
     node,
     machine,
+    changes,
     send: (mode: Mode, command: OutgoingCommand) => senders[mode].send(command),
-    /** Waits until the states are recent enough. */
-    read: (consistency: "linearizable" | "leased") => node.read(consistency === "leased" ? "lease" : "readIndex")
+    /** Waits until the states are recent enough. A local read has no error type, so a wrong state is a defect. */
+    read: (consistency: Consistency) =>
+      consistency === "local" ? Effect.orDie(requireRight) : node.read(consistency === "leased" ? "lease" : "readIndex")
   }
 })

@@ -2,6 +2,7 @@
 import type { RaftError } from "../RaftError.ts"
 import type { NodeStatus } from "../RaftNode.ts"
 import type { OutgoingCommand } from "./CommandSender.ts"
+import type { Declaration } from "./Declaration.ts"
 import type { Consistency } from "./handles.ts"
 import type { Mode } from "./startObjects.ts"
 
@@ -9,16 +10,19 @@ export type Request =
   | { readonly _tag: "Start" }
   | { readonly _tag: "Send"; readonly mode: Mode; readonly command: OutgoingCommand }
   | { readonly _tag: "Read"; readonly object: string; readonly consistency: Consistency }
+  /** Waits until the object has another revision. */
+  | { readonly _tag: "Change"; readonly object: string; readonly revision: number }
   | { readonly _tag: "Status" }
   | { readonly _tag: "SwitchVersion"; readonly version: number }
   | { readonly _tag: "Transfer"; readonly to: string | undefined }
 
 /** The result of each request. */
 export interface Results {
-  readonly Start: { readonly id: string; readonly objects: ReadonlyArray<string> }
+  readonly Start: { readonly id: string; readonly objects: Declaration["objects"] }
   readonly Send: Uint8Array
   /** The snapshot of the state, unless it is the one that was sent last. */
   readonly Read: ReadonlyArray<Uint8Array> | undefined
+  readonly Change: number
   readonly Status: NodeStatus
   readonly SwitchVersion: void
   readonly Transfer: string | undefined
@@ -29,5 +33,5 @@ export type ToThread = { readonly number: number; readonly request: Request } | 
 export type FromThread =
   | { readonly number: number; readonly result: unknown }
   | { readonly number: number; readonly error: typeof RaftError.Encoded }
-  /** The node could not start, or has stopped by itself. */
-  | { readonly failure: string }
+  /** The node could not start, or has stopped by itself. `isWrong`: its state differs from that of the majority. */
+  | { readonly failure: string; readonly isWrong: boolean }

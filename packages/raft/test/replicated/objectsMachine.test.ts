@@ -9,6 +9,7 @@ import * as Locks from "../../src/Locks.ts"
 import * as Objects from "../../src/Objects.ts"
 import * as Replicated from "../../src/Replicated.ts"
 import { commandCodecs } from "../../src/replicated/Definition.ts"
+import { encodeNotice } from "../../src/replicated/Notice.ts"
 import { encodeCommands, nameOf, ObjectsMachine } from "../../src/replicated/ObjectsMachine.ts"
 import { encodeChunks } from "../../src/replicated/snapshots.ts"
 import { seed } from "../support/seed.ts"
@@ -73,7 +74,8 @@ describe("replicas of objects", () => {
       const context = { index: 1, term: 1, version: 0 }
       const steady = new ObjectsMachine(definitions)
       let other = new ObjectsMachine(definitions)
-      for (const machine of [steady, other]) machine.apply(machine.declaration(0), context)
+      const adoption = encodeNotice({ _tag: "Adopt", revision: 0, members: [], declaration: steady.agreement.own })
+      for (const machine of [steady, other]) machine.apply(adoption, context)
       for (let at = 0; at < commandCount; at++) {
         if (at % 50 === 0) other = restored(pick([steady, other]).snapshot())
         const { name, payloads } = pick(commands)

@@ -64,10 +64,10 @@ describe("a replicated object", () => {
 
   it.live("many small commands fit, although maxCommandBytes is small", () =>
     Effect.gen(function* () {
-      const options = { transport: new LocalNetwork(), members: { a: "a" }, limits: { maxCommandBytes: 200 } }
+      const options = { transport: new LocalNetwork(), members: { a: "a" }, limits: { maxCommandBytes: 2000 } }
       const { objects } = yield* startNode("a", { counter: Objects.counter }, options)
-      yield* Effect.replicateEffect(objects.counter.inc(), 50, { concurrency: "unbounded", discard: true })
-      assert.strictEqual(yield* objects.counter.read(), 50)
+      yield* Effect.replicateEffect(objects.counter.inc(), 500, { concurrency: "unbounded", discard: true })
+      assert.strictEqual(yield* objects.counter.read(), 500)
     })
   )
 
@@ -321,7 +321,7 @@ describe("new versions of an application", () => {
       yield* old.counter.add(1)
       const { objects } = yield* c!.start({ counter: Careless })
       const error = yield* Effect.flip(objects.counter.double())
-      assert.include(error.message, `set its "since"`)
+      assert.deepInclude(error.reason, { _tag: "Refused", because: "VersionUnsupported" })
       assert.strictEqual(yield* old.counter.add(1), 2)
       assert.strictEqual(yield* objects.counter.read(), 2)
     })

@@ -1,0 +1,85 @@
+/**
+ * What a release of an application says about its replicated objects: all that decides the result of a command, except
+ * the code of its function. Declarations are in the log, as JSON.
+ */
+import * as Predicate from "effect/Predicate"
+import { conflict, isSame, type Shape } from "./Shape.ts"
+
+export type Settings = Readonly<Record<string, string | number | boolean | undefined>>
+
+export interface CommandDeclaration {
+  readonly payload: Shape
+  readonly success: Shape
+  readonly error: Shape
+}
+
+export interface ObjectDeclaration {
+  readonly state: Shape
+  /** The digest of the initial state. */
+  readonly initial: number
+  readonly settings: Readonly<Record<string, string>>
+  readonly commands: Readonly<Record<string, CommandDeclaration>>
+}
+
+export interface Declaration {
+  /** The limits of sessions. They decide whether a node applies a command. */
+  readonly limits: Readonly<Record<string, string>>
+  readonly objects: Readonly<Record<string, ObjectDeclaration>>
+}
+
+/** Makes a record with sorted keys, so that equal declarations have the same JSON. */
+export const sorted = <A>(entries: Iterable<readonly [string, A]>): Readonly<Record<string, A>> =>
+  Object.fromEntries([...entries].toSorted(([a], [b]) => (a < b ? -1 : 1)))
+
+/** JSON has no `Infinity`, so the values become strings. */
+export const declaredSettings = (settings: Settings): Readonly<Record<string, string>> =>
+  sorted(Object.entries(settings).flatMap(([name, value]) => (value === undefined ? [] : [[name, String(value)]])))
+
+/** Like `record[name]`, also for a name such as "constructor". */
+export const entryOf = <A>(record: Readonly<Record<string, A>> | undefined, name: string): A | undefined =>
+  record !== undefined && Object.hasOwn(record, name) ? record[name] : undefined
+
+const settingConflicts = (old: Settings, next: Settings, owner: string): ReadonlyArray<string> =>
+  Object.keys({ ...old, ...next })
+    .filter((name) => old[name] !== next[name])
+    .map((name) => `${name} of ${owner} is ${next[name] ?? "not set"}, but ${old[name] ?? "not set"} in the cluster`)
+
+const objectConflicts = (name: string, old: ObjectDeclaration, next: ObjectDeclaration | undefined) => {
+  if (next === undefined) return [`the object ${name} is missing`]
+  const inCommands = Object.entries(old.commands).flatMap(([command, schemas]) => {
+    const own = entryOf(next.commands, command)
+    if (own === undefined) return [`the command ${name}.${command} is missing`]
+    const parts = ["payload", "success", "error"] as const
+    return parts.map((part) => conflict(schemas[part], own[part], `${name}.${command}: ${part}`))
+  })
+  return [
+    conflict(old.state, next.state, `${name}: state`),
+    old.initial === next.initial ? undefined : `${name} has another initial state`,
+    ...settingConflicts(old.settings, next.settings, name),
+    ...inCommands
+  ]
+}
+
+/** Returns why a node with the declaration `next` can't apply a log that was written under `old`. Empty if it can. */
+export const conflicts = (old: Declaration, next: Declaration): ReadonlyArray<string> =>
+  [
+    ...settingConflicts(old.limits, next.limits, "the limits"),
+    ...Object.entries(old.objects).flatMap(([name, object]) => objectConflicts(name, object, entryOf(next.objects, name)))
+  ].filter(Predicate.isString)
+
+const covers = (next: Declaration | undefined, old: Declaration): boolean =>
+  next !== undefined && conflicts(old, next).length === 0
+
+/**
+ * Chooses the next declaration of a cluster among those of its members. `undefined` in `members`: that member has
+ * announced none yet. The first declaration is the one that suits most members. A later one must suit all of them.
+ */
+export const successor = (
+  agreed: Declaration | undefined,
+  members: ReadonlyArray<Declaration | undefined>
+): Declaration | undefined => {
+  const candidates = members.filter(Predicate.isNotUndefined)
+  const suited = (candidate: Declaration) => members.filter((member) => covers(member, candidate)).length
+  if (agreed === undefined) return candidates.toSorted((a, b) => suited(b) - suited(a))[0]
+  return candidates.find((next) => !isSame(next, agreed) && covers(next, agreed) && suited(next) === members.length)
+}

@@ -1,0 +1,234 @@
+/**
+ * Describes a Schema as data, so that the nodes of a cluster can compare their Schemas. A shape has what decides the bytes
+ * of a value in `SchemaBinary`, and Effect's own checks. The code of a transformation or of a custom check is not in it.
+ *
+ * `@weft/domain` has richer shapes for stored values. This package does not depend on it, and needs only three changes:
+ * an optional field, a literal and a member of a union may be added.
+ */
+import * as Option from "effect/Option"
+import * as Predicate from "effect/Predicate"
+import * as SchemaAST from "effect/SchemaAST"
+
+/** `t` is the kind of a node. A `ref` stands for the node at that depth on the way from the root. */
+export type Shape = (
+  | { readonly t: "leaf"; readonly name: string }
+  | { readonly t: "literal"; readonly name: string }
+  | { readonly t: "struct"; readonly fields: ReadonlyArray<Field>; readonly of: ReadonlyArray<Shape> }
+  | { readonly t: "array"; readonly fields: ReadonlyArray<Field>; readonly of: ReadonlyArray<Shape> }
+  | { readonly t: "union"; readonly of: ReadonlyArray<Shape> }
+  | { readonly t: "declared"; readonly name: string; readonly of: ReadonlyArray<Shape> }
+  | { readonly t: "coded"; readonly name: string; readonly of: readonly [encoded: Shape] }
+  | { readonly t: "ref"; readonly depth: number }
+) & { readonly checks?: string }
+
+/** A field of a struct, or an element of a tuple. The records of a struct and the rest of an array are in `of`. */
+interface Field {
+  readonly name: string
+  readonly shape: Shape
+  /** `"encoded"`: decoding supplies a default. */
+  readonly optional: boolean | "encoded"
+  /** Set by `SchemaBinary.fieldId`. */
+  readonly id?: number
+}
+
+type Compound = Extract<Shape, { readonly fields: unknown }>
+
+/** `SchemaBinary` writes an array of structs in another way if they have more fields than this. */
+const MAX_ROW_FIELDS = 30
+
+/** The declared types whose elements `fits` can look at. */
+const containers = /^effect\/schema\/(Option|Chunk|HashMap|HashSet|ReadonlyMap|ReadonlySet)$/
+
+/** Effect's name for a declared type or a check, with its parameters. */
+export const representationOf = ({ annotations }: { readonly annotations?: object | undefined }): string => {
+  const { id = "", payload } = (annotations as { representation?: { id: string; payload: unknown } })?.representation ?? {}
+  return Predicate.isNullish(payload) ? id : `${id} ${JSON.stringify(payload)}`
+}
+
+const checksOf = (checks: ReadonlyArray<SchemaAST.Check<never>> = []): Array<string> =>
+  checks.flatMap((check) => [
+    representationOf(check),
+    String(check.annotations?.["~effect/encoding/SchemaBinary/fixedWidth"] ?? ""),
+    ...(check._tag === "FilterGroup" ? checksOf(check.checks) : [])
+  ])
+
+const literalOf = (value: unknown): Shape => ({ t: "literal", name: `${typeof value} ${String(value)}` })
+
+const sortedBy = <A>(items: ReadonlyArray<A>, key: (item: A) => string): ReadonlyArray<A> =>
+  items.toSorted((a, b) => (key(a) < key(b) ? -1 : 1))
+
+/** Returns the shape of a Schema. The order of fields and members does not matter. */
+export const shapeOf = (ast: SchemaAST.AST, above: ReadonlyArray<SchemaAST.AST> = []): Shape => {
+  if (ast._tag === "Suspend" && ast.encoding === undefined) return shapeOf(ast.thunk(), above)
+  if (above.includes(ast)) return { t: "ref", depth: above.indexOf(ast) }
+  const checks = checksOf(ast.checks).filter(Boolean).toSorted().join(", ")
+  return { ...nodeOf(ast, (part) => shapeOf(part, [...above, ast])), ...(checks !== "" && { checks }) }
+}
+
+const nodeOf = (ast: SchemaAST.AST, below: (ast: SchemaAST.AST) => Shape): Shape => {
+  const fieldOf = (name: PropertyKey, type: SchemaAST.AST): Field => {
+    const encoded = SchemaAST.toEncoded(type)
+    const id = encoded.context?.annotations?.["~effect/encoding/SchemaBinary/fieldId"]
+    const optional = SchemaAST.isOptional(encoded) && (SchemaAST.isOptional(type) || "encoded")
+    return { name: String(name), shape: below(type), optional, ...(typeof id === "number" && { id }) }
+  }
+  if (ast.encoding !== undefined)
+    return { t: "coded", name: representationOf(ast) || ast._tag, of: [below(ast.encoding.at(-1)!.to)] }
+  switch (ast._tag) {
+    case "Literal":
+      return literalOf(ast.literal)
+    case "Objects": {
+      const fields = ast.propertySignatures.map(({ name, type }) => fieldOf(name, type))
+      const of = ast.indexSignatures.flatMap(({ parameter, type }) => [below(parameter), below(type)])
+      return { t: "struct", fields: sortedBy(fields, ({ name }) => name), of }
+    }
+    case "Arrays":
+      return { t: "array", fields: ast.elements.map((type, at) => fieldOf(at, type)), of: ast.rest.map(below) }
+    case "Enum":
+    case "Union":
+      return { t: "union", of: sortedBy(membersOf(ast, below), JSON.stringify) }
+    case "Declaration":
+      return { t: "declared", name: representationOf(ast), of: ast.typeParameters.map(below) }
+    default:
+      return { t: "leaf", name: ast._tag }
+  }
+}
+
+/** Like `SchemaBinary`, this takes the members of an inner union for those of the outer one. */
+const membersOf = (ast: SchemaAST.Union | SchemaAST.Enum, below: (ast: SchemaAST.AST) => Shape): Array<Shape> =>
+  ast._tag === "Enum"
+    ? ast.enums.map(([, value]) => literalOf(value))
+    : ast.types.flatMap((type) =>
+        (type._tag === "Union" || type._tag === "Enum") && type.encoding === undefined && type.checks === undefined
+          ? membersOf(type, below)
+          : [below(type)]
+      )
+
+export const isSame = (a: unknown, b: unknown): boolean => JSON.stringify(a) === JSON.stringify(b)
+
+/**
+ * Returns why the shape `next` can't replace `old`, or `undefined` if it can. Then each value of `old` is also one of
+ * `next`, with the same bytes. `at` names the value.
+ */
+export const conflict = (old: Shape, next: Shape, at: string): string | undefined => {
+  if (isSame(old, next) || (old.t === "leaf" && old.name === "Never")) return undefined
+  const otherType = `${at} has another type`
+  if (old.t === "union" || old.t === "literal")
+    return old.checks === next.checks ? unionConflict(old, next, at) : `${at} has other checks`
+  if (old.t !== next.t || old.t === "ref" || ("name" in old && "name" in next && old.name !== next.name)) return otherType
+  if (old.checks !== next.checks) return `${at} has other checks`
+  if (!("of" in old && "of" in next) || old.of.length !== next.of.length) return otherType
+  if (old.t === "declared" && !containers.test(old.name)) return otherType
+  const inFields = "fields" in old && "fields" in next ? fieldConflict(old, next, at) : undefined
+  const inner = old.t === "coded" ? at : `${at}[]`
+  // The keys of a record are at the even positions. `fits` does not tell several records of a struct apart.
+  const isFixed = (i: number) => old.t === "struct" && (i === 0 || old.of.length > 2)
+  const inPart = (part: Shape, i: number) =>
+    isFixed(i) && !isSame(part, next.of[i]) ? otherType : conflict(part, next.of[i]!, inner)
+  return inFields ?? old.of.map(inPart).find(Predicate.isString)
+}
+
+const fieldConflict = (old: Compound, next: Compound, at: string): string | undefined => {
+  for (const { id, name, optional, shape } of old.fields) {
+    const field = next.fields.find((field) => field.name === name)
+    if (field === undefined) return `${at}.${name} is missing`
+    if (field.optional !== optional || field.id !== id) return `${at}.${name} has another type`
+    const found = conflict(shape, field.shape, `${at}.${name}`)
+    if (found !== undefined) return found
+  }
+  for (const { name, optional } of next.fields) {
+    if (old.fields.some((field) => field.name === name)) continue
+    if (optional !== true) return `${at}.${name} is new, and is required or has a default`
+    if (old.t === "array" || old.of.length > 0) return `${at}.${name} is new in a tuple or a record`
+    if (old.fields.length <= MAX_ROW_FIELDS && next.fields.length > MAX_ROW_FIELDS)
+      return `${at} grows beyond ${MAX_ROW_FIELDS} fields`
+  }
+  return undefined
+}
+
+const stored = (shape: Shape): Shape => (shape.t === "coded" ? stored(shape.of[0]) : shape)
+const members = (shape: Shape): ReadonlyArray<Shape> => (shape.t === "union" ? shape.of : [shape])
+
+/** The literal fields by which `SchemaBinary` tells a struct from the other members of its union. */
+const tagsOf = (member: Shape): ReadonlyArray<Field> => {
+  const shape = stored(member)
+  return "fields" in shape ? shape.fields.filter((field) => !field.optional && stored(field.shape).t === "literal") : []
+}
+
+/** `SchemaBinary` writes which member a value has, unless all are literals of one type, or there is one without tags. */
+const layoutOf = (shape: Shape): string => {
+  const all = members(shape).map(stored)
+  const types = new Set(all.map((member) => (member.t === "literal" ? member.name.split(" ")[0] : undefined)))
+  const [type] = types
+  if (types.size === 1 && type !== undefined) return type
+  return shape.t === "union" && (all.length > 1 || all.flatMap(tagsOf).length > 0) ? "union" : "single"
+}
+
+const unionConflict = (old: Shape, next: Shape, at: string): string | undefined => {
+  if (layoutOf(old) !== layoutOf(next) || (old.t === "union" && next.t !== "union")) return `${at} has another type`
+  const added = new Set(members(next))
+  for (const member of members(old)) {
+    const similar = members(next).filter((other) => other.t === member.t && isSame(tagsOf(other), tagsOf(member)))
+    const match = similar.find((other) => member.t === "literal" ? isSame(member, other) : !conflict(member, other, at))
+    if (match !== undefined) added.delete(match)
+    else if (member.t === "literal") return `${at} lacks the ${member.name}`
+    else return (similar[0] && conflict(member, similar[0], at)) ?? `${at} lacks a member of its union`
+  }
+  // `fits` could not tell the value of a new declared type from that of an old one.
+  const isOpaque = (member: Shape) => stored(member).t === "declared"
+  return [...added].some(isOpaque) && members(old).some(isOpaque) ? `${at} has another type` : undefined
+}
+
+const isPlain = (value: unknown): value is Readonly<Record<string, unknown>> =>
+  Predicate.isObject(value) && [Object.prototype, null].includes(Object.getPrototypeOf(value))
+
+const leafTests: Readonly<Record<string, (value: unknown) => boolean>> = {
+  String: Predicate.isString,
+  TemplateLiteral: Predicate.isString,
+  Number: Predicate.isNumber,
+  Boolean: Predicate.isBoolean,
+  BigInt: Predicate.isBigInt,
+  Symbol: Predicate.isSymbol,
+  UniqueSymbol: Predicate.isSymbol,
+  Null: Predicate.isNull,
+  Undefined: Predicate.isUndefined,
+  Void: Predicate.isUndefined,
+  Never: () => false
+}
+
+/** Returns whether `shape` has all of a value. The value was encoded by a Schema that has no `conflict` with `shape`. */
+export const fits = (value: unknown, shape: Shape, above: ReadonlyArray<Shape> = []): boolean => {
+  const below = (part: unknown, inner: Shape | undefined) => inner !== undefined && fits(part, inner, [...above, shape])
+  switch (shape.t) {
+    case "ref":
+      return fits(value, above[shape.depth]!, above.slice(0, shape.depth))
+    case "leaf":
+      return leafTests[shape.name]?.(value) ?? true
+    case "literal":
+      return !Predicate.isObjectKeyword(value) && isSame(literalOf(value), { t: shape.t, name: shape.name })
+    case "coded":
+    case "union":
+      return shape.of.some((member) => below(value, member))
+    case "struct": {
+      if (!isPlain(value) || shape.fields.some(({ name, optional }) => !optional && !(name in value))) return false
+      const shapeAt = (key: string) => shape.fields.find(({ name }) => name === key)?.shape
+      return Object.entries(value).every(([key, part]) => shape.of.length > 2 || below(part, shapeAt(key) ?? shape.of[1]))
+    }
+    case "array": {
+      if (!Array.isArray(value)) return false
+      // The first shape of the rest repeats, and the others are those of the last elements.
+      const shapeAt = (i: number) => shape.fields[i]?.shape ?? shape.of[Math.max(0, shape.of.length - value.length + i)]
+      return value.every((part, i) => below(part, shapeAt(i)))
+    }
+    case "declared": {
+      if (shape.name.endsWith("Json")) return true
+      if (!Predicate.isObject(value) || isPlain(value)) return shape.name === ""
+      if (!containers.test(shape.name)) return true
+      const [first, second] = shape.of
+      const elements = Option.isOption(value) ? Option.toArray(value) : Predicate.isIterable(value) ? [...value] : []
+      return elements.every((part) =>
+        second === undefined ? below(part, first) : Array.isArray(part) && below(part[0], first) && below(part[1], second)
+      )
+    }
+  }
+}

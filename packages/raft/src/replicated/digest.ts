@@ -1,0 +1,188 @@
+/**
+ * Computes the digest of a state: 32 bits that are equal for equal states. It works in short steps, so that the node can
+ * do other work in between.
+ *
+ * The digest is the sum of a hash for each value in the state, which also depends on the value's position. So the order
+ * of a hash map or of a record's keys does not matter. Only what the Schema describes counts, because a snapshot keeps
+ * nothing else. An absent field adds nothing, so a new optional field does not change the digest.
+ */
+import { crc32 } from "node:zlib"
+import { memoize } from "effect/Function"
+import * as HashMap from "effect/HashMap"
+import * as HashSet from "effect/HashSet"
+import * as Option from "effect/Option"
+import * as Predicate from "effect/Predicate"
+import * as Schema from "effect/Schema"
+import * as SchemaAST from "effect/SchemaAST"
+import { byteCodec, type Codec } from "./Definition.ts"
+import { PersistentMap } from "./PersistentMap.ts"
+import { representationOf } from "./Shape.ts"
+
+/** Values in one step, which then takes about a millisecond. */
+const STEP_VALUES = 2048
+
+/** So many bytes of a string or a byte array count as one value of a step. */
+const BYTES_PER_VALUE = 512
+
+/** The steps of a computation, and then the digest. */
+export type Digesting = Generator<void, number>
+
+/** The Schema of a value. Without one, all its fields count. */
+type Guide = SchemaAST.AST | undefined
+
+type Part = readonly [value: unknown, guide: Guide, position: number]
+
+/** The finalizer of MurmurHash3, applied to two numbers. */
+const mix = (a: number, b: number): number => {
+  let hash = (Math.imul(a, 0x9e3779b1) + b + 1) | 0
+  hash = Math.imul(hash ^ (hash >>> 16), 0x85ebca6b)
+  hash = Math.imul(hash ^ (hash >>> 13), 0xc2b2ae35)
+  return (hash ^ (hash >>> 16)) >>> 0
+}
+
+const schemaOf = (ast: SchemaAST.AST) => Schema.make<Codec>(ast)
+const guardOf = memoize((ast: SchemaAST.AST) => Schema.is(schemaOf(ast)))
+const encoderOf = memoize((ast: SchemaAST.AST) => Schema.encodeSync(schemaOf(ast)))
+const bytesOf = memoize((ast: SchemaAST.AST) => byteCodec(schemaOf(ast)).encode)
+
+/** A quick test that excludes most members of a union. Their full test would visit all of a large value in one step. */
+const mayHave = (ast: SchemaAST.AST, value: unknown): boolean => {
+  if (ast._tag === "Arrays") return Array.isArray(value)
+  if (ast._tag === "Suspend") return mayHave(ast.thunk(), value)
+  if (ast._tag === "Union") return ast.types.some((type) => mayHave(type, value))
+  if (ast._tag === "Declaration") return Predicate.isObjectKeyword(value) || guardOf(ast)(value)
+  if (ast._tag !== "Objects") return guardOf(ast)(value)
+  return (
+    Predicate.isObject(value) &&
+    ast.propertySignatures.every(
+      ({ name, type }) => type._tag !== "Literal" || SchemaAST.isOptional(type) || value[name] === type.literal
+    )
+  )
+}
+
+/** Replaces a value by the form in which a snapshot keeps it, until its guide describes it directly. */
+const resolve = (value: unknown, guide: Guide): readonly [unknown, Guide] => {
+  if (guide === undefined) return [value, guide]
+  // The parameter of a `Schema.Class` is its struct.
+  if (guide._tag === "Declaration" && guide.annotations?.["~constructor"] !== undefined)
+    return resolve(value, guide.typeParameters[0])
+  if (guide.encoding !== undefined) return resolve(encoderOf(guide)(value), SchemaAST.toEncoded(guide))
+  if (guide._tag === "Suspend") return resolve(value, guide.thunk())
+  if (guide._tag === "Void") return [undefined, undefined]
+  if (guide._tag === "Union") {
+    const members = guide.types.filter((type) => mayHave(type, value))
+    return resolve(value, members.length === 1 ? members[0] : members.find((type) => guardOf(type)(value)))
+  }
+  if (guide._tag !== "Declaration") return [value, guide]
+  const isWalked = /\/(Option|Chunk|\w+Map|\w+Set|\w*Json|Uint8Array|Date)$/.test(representationOf(guide))
+  return isWalked ? [value, guide] : [bytesOf(guide)(value), undefined]
+}
+
+const isMap = (value: unknown): value is Iterable<readonly [unknown, unknown]> =>
+  value instanceof Map || HashMap.isHashMap(value)
+const isSet = (value: unknown): value is Iterable<unknown> => value instanceof Set || HashSet.isHashSet(value)
+
+class Digester {
+  /** The objects without a Schema that were visited. They may have cycles. Not set for JSON, which has none. */
+  private readonly seen: WeakSet<object> | undefined
+
+  constructor(seen?: WeakSet<object>) {
+    this.seen = seen
+  }
+
+  /** Uses no recursion, because a state may be deep. */
+  *sum(parts: Iterable<Part>): Digesting {
+    const open = [parts[Symbol.iterator]()]
+    let [sum, work] = [0, 0]
+    while (open.length > 0) {
+      const next = open.at(-1)!.next()
+      if (next.done === true) {
+        open.pop()
+        continue
+      }
+      const [value, guide] = resolve(next.value[0], next.value[1])
+      const position = next.value[2]
+      const content = contentOf(value)
+      if (content === undefined) open.push(this.partsOf(value as object, guide, position))
+      sum = (sum + mix(position, content === undefined ? 0 : crc32(content))) >>> 0
+      work += 1 + (content?.length ?? 0) / BYTES_PER_VALUE
+      if (work < STEP_VALUES) continue
+      work = 0
+      yield
+    }
+    return sum
+  }
+
+  /** The digest of a key or an element, in one step. */
+  private whole(value: unknown, guide: Guide): number {
+    return finish(this.sum([[value, guide, 0]]))
+  }
+
+  *unordered(elements: Iterable<unknown>, guide: Guide, position: number): Generator<Part> {
+    for (const element of elements) yield [this.whole(element, guide), undefined, position]
+  }
+
+  private *partsOf(value: object, guide: Guide, position: number): Generator<Part> {
+    if (this.seen?.has(value) === true) return
+    this.seen?.add(value)
+    const [first, second] = guide?._tag === "Declaration" ? guide.typeParameters : []
+    if (isMap(value)) for (const [key, part] of value) yield [part, second, mix(position, this.whole(key, first))]
+    else if (isSet(value)) yield* this.unordered(value, first, position)
+    else if (Option.isOption(value)) yield* ordered(Option.toArray(value), () => first, position)
+    else if (Array.isArray(value) && guide?._tag === "Arrays") {
+      const { elements, rest } = guide
+      yield* ordered(value, (i) => elements[i] ?? rest[Math.max(0, rest.length - value.length + i)], position)
+    } else if (Array.isArray(value) || value instanceof PersistentMap || first !== undefined)
+      yield* ordered(value as Iterable<unknown>, () => first, position)
+    else yield* fieldsOf(value as Readonly<Record<PropertyKey, unknown>>, guide, position)
+  }
+}
+
+/** What is hashed of a value without parts. */
+const contentOf = (value: unknown): string | Uint8Array | undefined => {
+  if (typeof value === "string") return value
+  if (typeof value === "function") return ""
+  if (!Predicate.isObjectKeyword(value)) return `\0${typeof value} ${String(value)}`
+  if (ArrayBuffer.isView(value)) return new Uint8Array(value.buffer, value.byteOffset, value.byteLength)
+  return value instanceof Date ? `\0date ${value.getTime()}` : undefined
+}
+
+function* ordered(elements: Iterable<unknown>, guideAt: (index: number) => Guide, position: number): Generator<Part> {
+  let index = 0
+  for (const element of elements) yield [element, guideAt(index), mix(position, index++)]
+}
+
+function* fieldsOf(value: Readonly<Record<PropertyKey, unknown>>, guide: Guide, position: number): Generator<Part> {
+  const struct = guide?._tag === "Objects" ? guide : undefined
+  const fields = struct?.propertySignatures ?? []
+  for (const { name, type } of fields) {
+    if (value[name] !== undefined) yield [value[name], type, mix(position, crc32(String(name)))]
+  }
+  if (struct?.indexSignatures.length === 0) return
+  const records = struct?.indexSignatures ?? []
+  for (const key of Object.keys(value)) {
+    if (value[key] === undefined || fields.some(({ name }) => name === key)) continue
+    const record = records.find(({ parameter }) => guardOf(parameter)(key)) ?? records[0]
+    yield [value[key], record?.type, mix(position, crc32(key))]
+  }
+}
+
+/** Runs all steps at once. */
+export const finish = (steps: Digesting): number => {
+  let step = steps.next()
+  while (step.done !== true) step = steps.next()
+  return step.value
+}
+
+/** For a state that a Schema describes. */
+export const digestOf = (state: unknown, { ast }: Codec): Digesting => new Digester().sum([[state, ast, 0]])
+
+/** For a state of `inChunks`. The order counts only where it is known to be the same on all nodes. */
+export const digestOfElements = (state: Iterable<unknown>, { ast }: Codec): Digesting => {
+  const digester = new Digester()
+  const isOrdered = Array.isArray(state) || state instanceof PersistentMap
+  return digester.sum(isOrdered ? ordered(state, () => ast, 0) : digester.unordered(state, ast, 0))
+}
+
+/** For a state without a Schema. */
+export const digestOfFields = (state: unknown): Digesting => new Digester(new WeakSet()).sum([[state, undefined, 0]])

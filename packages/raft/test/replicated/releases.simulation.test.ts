@@ -1,0 +1,18 @@
+/** Runs `releasesProgram.ts`. `WEFT_SEED` and `WEFT_HISTORIES` choose the runs. */
+import { execFile } from "node:child_process"
+import { join } from "node:path"
+import { assert, it } from "@effect/vitest"
+import { isFullScale } from "../support/scale.ts"
+import { seed } from "../support/seed.ts"
+
+const runs = process.env["WEFT_HISTORIES"] ?? (isFullScale ? "5000" : "300")
+
+it("nodes with two releases agree, or stop and say why", { timeout: 3_600_000 }, async ({ signal }) => {
+  const program = join(import.meta.dirname, "releasesProgram.ts")
+  const failures = await new Promise<string>((resolve) => {
+    execFile(process.execPath, [program, `${seed}`, runs], { signal }, (error, output) =>
+      resolve(error === null ? "" : `${output}${error.message}`)
+    )
+  })
+  assert.strictEqual(failures, "", "replay: WEFT_SEED=n WEFT_HISTORIES=1 npx vitest run releases.simulation")
+})
