@@ -23,7 +23,7 @@ const refusalTexts: Record<Because, string> = {
     "a voter would lack the log: a new one that has not caught up yet, or one that has lost its disk. Retry when it has the log. If that node is down, start it, or remove or replace it",
   NoQuorum: "the leader cannot reach a majority of the new voters. Check that they are running",
   BadTarget: "only another voter can become the leader",
-  VersionUnsupported: 
+  VersionUnsupported:
     "a member has an older release, which lacks this code version, command or part of the payload. Retry when all members have the new release. A switch is also refused if the cluster has a higher version",
   Failed: "the disk of this node has failed. Replace the disk, or use another node",
   Malformed: "the request has a number that is not a safe integer, or the wrong data for its kind. Correct it",

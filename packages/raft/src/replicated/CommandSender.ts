@@ -143,7 +143,8 @@ export class CommandSender {
     const [[first] = []] = this.waiting
     const maxBytes = Math.min(MAX_ENTRY_BYTES, this.options.maxCommandBytes)
     const isAccepted = this.machine.accepts(first!)
-    const isLikeFirst = (call: OutgoingCommand) => call.since === first!.since && this.machine.accepts(call) === isAccepted
+    const isLikeFirst = (call: OutgoingCommand) =>
+      call.since === first!.since && this.machine.accepts(call) === isAccepted
     let bytes = ENTRY_HEAD_BYTES
     for (const [call, resume] of this.waiting) {
       bytes += bytesOfCommand(call)

@@ -64,7 +64,9 @@ const objectConflicts = (name: string, old: ObjectDeclaration, next: ObjectDecla
 export const conflicts = (old: Declaration, next: Declaration): ReadonlyArray<string> =>
   [
     ...settingConflicts(old.limits, next.limits, "the limits"),
-    ...Object.entries(old.objects).flatMap(([name, object]) => objectConflicts(name, object, entryOf(next.objects, name)))
+    ...Object.entries(old.objects).flatMap(([name, object]) =>
+      objectConflicts(name, object, entryOf(next.objects, name))
+    )
   ].filter(Predicate.isString)
 
 const covers = (next: Declaration | undefined, old: Declaration): boolean =>

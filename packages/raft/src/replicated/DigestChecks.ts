@@ -30,7 +30,7 @@ interface Round {
 
 const cure =
   "Make sure that all nodes run the same functions, and that these use nothing but their arguments. " +
-  "Then move away the log of a node with the wrong state, and start it again: it copies the state from the leader"
+  "Then call `node.compact` on a leader with the right state, move away the log of each node with another one, and start it again"
 
 export class DigestChecks {
   /** Whether a state may have changed since the last check. */
@@ -67,7 +67,8 @@ export class DigestChecks {
   run(node: RaftNode, digestMillis: number) {
     return Effect.gen({ self: this }, function* () {
       const context = yield* Effect.context<never>()
-      const warn = (text: string) => void Effect.runForkWith(context)(Effect.logError(`raft node "${node.id}": ${text}`))
+      const warn = (text: string) =>
+        void Effect.runForkWith(context)(Effect.logError(`raft node "${node.id}": ${text}`))
       this.onReport = () => this.compare(node, warn, false)
       const lead = Effect.suspend(() => {
         // A node that is down sends no report, so those that have come must do.
@@ -103,7 +104,13 @@ export class DigestChecks {
       this.pauseMillis = (PAUSE_FACTOR * Number((yield* Clock.monotonicTimeNanos) - began)) / 1e6
       round.own = Object.fromEntries(digests)
       this.onReport()
-      yield* publish(node, { _tag: "Report", node: node.id, index: round.index, release: this.release, digests: round.own })
+      yield* publish(node, {
+        _tag: "Report",
+        node: node.id,
+        index: round.index,
+        release: this.release,
+        digests: round.own
+      })
     })
   }
 
@@ -116,13 +123,18 @@ export class DigestChecks {
     const reports = [...new Map(round.reports).set(id, own)].filter(([node]) => voters.includes(node))
     const others = reports.filter(([, digests]) => !isSame(digests, own))
     const objects = Object.keys(own).filter((name) => others.some(([, digests]) => digests[name] !== own[name]))
-    const differs = `its state of ${objects.join(", ")} differs from that of ${others.map(([node]) => node).toSorted().join(", ")}`
+    const differs = `its state of ${objects.join(", ")} differs from that of ${others
+      .map(([node]) => node)
+      .toSorted()
+      .join(", ")}`
     const winner = reports.find(
       ([, digests]) => reports.filter(([, other]) => isSame(other, digests)).length >= majority(voters.length)
     )
     if (winner !== undefined && !isSame(winner[1], own)) {
       this.isWrong = true
-      return driver.fail(new Error(`${differs} at log entry ${index}, and the majority agrees. It answers no more. ${cure}`))
+      return driver.fail(
+        new Error(`${differs} at log entry ${index}, and the majority agrees. It answers no more. ${cure}`)
+      )
     }
     if (winner === undefined && !isFinal && reports.length < voters.length) return
     const problem =

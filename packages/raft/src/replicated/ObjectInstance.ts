@@ -7,6 +7,7 @@
  *
  * Payloads and results cross as bytes, so no object is shared with the caller.
  */
+import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { errorText, ProgramTooOld } from "../core/clients/Replica.ts"
 import type { ChunkRestore } from "../core/Types.ts"
@@ -144,7 +145,8 @@ export class ObjectInstance<State, C extends Definition.Commands> implements Def
   fits(command: string, bytes: Uint8Array, older: Shape): boolean {
     const { payload } = this.schemas[command]!
     if (payload === undefined) return true
-    return fits(Schema.encodeSync(payload)(this.payloadOf(command, bytes)), older)
+    const encoded = Schema.encodeOption(payload)(this.payloadOf(command, bytes))
+    return Option.exists(encoded, (value) => fits(value, older))
   }
 
   readsAll(chunk: Uint8Array): boolean {

@@ -187,7 +187,8 @@ export class ObjectsMachine implements StateMachine {
       add: (chunk) => {
         if (head === undefined) {
           head = this.readHead(new Reader(chunk))
-          for (const name of Object.keys(head.agreed?.objects ?? {})) objects.set(name, this.restoreOf(name, head.writer))
+          for (const name of Object.keys(head.agreed?.objects ?? {}))
+            objects.set(name, this.restoreOf(name, head.writer))
         } else if (object === undefined) object = objects.get(Buffer.from(chunk).toString())
         else {
           object.add(chunk)

@@ -7,6 +7,7 @@
  */
 import * as Option from "effect/Option"
 import * as Predicate from "effect/Predicate"
+import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 
 /** `t` is the kind of a node. A `ref` stands for the node at that depth on the way from the root. */
@@ -41,7 +42,8 @@ const containers = /^effect\/schema\/(Option|Chunk|HashMap|HashSet|ReadonlyMap|R
 
 /** Effect's name for a declared type or a check, with its parameters. */
 export const representationOf = ({ annotations }: { readonly annotations?: object | undefined }): string => {
-  const { id = "", payload } = (annotations as { representation?: { id: string; payload: unknown } })?.representation ?? {}
+  const { id = "", payload } =
+    (annotations as { representation?: { id: string; payload: unknown } })?.representation ?? {}
   return Predicate.isNullish(payload) ? id : `${id} ${JSON.stringify(payload)}`
 }
 
@@ -88,10 +90,21 @@ const nodeOf = (ast: SchemaAST.AST, below: (ast: SchemaAST.AST) => Shape): Shape
     case "Union":
       return { t: "union", of: sortedBy(membersOf(ast, below), JSON.stringify) }
     case "Declaration":
-      return { t: "declared", name: representationOf(ast), of: ast.typeParameters.map(below) }
+      return { t: "declared", name: representationOf(ast), of: [...ast.typeParameters, ...linkOf(ast)].map(below) }
     default:
       return { t: "leaf", name: ast._tag }
   }
+}
+
+type LinkMaker = (parameters: ReadonlyArray<Schema.Constraint>) => SchemaAST.Link | undefined
+
+/** What a type that the application has declared is encoded as. */
+const linkOf = (ast: SchemaAST.Declaration): ReadonlyArray<SchemaAST.AST> => {
+  if (representationOf(ast).startsWith("effect/")) return []
+  const parameters = ast.typeParameters.map((type) => Schema.make<Schema.Constraint>(type))
+  const linkBy = (name: string) => (ast.annotations?.[name] as LinkMaker | undefined)?.(parameters)
+  const link = linkBy("toCodecJson") ?? linkBy("toCodec")
+  return link === undefined ? [] : [link.to]
 }
 
 /** Like `SchemaBinary`, this takes the members of an inner union for those of the outer one. */
@@ -115,7 +128,8 @@ export const conflict = (old: Shape, next: Shape, at: string): string | undefine
   const otherType = `${at} has another type`
   if (old.t === "union" || old.t === "literal")
     return old.checks === next.checks ? unionConflict(old, next, at) : `${at} has other checks`
-  if (old.t !== next.t || old.t === "ref" || ("name" in old && "name" in next && old.name !== next.name)) return otherType
+  if (old.t !== next.t || old.t === "ref" || ("name" in old && "name" in next && old.name !== next.name))
+    return otherType
   if (old.checks !== next.checks) return `${at} has other checks`
   if (!("of" in old && "of" in next) || old.of.length !== next.of.length) return otherType
   if (old.t === "declared" && !containers.test(old.name)) return otherType
@@ -169,7 +183,9 @@ const unionConflict = (old: Shape, next: Shape, at: string): string | undefined 
   const added = new Set(members(next))
   for (const member of members(old)) {
     const similar = members(next).filter((other) => other.t === member.t && isSame(tagsOf(other), tagsOf(member)))
-    const match = similar.find((other) => member.t === "literal" ? isSame(member, other) : !conflict(member, other, at))
+    const match = similar.find((other) =>
+      member.t === "literal" ? isSame(member, other) : !conflict(member, other, at)
+    )
     if (match !== undefined) added.delete(match)
     else if (member.t === "literal") return `${at} lacks the ${member.name}`
     else return (similar[0] && conflict(member, similar[0], at)) ?? `${at} lacks a member of its union`
@@ -212,7 +228,9 @@ export const fits = (value: unknown, shape: Shape, above: ReadonlyArray<Shape> =
     case "struct": {
       if (!isPlain(value) || shape.fields.some(({ name, optional }) => !optional && !(name in value))) return false
       const shapeAt = (key: string) => shape.fields.find(({ name }) => name === key)?.shape
-      return Object.entries(value).every(([key, part]) => shape.of.length > 2 || below(part, shapeAt(key) ?? shape.of[1]))
+      return Object.entries(value).every(
+        ([key, part]) => shape.of.length > 2 || below(part, shapeAt(key) ?? shape.of[1])
+      )
     }
     case "array": {
       if (!Array.isArray(value)) return false
@@ -227,7 +245,9 @@ export const fits = (value: unknown, shape: Shape, above: ReadonlyArray<Shape> =
       const [first, second] = shape.of
       const elements = Option.isOption(value) ? Option.toArray(value) : Predicate.isIterable(value) ? [...value] : []
       return elements.every((part) =>
-        second === undefined ? below(part, first) : Array.isArray(part) && below(part[0], first) && below(part[1], second)
+        second === undefined
+          ? below(part, first)
+          : Array.isArray(part) && below(part[0], first) && below(part[1], second)
       )
     }
   }

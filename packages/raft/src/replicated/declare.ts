@@ -37,7 +37,10 @@ export const whileRunning = (node: RaftNode, work: Effect.Effect<unknown>) =>
 
 const pollUntil = (isDone: Effect.Effect<boolean>, maxMillis = MAX_WAIT_MILLIS) =>
   isDone.pipe(
-    Effect.repeat({ until: (is) => is, schedule: Schedule.upTo(Schedule.spaced(POLL_MILLIS), { duration: maxMillis }) }),
+    Effect.repeat({
+      until: (is) => is,
+      schedule: Schedule.upTo(Schedule.spaced(POLL_MILLIS), { duration: maxMillis })
+    }),
     inRealTime
   )
 

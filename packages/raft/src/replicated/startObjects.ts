@@ -8,7 +8,6 @@ import * as RaftNode from "../RaftNode.ts"
 import { CommandSender, type OutgoingCommand } from "./CommandSender.ts"
 import { declare } from "./declare.ts"
 import type { Commands, Definition } from "./Definition.ts"
-import type { Consistency } from "./handles.ts"
 import { ObjectsMachine } from "./ObjectsMachine.ts"
 
 export type Definitions = Readonly<Record<string, Definition<unknown, Commands>>>
@@ -34,7 +33,14 @@ const MAX_BUFFERED_STATES = 1024
 const noBytes = new Uint8Array(0)
 
 export const startObjects = Effect.fnUntraced(function* (options: MakeOptions<Definitions>) {
-  const { digestMillis = 5000, leaderWaitMillis = 10_000, limits = {}, maxOpenCommands = 100_000, objects, ...nodeOptions } = options
+  const {
+    digestMillis = 5000,
+    leaderWaitMillis = 10_000,
+    limits = {},
+    maxOpenCommands = 100_000,
+    objects,
+    ...nodeOptions
+  } = options
   const machine = new ObjectsMachine(objects, limits)
   const { agreement, checks, instances } = machine
   const supports = Math.max(machine.supports, options.supports ?? 0)
@@ -67,7 +73,10 @@ export const startObjects = Effect.fnUntraced(function* (options: MakeOptions<De
         const instance = instances.get(object)!
         const offer = () => void Queue.offerUnsafe(queue, instance.state)
         const watch = Effect.acquireRelease(
-          Effect.sync(() => void (offer(), instance.watchers.add(offer))),
+          Effect.sync(() => {
+            offer()
+            instance.watchers.add(offer)
+          }),
           () => Effect.sync(() => instance.watchers.delete(offer))
         )
         return Queue.into(Effect.all([requireRight, watch, node.stopped], { discard: true }), queue)
@@ -80,7 +89,7 @@ export const startObjects = Effect.fnUntraced(function* (options: MakeOptions<De
     changes,
     send: (mode: Mode, command: OutgoingCommand) => senders[mode].send(command),
     /** Waits until the states are recent enough. A local read has no error type, so a wrong state is a defect. */
-    read: (consistency: Consistency) =>
+    read: (consistency: "linearizable" | "leased" | "local") =>
       consistency === "local" ? Effect.orDie(requireRight) : node.read(consistency === "leased" ? "lease" : "readIndex")
   }
 })

@@ -3,7 +3,7 @@
  * same responses as one that has run all commands.
  */
 import { describe, expect, it } from "vitest"
-import { BigDecimal, Chunk, DateTime, HashMap, Option, Redacted, Schema, SchemaTransformation } from "effect"
+import { BigDecimal, Chunk, DateTime, Equal, HashMap, Option, Redacted, Schema, SchemaTransformation } from "effect"
 import * as Replicated from "../../src/Replicated.ts"
 import { type Instance, Outcome } from "../../src/replicated/Definition.ts"
 
@@ -215,4 +215,10 @@ describe("a frozen state", () => {
     expect(HashMap.size(node.state.carts)).toBe(50)
     expect(node.state.at).toBe(at)
   })
+})
+
+it("a frozen hash map can still be compared, although that caches hashes in it", () => {
+  const state = Schema.HashMap(Schema.Int, Schema.Int)
+  const instance = Replicated.define({ state, initial: HashMap.make([1, 1], [2, 2]), commands: {}, apply: {} }).start()
+  expect(Equal.equals(instance.state, HashMap.make([2, 2], [1, 1]))).toBe(true)
 })

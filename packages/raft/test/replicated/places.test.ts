@@ -1,6 +1,6 @@
 /** Replicated objects whose node runs in a worker thread, or in the steps of the caller's loop. */
 import { assert, describe, it } from "@effect/vitest"
-import { Context, Effect, Fiber, Layer } from "effect"
+import { Context, Effect, Fiber, Layer, Schema, Stream } from "effect"
 import { LocalNetwork } from "../../src/LocalNetwork.ts"
 import * as Objects from "../../src/Objects.ts"
 import * as ReplicatedThread from "../../src/ReplicatedThread.ts"
@@ -46,6 +46,25 @@ describe("a node in a thread", () => {
       assert.include((yield* Effect.flip(stopped)).message, "code 7")
       assert.strictEqual((yield* Effect.flip(handles.visits.read())).reason._tag, "Stopped")
       assert.strictEqual(yield* handles.visits.read("local"), 1)
+    })
+  )
+
+  it.live("has a stream of changes, which fails when the thread dies", () =>
+    Effect.gen(function* () {
+      const { names, visits } = (yield* ReplicatedThread.make({ module, objects })).objects
+      const pull = yield* Stream.toPull(visits.changes)
+      assert.deepStrictEqual(yield* pull, [0])
+      yield* visits.add(2)
+      assert.deepStrictEqual(yield* pull, [2])
+      yield* Effect.ignore(names.endThread())
+      assert.include(String(yield* Effect.flip(pull)), "code 7")
+    })
+  )
+
+  it.live("must have the same Schemas as its program", () =>
+    Effect.gen(function* () {
+      const error = yield* Effect.flip(ReplicatedThread.make({ module, objects: { visits: Objects.set(Schema.Int) } }))
+      assert.include(error.message, "the same objects")
     })
   )
 

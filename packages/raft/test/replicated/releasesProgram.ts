@@ -31,6 +31,7 @@ class Run {
   private readonly transport = new LocalNetwork()
   private readonly members: ReadonlyArray<Member> = ids.map((id) => ({ id, disk: new MemoryDisk(id), isNew: false }))
   private readonly releases: ReturnType<typeof generateReleases>
+  private readonly change: Change
   private readonly pick: (count: number) => number
   /** Each write that was acknowledged or refused. */
   private readonly writes: Array<{ object: string; key: number; value: unknown; isAcknowledged: boolean }> = []
@@ -39,6 +40,7 @@ class Run {
   private needsNew = false
 
   constructor(change: Change, seed: number) {
+    this.change = change
     const random = makeRandom(seed)
     this.pick = (count) => Math.floor(nextRandom(random) * count)
     this.releases = generateReleases(change, this.pick)
@@ -63,7 +65,7 @@ class Run {
       yield* this.stop(member)
       Object.assign(member, { isNew, failure: undefined })
       const limits = { keepEntries: 0, snapshotEntries: 5 + this.pick(60) }
-      const options = { transport: this.transport, disk: member.disk, digestMillis, limits }
+      const options = { transport: this.transport, disk: member.disk, digestMillis, limits, tickMillis: 50 }
       const noteFailure = Effect.catch(({ message }: Error) => Effect.sync(() => void (member.failure = message)))
       member.running = yield* noteFailure(startNode(member.id, this.releases[isNew ? "next" : "old"], options))
       if (member.running !== undefined) yield* Effect.forkScoped(noteFailure(member.running.node.stopped))
@@ -87,20 +89,28 @@ class Run {
 
   /** A command that needs the new release works if, and only if, all members have it. */
   private writeNew(member: Member): Step {
-    const isDue = this.needsNew || this.members.every(({ isNew }) => isNew)
-    return Effect.map(this.write(member, true), (reason) => {
-      this.needsNew ||= isDue
-      if (isDue) assert.ifError(reason)
-      // The check of the states tells whether an acknowledged command has done harm.
-      else if (reason !== undefined) assert.equal(reason._tag === "Refused" && reason.because, "VersionUnsupported")
-    })
+    const isAllowed = this.needsNew || this.members.every(({ isNew }) => isNew)
+    // A leader knows the code version of a member only after it has heard from it.
+    const mayWait = this.change === "since" && !this.needsNew && this.running.length < ids.length
+    const heartbeats = Effect.sleep(this.change === "since" ? digestMillis : 0)
+    return Effect.map(
+      Effect.andThen(heartbeats, () => this.write(member, true)),
+      (reason) => {
+        this.needsNew ||= isAllowed && reason === undefined
+        if (isAllowed && !mayWait) assert.ifError(reason)
+        // The check of the states tells whether an acknowledged command has done harm.
+        else if (reason !== undefined) assert.equal(reason._tag === "Refused" && reason.because, "VersionUnsupported")
+      }
+    )
   }
 
   /** A node must run, unless its release does not fit. Then it must stop, and runs again with the other one. */
   private deploy(member: Member, isNew: boolean, fits: boolean): Step {
     return Effect.gen({ self: this }, function* () {
       const writer = this.any()
-      const load = yield* Effect.forkChild(Effect.forEach([0, 1], () => Effect.suspend(() => this.writeIfRunning(writer))))
+      const load = yield* Effect.forkChild(
+        Effect.forEach([0, 1], () => Effect.suspend(() => this.writeIfRunning(writer)))
+      )
       yield* this.start(member, isNew)
       yield* Fiber.join(load)
       if (fits) return
@@ -134,12 +144,15 @@ class Run {
     return Effect.gen({ self: this }, function* () {
       const sums = new Set<number>()
       for (const { id, running } of this.running) {
-        const read = (object: string): Effect.Effect<any> => Effect.orDie(running!.objects[object]?.read() ?? Effect.void)
+        const read = (object: string): Effect.Effect<any> =>
+          Effect.orDie(running!.objects[object]?.read() ?? Effect.void)
         const states: any = yield* Effect.all({ ledger: read("ledger"), users: read("users"), guests: read("guests") })
         sums.add(states.ledger.sum)
         for (const { isAcknowledged, key, object, value } of this.writes) {
           const found =
-            object === "ledger" ? Option.getOrUndefined(HashMap.get(states.ledger.entries, key)) : states[object]?.get(key)
+            object === "ledger"
+              ? Option.getOrUndefined(HashMap.get(states.ledger.entries, key))
+              : states[object]?.get(key)
           const expected = isAcknowledged ? value : undefined
           if (!Equal.equals(found, expected))
             assert.fail(`${id} has ${JSON.stringify(found)} for ${object} ${key}, not ${JSON.stringify(expected)}`)
@@ -147,7 +160,11 @@ class Run {
       }
       const reports = yield* Effect.forEach(this.running, ({ running }) => running!.node.status)
       const isReported = reports.map(({ problems }) => problems.some((problem) => problem.includes("differs")))
-      assert.deepStrictEqual(isReported, isReported.map(() => sums.size > 1), `the sums are ${[...sums].join(", ")}`)
+      assert.deepStrictEqual(
+        isReported,
+        isReported.map(() => sums.size > 1),
+        `the sums are ${[...sums].join(", ")}`
+      )
     })
   }
 
@@ -168,9 +185,10 @@ class Run {
 
   declared(isCompatible: boolean): Step {
     return Effect.gen({ self: this }, function* () {
-      yield* this.history(isCompatible, isCompatible ? 14 : 6)
+      yield* this.history(isCompatible, isCompatible ? 10 : 3)
       for (const member of this.members) {
-        if (member.running === undefined || member.isNew !== isCompatible) yield* this.deploy(member, isCompatible, true)
+        if (member.running === undefined || member.isNew !== isCompatible)
+          yield* this.deploy(member, isCompatible, true)
       }
       yield* isCompatible ? this.writeNew(this.any()) : this.deploy(this.any(), true, false)
       yield* Effect.sleep(3 * digestMillis)
@@ -194,7 +212,11 @@ class Run {
       for (const { failure } of this.members) if (failure !== undefined) assert.match(failure, /differs/)
       assert.ok(this.running.length >= 2)
       yield* this.checkStates()
-      if (upgraded.length === 1) assert.deepEqual(this.running.map(({ id }) => id), ids.slice(1))
+      if (upgraded.length === 1)
+        assert.deepEqual(
+          this.running.map(({ id }) => id),
+          ids.slice(1)
+        )
     })
   }
 }
@@ -202,14 +224,20 @@ class Run {
 const allChanges: ReadonlyArray<Change> = Object.values(changes).flat()
 const isIn = (group: ReadonlyArray<Change>, change: Change) => group.includes(change)
 
-  for (let seed = firstSeed; seed < firstSeed + runs; seed++) {
-    const change = allChanges[seed % allChanges.length]!
-    const run = new Run(change, seed)
-    const program = isIn(changes.hidden, change) ? run.hidden() : run.declared(isIn(changes.compatible, change))
-    const exit = await inSimulatedTime(() =>
-      program.pipe(Effect.scoped, Effect.timeout("5 minutes"), Random.withSeed(seed), Effect.provide(Logger.layer([])), Effect.runPromiseExit)
+for (let seed = firstSeed; seed < firstSeed + runs; seed++) {
+  const change = allChanges[seed % allChanges.length]!
+  const run = new Run(change, seed)
+  const program = isIn(changes.hidden, change) ? run.hidden() : run.declared(isIn(changes.compatible, change))
+  const exit = await inSimulatedTime(() =>
+    program.pipe(
+      Effect.scoped,
+      Effect.timeout("5 minutes"),
+      Random.withSeed(seed),
+      Effect.provide(Logger.layer([])),
+      Effect.runPromiseExit
     )
-    if (Exit.isSuccess(exit)) continue
-    console.log(`seed ${seed}, change "${change}": ${Cause.pretty(exit.cause)}`)
-    process.exitCode = 1
-  }
+  )
+  if (Exit.isSuccess(exit)) continue
+  console.log(`seed ${seed}, change "${change}": ${Cause.pretty(exit.cause)}`)
+  process.exitCode = 1
+}

@@ -1,6 +1,6 @@
 /** Replicated objects on three nodes in one process. */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Fiber, Schedule, Schema } from "effect"
+import { Effect, Fiber, Schedule, Schema, Stream } from "effect"
 import { TestClock } from "effect/testing"
 import { LocalNetwork } from "../../src/LocalNetwork.ts"
 import * as Objects from "../../src/Objects.ts"
@@ -203,6 +203,43 @@ describe("reads", () => {
       assert.strictEqual(yield* Effect.retry(b!.read("leased"), { times: 10 }), 2)
       assert.strictEqual(yield* c!.read("local"), 1)
       assert.strictEqual((yield* Effect.flip(c!.read())).reason._tag, "Refused")
+    })
+  )
+})
+
+describe("changes", () => {
+  it.live("has the state of a node, then each new one, and ends when the node stops", () =>
+    Effect.gen(function* () {
+      const [a, b] = yield* startThree({ account: Account, other: Objects.counter })
+      const { changes, read } = b!.objects.account
+      const pull = yield* Stream.toPull(Stream.map(changes, ({ balance }) => balance))
+      assert.deepStrictEqual(yield* pull, [0])
+      yield* Effect.forEach([1, 2, 3], a!.objects.account.pay, { concurrency: "unbounded" })
+      yield* Effect.all([Effect.flip(a!.objects.account.take(100)), a!.objects.other.inc(), read(), b!.node.stop])
+      assert.deepStrictEqual(yield* Stream.runCollect(Stream.fromPull(Effect.succeed(pull))), [1, 3, 6])
+    })
+  )
+
+  it.live("a slow reader misses the oldest states, but never the newest", () =>
+    Effect.gen(function* () {
+      const [a] = yield* startThree({ counter: Objects.counter })
+      const pull = yield* Stream.toPull(a!.objects.counter.changes)
+      yield* Effect.andThen(pull, Effect.replicateEffect(a!.objects.counter.inc(), 1100, { concurrency: "unbounded" }))
+      const states = yield* pull
+      assert.deepStrictEqual([states.length, states.at(-1)], [1024, 1100])
+    })
+  )
+
+  it.live("has the state of a snapshot that the node gets", () =>
+    Effect.gen(function* () {
+      const transport = new LocalNetwork()
+      const limits = { snapshotEntries: 5, keepEntries: 0 }
+      transport.isolated.add("c")
+      const [a, , c] = yield* startThree({ counter: Objects.counter }, { transport, limits, founding: "majority" })
+      const pull = yield* Stream.toPull(c!.objects.counter.changes)
+      yield* Effect.andThen(pull, Effect.replicateEffect(a!.objects.counter.inc(), 200))
+      transport.isolated.clear()
+      assert.isAbove((yield* pull)[0], 1)
     })
   )
 })

@@ -29,7 +29,10 @@ const places: ReadonlyArray<readonly [(inner: Codec) => Codec, (inner: unknown) 
   [(inner) => Schema.HashMap(Schema.String, inner), (inner) => HashMap.make(["a", inner])],
   [
     (inner) => {
-      const Tree: Codec = Schema.Struct({ inner: Schema.optionalKey(inner), below: Schema.Array(Schema.suspend(() => Tree)) })
+      const Tree: Codec = Schema.Struct({
+        inner: Schema.optionalKey(inner),
+        below: Schema.Array(Schema.suspend(() => Tree))
+      })
       return Tree
     },
     (inner) => ({ below: [{ inner, below: [] }] })
@@ -49,7 +52,9 @@ const userOf = (change: Change | undefined): Codec =>
     ]),
     ...(change === "field" && { isBlocked: Schema.optionalKey(Schema.Boolean) }),
     ...(change === "required field" && { isBlocked: Schema.Boolean }),
-    ...(change === "default" && { isBlocked: Schema.Boolean.pipe(Schema.withDecodingDefaultKey(Effect.succeed(false))) })
+    ...(change === "default" && {
+      isBlocked: Schema.Boolean.pipe(Schema.withDecodingDefaultKey(Effect.succeed(false)))
+    })
   })
 
 /** What only the new release can say about a user. */
@@ -60,9 +65,13 @@ const news: Partial<Record<Change, object>> = {
   member: { contact: { _tag: "Phone", to: 5 } }
 }
 
+/** Effect compiles each Schema once, so runs share their releases. */
+const releases = new Map<string, Replicated.Definitions>()
+
 /** `pick(n)`: a random number below `n`. Each write stores a value under a new key. */
 export const generateReleases = (change: Change, pick: (count: number) => number) => {
-  const path = Array.from({ length: pick(3) }, () => places[pick(places.length)]!)
+  const picked = Array.from({ length: pick(3) }, () => pick(places.length))
+  const path = picked.map((at) => places[at]!)
 
   const objectsOf = (change: Change | undefined): Replicated.Definitions => {
     const value = path.reduce((inner, [wrap]) => wrap(inner), userOf(change))
@@ -96,5 +105,11 @@ export const generateReleases = (change: Change, pick: (count: number) => number
     return { object: key % 2 === 0 ? "ledger" : "users", command: "set", key, value }
   }
 
-  return { old: objectsOf(undefined), next: objectsOf(change), writeOf }
+  const releaseOf = (change?: Change) => {
+    const key = `${change} ${picked.join()}`
+    if (!releases.has(key)) releases.set(key, objectsOf(change))
+    return releases.get(key)!
+  }
+
+  return { old: releaseOf(), next: releaseOf(change), writeOf }
 }

@@ -14,7 +14,10 @@ export const inSimulatedTime = async <A>(program: () => Promise<A>): Promise<A> 
   let now = 0
   const immediates = new Set<() => void>()
   const timers = new Set<Timer>()
-  const add = <T>(set: Set<T>, item: T): T => (set.add(item), item)
+  const add = <T>(set: Set<T>, item: T): T => {
+    set.add(item)
+    return item
+  }
   const replacements: ReadonlyArray<readonly [object, Readonly<Record<string, unknown>>]> = [
     [
       globalThis,
@@ -37,7 +40,10 @@ export const inSimulatedTime = async <A>(program: () => Promise<A>): Promise<A> 
     return [owner, original] as const
   })
   const step = (): void => {
-    for (const run of immediates) return void (immediates.delete(run), run())
+    for (const run of immediates) {
+      immediates.delete(run)
+      return run()
+    }
     if (timers.size === 0) throw new Error("the program waits, but no timer is set")
     const timer = [...timers].reduce((first, other) => (other.at < first.at ? other : first))
     now = timer.at

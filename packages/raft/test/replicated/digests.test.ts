@@ -1,0 +1,121 @@
+/** Nodes notice when their states differ, and only then. */
+import { assert, describe, it } from "@effect/vitest"
+import { Duration, Effect, Exit, Hash, HashMap, HashSet, Logger, Option, Schema, Stream } from "effect"
+import { LocalNetwork } from "../../src/LocalNetwork.ts"
+import { MemoryDisk } from "../../src/MemoryLogStorage.ts"
+import * as Replicated from "../../src/Replicated.ts"
+import { finish } from "../../src/replicated/digest.ts"
+import { ids, startNode } from "../support/objects.ts"
+
+const adding = (step: number) => ({
+  counter: Replicated.define({
+    state: Schema.Int,
+    initial: 0,
+    commands: { inc: {} },
+    apply: { inc: (self) => void (self.state += step) }
+  })
+})
+
+describe("nodes with different states", () => {
+  it.live("the one that differs from the majority answers no more, and works again with an empty log", () =>
+    Effect.gen(function* () {
+      const options = { transport: new LocalNetwork(), digestMillis: 10 }
+      const [a, b, c] = yield* Effect.forEach(ids, (id) => startNode(id, adding(id === "c" ? 2 : 1), options))
+      yield* a!.objects.counter.inc()
+      const { message } = yield* Effect.flip(c!.node.stopped)
+      for (const part of ["state of counter differs from that of a, b", "move away the log"])
+        assert.include(message, part)
+      const { changes, read } = c!.objects.counter
+      assert.strictEqual((yield* Effect.flip(read())).reason._tag, "Stopped")
+      assert.isTrue(Exit.hasDies(yield* Effect.exit(read("local"))))
+      assert.strictEqual((yield* Effect.flip(Stream.runHead(changes))).reason._tag, "Stopped")
+      yield* c!.node.stop
+      for (const { node } of [a!, b!]) {
+        yield* node.compact
+        while (node.driver.raft.snapshotIndex === 0) yield* Effect.sleep(1)
+      }
+      // Its function would give another result again, so the state comes from a snapshot.
+      const repaired = yield* startNode("c", adding(2), { ...options, disk: new MemoryDisk() })
+      assert.strictEqual(yield* repaired.objects.counter.read(), 1)
+    })
+  )
+
+  it.live("without a majority, all report it and go on", () =>
+    Effect.gen(function* () {
+      const options = { transport: new LocalNetwork(), digestMillis: 10 }
+      const lines: Array<string> = []
+      const logger = Logger.layer([Logger.make(({ message }) => void lines.push(String(message)))])
+      const nodes = yield* Effect.provide(
+        Effect.forEach(ids, (id, at) => startNode(id, adding(at), options)),
+        logger
+      )
+      yield* nodes[0]!.objects.counter.inc()
+      for (const [at, { node, objects }] of nodes.entries()) {
+        while (!(yield* node.status).problems.join().includes("no majority agrees")) yield* Effect.sleep(5)
+        assert.strictEqual(yield* objects.counter.read(), at)
+        while (!lines.some((line) => line.startsWith(`raft node "${node.id}": its state`))) yield* Effect.sleep(5)
+      }
+    })
+  )
+})
+
+describe("a digest", () => {
+  const instanceOf = (state: Replicated.Codec<any> | Replicated.SnapshotCodec<any>, initial: unknown) =>
+    Replicated.define({ state, initial, commands: {}, apply: {} }).start()
+  /** These keys have the same hash, so a hash map keeps them in the order in which they came. */
+  const colliding = ["a", "b", "c"].map((name) => ({ name, [Hash.symbol]: () => 1 }))
+  const Key = Schema.Struct({ name: Schema.String })
+  const mapOf = (keys: typeof colliding, value = 1) =>
+    HashMap.fromIterable(keys.map((key) => [key, key.name === "a" ? value : 0] as const))
+  const maps = [mapOf(colliding), mapOf(colliding.toReversed()), mapOf(colliding, 2)] as const
+  const Entries = Schema.HashMap(Key, Schema.Int)
+  const json: Replicated.SnapshotCodec<{ readonly names: HashSet.HashSet<string> }> = {
+    encode: ({ names }) => [Buffer.from(JSON.stringify([...names]))],
+    decode: (_, chunk) => ({ names: HashSet.fromIterable<string>(JSON.parse(Buffer.from(chunk).toString())) })
+  }
+  class User extends Schema.Class<User>("User")({ name: Schema.String }) {}
+
+  it.each<readonly [string, Parameters<typeof instanceOf>[0], unknown, unknown, unknown]>([
+    ["a hash map", Entries, ...maps],
+    [
+      "a hash map in a union",
+      Schema.NullOr(Schema.Option(Entries)),
+      Option.some(maps[0]),
+      Option.some(maps[1]),
+      Option.none()
+    ],
+    [
+      "a hash map in chunks",
+      Replicated.inChunks(Schema.Tuple([Key, Schema.Int]), HashMap.setMany, HashMap.empty()),
+      ...maps
+    ],
+    ["a record", Schema.Record(Schema.String, Schema.Int), { b: 1, a: 2 }, { a: 2, b: 1 }, { a: 1, b: 2 }],
+    ["a struct", Schema.Array(Key), [{ name: "a" }], [{ name: "a", excess: 1 }], [{ name: "a" }, { name: "a" }]],
+    ["an array", Schema.Array(Schema.Int), [1, 2], [1, 2], [2, 1]],
+    ["a class", User, new User({ name: "a" }), new User({ name: "a" }), new User({ name: "b" })],
+    ["a duration", Schema.Duration, Duration.millis(1), Duration.nanos(1_000_000n), Duration.millis(2)],
+    ["bytes", Schema.Uint8Array, Buffer.from([1]), Uint8Array.of(1), Uint8Array.of(2)],
+    [
+      "a codec of its own",
+      json,
+      { names: HashSet.make("a") },
+      { names: HashSet.make("a"), cache: 1 },
+      { names: HashSet.make("b") }
+    ]
+  ])("of %s is equal for equal states, also after a snapshot", (_, schema, state, equal, other) => {
+    const [digest, ofEqual, ofOther] = [state, equal, other].map((one) => finish(instanceOf(schema, one).digest()))
+    assert.strictEqual(ofEqual, digest)
+    assert.notStrictEqual(ofOther, digest)
+    const copy = instanceOf(schema, other)
+    const restore = copy.restore()
+    for (const chunk of instanceOf(schema, equal).snapshot()) restore.add(chunk)
+    restore.finish()
+    assert.strictEqual(finish(copy.digest()), digest)
+  })
+
+  it("of a large state takes many short steps, also without chunks", () => {
+    const entries = HashMap.fromIterable(Array.from({ length: 30_000 }, (_, key) => [key, key] as const))
+    const Large = Schema.NullOr(Schema.Struct({ entries: Schema.HashMap(Schema.Int, Schema.Int) }))
+    assert.isAbove([...instanceOf(Large, { entries }).digest()].length, 10)
+  })
+})
