@@ -446,7 +446,10 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
             handler,
             open: (tx, entries, session) => this.#taker.open(tx, entries, session),
             complete: (tx, succeeded) => this.#completeIn(tx, succeeded),
-            end: this.#endRun
+            end: (job, exit) =>
+              Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
+                ? this.#giveBack(job)
+                : this.#endRun(job, exit)
           },
           concurrency,
           running,
@@ -463,6 +466,14 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
   readonly #endRun = (job: ActiveJob<A>, exit: Exit.Exit<B, unknown>): Effect.Effect<boolean, StoreError, any> => {
     const ended = Exit.isSuccess(exit) ? this.#completeOrFail(job, exit.value) : this.#fail(job, exit.cause)
     return Effect.map(ended, (isOurs) => isOurs || job.isCompleted)
+  }
+
+  /** Ends a run that a stop of its worker has interrupted. The job is not to blame, so nothing counts against it. */
+  #giveBack(job: ActiveJob<A>): Effect.Effect<boolean, StoreError, any> {
+    return this.#base.operation(
+      "interrupted",
+      (tx) => this.#ifStillOurs(tx, job, (stored) => this.#cells.undoTake(tx, stored)) || job.isCompleted
+    )
   }
 
   #runOf(job: ActiveJob<A>): JobTypes.Run<B, any, any> {

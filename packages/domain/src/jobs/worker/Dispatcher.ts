@@ -79,7 +79,7 @@ export interface Dispatched<A, B> {
   ) => ReadonlyArray<ActiveJob<A> | Unreadable>
   /** Completes jobs. Returns the jobs that could not be completed, because they no longer belong to their run. */
   readonly complete: (tx: TxView, succeeded: ReadonlyArray<Succeeded<A, B>>) => ReadonlyArray<Succeeded<A, B>>
-  /** Ends a run in a transaction of its own, outside the rounds. */
+  /** Ends a run in a transaction of its own, outside the rounds. An interruption means that the worker stops. */
   readonly end: (job: ActiveJob<A>, exit: Exit.Exit<B, unknown>) => Effect.Effect<boolean, StoreError, any>
 }
 
@@ -349,7 +349,7 @@ export class Dispatcher<A, B> {
         this.#succeeded.push({ job, result: exit.value })
       else {
         const isInterrupted = Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
-        const isByItself = isInterrupted && !this.#running.isGraceOver && !job.session.isLost()
+        const isByItself = isInterrupted && !this.#running.stopping.isOpen() && !job.session.isLost()
         this.#endAlone(job, isByItself ? interruptedByItself : exit)
       }
       // The next round is triggered in a microtask, so that all handlers that end in the same turn share it.

@@ -3,10 +3,11 @@
  * does not answer, the worker waits and tries again.
  */
 import * as Cause from "effect/Cause"
-import type * as Context from "effect/Context"
+import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
 import { isOutage } from "../../backend/errors.ts"
 import { inMillis } from "../../backend/input/durations.ts"
 import { wholeNumber } from "../../backend/input/numbers.ts"
@@ -17,8 +18,19 @@ import type { SharedSlots } from "./SharedSlots.ts"
 
 /** The fibers of a worker's handlers. They continue after an interruption, until the grace is over. */
 export class Running extends Set<Fiber.Fiber<unknown, unknown>> {
+  /** Opens when the grace begins. */
+  readonly stopping = Latch.makeUnsafe()
   isGraceOver = false
 }
+
+/**
+ * Tells a handler that its worker stops. A handler with many steps can then end between two of them, with
+ * `Effect.interrupt`. That costs no attempt, and its job keeps its position. Outside a worker, the latch never opens.
+ */
+export const WorkerStopping = /* @__PURE__ */ Context.Reference<Pick<Latch.Latch, "await" | "isOpen">>(
+  "@weft/domain/WorkerStopping",
+  { defaultValue: () => Latch.makeUnsafe() }
+)
 
 /** The options of a worker that shares its `concurrency` with those of other stores. */
 export interface SharingOptions extends WorkerOptions {
@@ -97,7 +109,8 @@ export const runWorker = ({
     const repeatDespiteOutages = (self: Effect.Effect<unknown, StoreError, any>) =>
       Effect.forever(outages.retry(self, isOutage))
     const running = new Running()
-    const { expectJobs, ...runner } = start(concurrency, running, yield* Effect.context<any>())
+    const context = Context.add(yield* Effect.context<any>(), WorkerStopping, running.stopping)
+    const { expectJobs, ...runner } = start(concurrency, running, context)
     const { begin, ...timers } = scheduler(expectJobs)
     const parts = [timers, runner]
     const unbounded = { concurrency: "unbounded", discard: true } as const
@@ -118,6 +131,7 @@ export const runWorker = ({
         const exit = yield* Effect.exit(restore(Deferred.await(failed)))
         // Stops taking jobs. Running handlers may go on for the grace, and are interrupted after that.
         all.interruptUnsafe()
+        running.stopping.openUnsafe()
         yield* Effect.timeoutOption(Fiber.await(all), graceMillis)
         running.isGraceOver = true
         for (const handler of running) handler.interruptUnsafe()

@@ -675,7 +675,7 @@ export class JobStates extends JobCells {
     this.failures.set(tx, id, 1, failure)
   }
 
-  /** Undoes the take of a job that no handler has seen. The job waits again at its old position. */
+  /** Undoes the take of a job that no handler has seen, or whose worker stops. The job waits again at its old position. */
   undoTake(tx: TxView, job: StoredJob): void {
     this.move(tx, job, { ...withoutRun(job.record), state: "waiting" })
   }
