@@ -29,7 +29,12 @@ export { type NoPromise, withoutPromise } from "./backend/input/promises.ts"
 export { runWorker } from "./jobs/worker/runWorker.ts"
 export { RunObserver, tracedSpanOf } from "./jobs/worker/observeRun.ts"
 export { describeCause, messageOf, RemoteFailure, shorten } from "./collections/queue/leases/describeCause.ts"
-export { failIfInterruptedByItself, runWhileLeased } from "./collections/queue/leases/leasedRuns.ts"
+export {
+  exitWithinGrace,
+  failIfInterruptedByItself,
+  runWhileLeased,
+  withGraceOf
+} from "./collections/queue/leases/leasedRuns.ts"
 export { chain, Holding, LockError } from "./locks/LockTree.ts"
 export { backendLogs, makeBackendLog } from "./backend/backendLogs.ts"
 export { OutageLog } from "./backend/OutageLog.ts"

@@ -139,9 +139,10 @@ onPostgres("the inbox", (on) => {
       ['{"n": 9007199254740993}', "{}", "would round the number 9007199254740993"],
       ['{"n": 3}', '{"prio": 1}', "prio"],
       ['{"n": 4}', '{"delay": "soon"}', "5 minutes"],
-      ['{"n": 5}', '{"children": [{"queue": "orders", "id": "none"}]}', "none"],
+      ['{"n": 5}', '{"id": "nightly"}', "schedule"],
       ['{"n": 6}', "{}", undefined]
     ] as const
+    yield* before.repeat("nightly", "1 day", { n: 0 })
     for (const [value, options] of rows) yield* t.add("orders", value, options)
     const old = yield* workerOf(before)
     assert.deepStrictEqual(yield* old.take(2), [{ n: 1 }, { n: 6 }])
@@ -345,9 +346,6 @@ onPostgres("the inbox", (on) => {
       { delay: -1 },
       { timeout: "Infinity", priority: 1e308 },
       { group: { key: "", concurrency: 0 } },
-      { children: [{ queue: "filler", id: "0" }] },
-      { children: [{ queue: "", id: "" }] },
-      { id: "self", children: [{ queue: "any", id: "self" }] },
       JSON.parse('{"__proto__": {"priority": "x"}}')
     ]
     for (const each of options) yield* t.add("any", '{"__proto__": 1}', JSON.stringify(each))

@@ -57,8 +57,14 @@ const calls = (test: Test): void => {
     const parents = DJobs.make("parents", { value: Schema.Int })
     const child = Effect.map(Effect.flatMap(numbers.toSql(3), t.run), numbers.ref)
     yield* parents.add(0, { children: [yield* child] })
-    yield* t.run(yield* parents.toSql(0, { children: [yield* child] }))
-    assert.include(yield* parents.counts, { blocked: 2 })
+    assert.include(yield* parents.counts, { blocked: 1 })
+  })
+
+  test("a flow is refused before anything is committed", function* (t) {
+    const flow: DJobs.AddOptions = { children: [numbers.ref(yield* numbers.add(1))] }
+    assert.match((yield* Effect.flip(numbers.toSql(0, flow))).message, /InvalidInput.*takes no `children`/)
+    assert.match(String(yield* Effect.exit(t.add("numbers", "0", JSON.stringify(flow)))), /has children/)
+    assert.isEmpty(yield* t.inbox)
   })
 }
 

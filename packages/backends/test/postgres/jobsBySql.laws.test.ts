@@ -17,13 +17,10 @@ let count = 0
 /** The beginnings of the laws that can't hold for a statement. */
 const exempt = [
   // They expect an error of `add` that depends on the store. The relay refuses such a job instead.
-  "a cycle or a missing child is refused",
-  "a replaced or debounced job keeps its parents and children",
   "a schedule doesn't replace a job that is not done",
   "`migrate` converts kept results",
-  // An export does not relay, and neither does the end of a child in another queue.
+  // An export does not relay.
   "large values that share an id stay apart",
-  "a parent keeps its delay, and joins its group after its children",
   // A worker completes its jobs without a look at the inbox, so the event `Added` may follow `Completed`.
   "events tell the jobs that the store hands to a worker",
   // They have strings that `jsonb` can't hold.
@@ -40,10 +37,7 @@ const addBySql = Effect.fnUntraced(function* (jobs: DJobs.DJobs<unknown>, value:
   const { text, values } = yield* jobs.toSql(value, options)
   const millis = (yield* Clock.currentTimeMillis) + count++ / 1000
   const call = `${text} from set_config('test.millis', '${millis}', true)`
-  const id = String((yield* Effect.promise(() => client.query(call, values))).rows[0].id)
-  // A parent is linked when its own queue relays it. The calls of its children's queues don't do that.
-  if (options?.children?.some(({ queue }) => queue !== jobs.name) === true) yield* jobs.get(id)
-  return id
+  return String((yield* Effect.promise(() => client.query(call, values))).rows[0].id)
 })
 
 /** The laws make their own handles. `DJobs.make` ends by setting a handle's description, so a setter meets each of them. */
@@ -54,7 +48,7 @@ const replaceAdd = () => {
     const direct = this.add
     const add = (value: unknown, options?: DJobs.AddOptions) =>
       Effect.flatMap(Effect.all([Store, Effect.fiber]), ([{ capabilities }, fiber]) =>
-        capabilities.hasInbox === true && attemptOf(fiber) === undefined
+        capabilities.hasInbox === true && options?.children === undefined && attemptOf(fiber) === undefined
           ? addBySql(this, value, options)
           : direct(value, options)
       )

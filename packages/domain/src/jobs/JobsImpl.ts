@@ -65,25 +65,19 @@ import { type Cancellations, CancelWatch } from "./worker/CancelWatch.ts"
 import { countRun, countRunOfClient } from "./worker/countRuns.ts"
 import { Dispatcher } from "./worker/Dispatcher.ts"
 import { JobTaker, type TakeSettings } from "./worker/JobTaker.ts"
-import type { KeepCounts } from "./worker/keepCounts.ts"
-import { Maintenance } from "./worker/Maintenance.ts"
+import { Maintenance, type MaintenanceSettings } from "./worker/Maintenance.ts"
 import { type ObservedRun, RunObserver } from "./worker/observeRun.ts"
-import type { OnDead } from "./worker/OnDead.ts"
 import { review } from "./worker/review.ts"
 import { runOf } from "./worker/runOf.ts"
 import { runWorker, type SharingOptions } from "./worker/runWorker.ts"
+import { UnreadableWork, withTry } from "./worker/SetAsideJobs.ts"
 import { withTimeLimit } from "./worker/timeLimit.ts"
 
-export interface Settings<A, B> extends TakeSettings {
+export interface Settings<A, B> extends TakeSettings, MaintenanceSettings<A> {
   readonly backoffs: Backoffs<A>
-  readonly onDead: OnDead<A> | undefined
   readonly rows: RowCodec<A>
   /** Converts the typed errors of handlers to JSON and back. `undefined`: errors are kept only as text. */
   readonly error: Outputs<any> | undefined
-  /** How long the jobs in each finished state are kept, in milliseconds. */
-  readonly keepMillis: { readonly completed: number; readonly dead: number; readonly cancelled: number }
-  /** How many finished jobs are kept, for each state that has such a limit. */
-  readonly keepCounts: KeepCounts
   /** Converts results to JSON and back. `undefined`: results are not kept. */
   readonly result: Outputs<B> | undefined
 }
@@ -163,13 +157,13 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
     const provider: ItemProvider<ActiveJob<A>> = {
       base,
       label: this.#label,
-      keys: [limits.controls],
+      keys: [limits.controls, cells.setAsideCounter],
       take: (tx, count, session) => this.#taker.take(tx, count, session),
       cancel: (tx, job) => void this.#ifStillOurs(tx, job, (stored) => cells.undoTake(tx, stored))
     }
     this.#handlers = new LeasedHandlers(provider)
     const relay = new Relay(this.catchUp.inbox)
-    this.#maintenance = new Maintenance(base, cells, relay, settings.onDead, settings.keepMillis, settings.keepCounts)
+    this.#maintenance = new Maintenance(base, cells, relay, this.#taker.setAside, settings)
     const cancellations = ({ id }: Sessions.Session, seen: number) =>
       outsideLocks(base.operation("cancellations", (tx) => cells.cancelledRuns.next(tx, id, seen)))
     this.#controls = queueControls(base, (tx, max) => limits.forgetStarts(tx, max))
@@ -348,13 +342,17 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       const failed = { ...which, error: Cause.squash(cause), failures: failures + 1, firstFailed, now }
       const backoff = isLast ? undefined : yield* this.#settings.backoffs.after(failed)
       const reason = reasonOf(job.id, cause, this.#settings.error, yield* Sessions.Owner, now)
+      const triedBy = UnreadableWork.is(failed.error) ? withTry(job.record) : undefined
       let [isFailure, isDead] = [false, false]
       const isOurs = yield* this.#base.operation("failed", (tx) => {
         this.#catchUpBeforeEnd(tx, job)
-        return this.#ifStillOurs(tx, job, (stored) => {
-          isFailure = !isDecided(stored.record)
-          isDead = cells.endFailed(tx, stored, registered(tx, reason, this.#settings.error), backoff)
-        })
+        isFailure = false
+        const stored = cells.jobWithKey(tx, job.key)
+        // A new epoch, as after a move, fails the handler's calls. That is no attempt, and the session's cleanup returns the job.
+        if (stored === undefined || job.session.isOutdated()) return false
+        isFailure = !isDecided(stored.record)
+        isDead = cells.endFailed(tx, stored, registered(tx, reason, this.#settings.error), backoff, triedBy)
+        return true
       })
       // `RunObserver` has logged ordinary failures already. It skips three cases, because only the stored job shows
       // whether they are failures: a handler that was interrupted may have been cancelled, the transaction of a
@@ -382,7 +380,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
           return this.#cancels.runOrFail(job, () => this.#handle(job, handler))
         },
         this.#endRun,
-        ({ refusal }) => refusal
+        { refusalOf: ({ refusal }) => refusal }
       )
     return Effect.andThen(this.#onlyOutside, this.#maintenance.during(run))
   }
@@ -434,9 +432,9 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       outages: Effect.map(storeIn(this.#base.store), ({ engine }) => engine.outages),
       isClosing: Effect.map(this.#base.store, ({ engine }) => engine.isClosing),
       options,
-      scheduler: (expectJobs) => this.#maintenance.scheduler(expectJobs),
+      scheduler: (taker) => this.#maintenance.scheduler(taker),
       start: (concurrency, running, context) => {
-        const { expectJobs, next, stop } = new Dispatcher<A, B>(
+        const dispatcher = new Dispatcher<A, B>(
           {
             base: this.#base,
             cells: this.#cells,
@@ -455,7 +453,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
           running,
           context
         )
-        return { loops: [next], stop, expectJobs }
+        return { loops: [dispatcher.next], stop: dispatcher.stop, taker: dispatcher }
       }
     })
 

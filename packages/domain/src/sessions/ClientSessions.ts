@@ -141,11 +141,14 @@ export const renew = <Id>(store: StoreKey<Id>, id: string, opened: Version): Eff
     })
   })
 
-/** Ends a session, and releases what it holds. Idempotent. */
-export const close = <Id>(store: StoreKey<Id>, id: string): Effect.Effect<void, StoreError, Id> =>
-  Effect.andThen(
-    Operation.make(store, "session.close", (tx) => void (sessionOps.exists(tx, id) && sessionOps.close(tx, id))),
-    Sessions.runCleanup(store, id)
+/** Ends a session, and releases what it holds. `isStopped` says that the client ends in good order. Idempotent. */
+export const close = <Id>(store: StoreKey<Id>, id: string, isStopped = false): Effect.Effect<void, StoreError, Id> =>
+  Effect.flatMap(
+    Operation.make(store, "session.close", (tx) => {
+      const isOutdated = epochOf(tx.versionOf(Cells.existsKey(id))) < epochOf(tx.version)
+      return sessionOps.closeOwn(tx, id, isStopped || isOutdated)
+    }),
+    (hasActions) => (hasActions ? Sessions.runCleanup(store, id) : Effect.void)
   )
 
 /**

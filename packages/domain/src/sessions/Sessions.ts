@@ -107,6 +107,14 @@ class OpenSession extends SessionEnd implements Session {
 
   #slots = 0
 
+  /** Whether its owner has ended the session while it had its lease. Otherwise a handler may have blocked the process. */
+  isStopped = false
+
+  stop(): void {
+    this.isStopped = !this.isLost()
+    this.end("it was closed")
+  }
+
   isOutdated = (): boolean => this.#engine.epoch > this.epoch
 
   tokenAt = (version: Version): number | undefined =>
@@ -169,16 +177,18 @@ const openSession = <Id>(
     // Once the session has ended, nothing waits for the outcome of its last heartbeat.
     const heartbeats = Effect.provideService(sendHeartbeats(store, engine, session), HolderSessions, [session])
     yield* Effect.forkScoped(inBackground(heartbeats))
-    yield* Effect.addFinalizer(() => Effect.sync(() => session.end("it was closed")))
+    yield* Effect.addFinalizer(() => Effect.sync(() => session.stop()))
     yield* watchOf(engine, store).during(id, leaseMillis)
     yield* Effect.forkScoped(inBackground(closeInNewEpoch(store, engine, session)))
     return session
   })
 
 const close = <Id>(store: StoreKey<Id>, session: OpenSession): Effect.Effect<void, StoreError, Id> =>
-  Effect.andThen(
-    Operation.make(store, "session.close", (tx) => sessionOps.close(tx, session.id)),
-    runCleanup(store, session.id)
+  Effect.flatMap(
+    Operation.make(store, "session.close", (tx) =>
+      sessionOps.closeOwn(tx, session.id, session.isStopped || session.isOutdated())
+    ),
+    (hasActions) => (hasActions ? runCleanup(store, session.id) : Effect.void)
   )
 
 /**

@@ -4,7 +4,7 @@
  * new action by this table, and `prefixes` must name all that `run` writes.
  */
 import * as Schema from "effect/Schema"
-import { moveBack, requeue } from "../collections/queue/QueueCells.ts"
+import { moveBack, requeue, undoDelivery } from "../collections/queue/QueueCells.ts"
 import type { Key } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
 import * as LockCells from "../core/locks/LockCells.ts"
@@ -45,6 +45,10 @@ const withRandomBackoff = (cleanup: Cells.RequeueItem, seed: Key): Cells.Requeue
     : { ...cleanup, backoff: { ...backoff, millis: 2 * backoff.millis * fractionOf(seed) } }
 }
 
+const sidOf = (key: Key): string => Cells.sidOf(key, Cells.prefixes.cleanup)
+
+const isPlanned = (tx: TxView, key: Key): boolean => tx.get(Cells.plannedEndKey(sidOf(key))) !== undefined
+
 const kinds: Kinds = {
   giveBack: {
     schema: Schema.Struct({
@@ -57,7 +61,8 @@ const kinds: Kinds = {
       backoff: Schema.optional(Schema.Struct({ delayed: StoredKey, tail: StoredKey, millis: Schema.Finite }))
     }),
     prefixes: ({ backoff, dead, inFlight, ready, taken }) => [inFlight, ready, dead, taken, backoff?.delayed ?? ready],
-    run: (tx, action, key) => requeue(tx, withRandomBackoff(action, key), sessionEnded)
+    run: (tx, action, key) =>
+      isPlanned(tx, key) ? undoDelivery(tx, action) : requeue(tx, withRandomBackoff(action, key), sessionEnded)
   },
   moveBack: {
     schema: Schema.Struct({ kind: Schema.Literal("moveBack"), from: StoredKey, to: StoredKey }),
@@ -114,7 +119,7 @@ const kinds: Kinds = {
     // changes only if a cell in its own queue names the job (`flows.ts`).
     prefixes: ({ name }) => [encodePart(name)],
     run: (tx, { name, worker }, key, max) =>
-      new JobStates(name).endAbandoned(tx, Cells.sidOf(key, Cells.prefixes.cleanup), max, worker) === max
+      new JobStates(name).endAbandoned(tx, sidOf(key), max, { isPlanned: isPlanned(tx, key), worker }) === max
         ? "more"
         : undefined
   }

@@ -52,6 +52,21 @@ export const close = (tx: TxView, sid: string): void => {
   tx.delete(Cells.heartbeatKey(sid))
 }
 
+/**
+ * Ends a session for its owner. Returns whether it has cleanup actions. `isPlanned` says that the work under the session is
+ * not to blame. Any process may run the cleanup, so the store must have that fact.
+ */
+export const closeOwn = (tx: TxView, sid: string, isPlanned: boolean): boolean => {
+  const start = Cells.cleanupPrefix(sid)
+  const anyAction = { start, end: prefixEnd(start), limit: 1 }
+  tx.prefetch([Cells.existsKey(sid)], [anyAction])
+  const [isOpen, hasActions] = [exists(tx, sid), tx.range(anyAction).length > 0]
+  if (isOpen) close(tx, sid)
+  if (isOpen && hasActions && isPlanned)
+    tx.set(Cells.plannedEndKey(sid), Cells.cleanupValue({ kind: "remove", keys: [] }))
+  return hasActions
+}
+
 /** Ends a session. Returns false if its heartbeat has changed since `seenHeartbeat`, or if it has ended already. */
 export const remove = (tx: TxView, sid: string, seenHeartbeat: number): boolean => {
   const seen = tx.get(Cells.heartbeatKey(sid))

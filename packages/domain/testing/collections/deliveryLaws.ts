@@ -3,7 +3,6 @@
  * other items, and become dead letters in the end. The tests use a simulated clock.
  */
 import * as Clock from "effect/Clock"
-import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
@@ -89,15 +88,8 @@ export const deliveryLaws: ReadonlyArray<Law> = [
     run: Effect.gen(function* () {
       const queue = DQueue.make("law-longest-pause", { value: Schema.Int, maxDeliveries: 30 })
       yield* queue.offer(1)
-      // An interruption counts, too, but needs no pause.
-      for (let i = 0; i < 20; i++) {
-        const isRunning = yield* Deferred.make<void>()
-        const running = yield* Effect.forkChild(
-          queue.process(() => Effect.andThen(Deferred.succeed(isRunning, undefined), Effect.never))
-        )
-        yield* Deferred.await(isRunning)
-        yield* Fiber.interrupt(running)
-      }
+      const atOnce = DQueue.make(queue.name, { value: Schema.Int, maxDeliveries: 30, redeliverAfter: 0 })
+      for (let i = 0; i < 20; i++) yield* Effect.ignore(atOnce.process(() => Effect.fail("no")))
       yield* Effect.ignore(queue.process(() => Effect.fail("no")))
       const [waiting] = yield* queue.delayed()
       const pauseMillis = waiting!.dueMillis! - (yield* Clock.currentTimeMillis)
@@ -114,23 +106,13 @@ export const deliveryLaws: ReadonlyArray<Law> = [
       yield* older.offerAll([{ id: 4 }])
       ensure(idsOf(yield* older.pollUpTo(1)) === "1" && (yield* older.size) === 2, "the item has vanished")
       ensure((yield* older.process(Effect.succeed)).id === 4, "an acknowledged take was held up")
-      const [delayedItem] = yield* older.delayed()
-      ensure(
-        delayedItem?.value._tag === "None" && delayedItem.schema === 2,
-        `set aside: ${JSON.stringify(delayedItem)}`
-      )
-      yield* TestClock.adjust("1 minute")
-      yield* older.offer({ id: 5 })
-      ensure((yield* older.process(Effect.succeed)).id === 5, "an acknowledged take was held up")
-      const [dead] = yield* older.deadLetters()
-      ensure(
-        dead?.value._tag === "None" && [dead.failure, dead.unreadable].every((why) => why?.includes("another schema")),
-        `dead: ${JSON.stringify(dead)}`
-      )
-      ensure(
-        (yield* newer.retryDeadLetters()) === 1 && (yield* newer.take).note === "new",
-        "it did not come back whole"
-      )
+      for (const id of [5, 6, 7]) {
+        yield* TestClock.adjust("1 minute")
+        yield* older.offer({ id })
+        ensure((yield* older.process(Effect.succeed)).id === id, "an acknowledged take was held up")
+      }
+      const { deliveries, value } = yield* newer.process((_, delivery) => Effect.succeed(delivery))
+      ensure(value.note === "new" && deliveries === 1, `it came back with ${deliveries} deliveries`)
     })
   }
 ]

@@ -53,6 +53,7 @@ export class ClientSession extends SessionEnd {
   /** Whether a server has said that the session is gone or outdated. Otherwise no server has answered for a lease. */
   isEndedByStore = false
   #isOutdated = false
+  #isStopped = false
   /** Version of the commit that opened it. */
   #version = 0
   /** When the last call was sent that a server has answered, by the wall clock. */
@@ -128,9 +129,17 @@ export class ClientSession extends SessionEnd {
     this.end(error.reason.message)
   }
 
+  /** Ends the session because the client ends. That costs its jobs and items no attempt, unless the lease was lost before. */
+  stop(error: StoreError): void {
+    this.#isStopped = !this.isLost()
+    this.abandon(error)
+  }
+
   /** If no server answers, the session expires like that of a dead client. */
   readonly close: Effect.Effect<void> = Effect.suspend(() =>
-    this.isOpen ? Effect.ignore(this.connection.grace.waitUnlessDown(this.#call("close", {}))) : Effect.void
+    this.isOpen
+      ? Effect.ignore(this.connection.grace.waitUnlessDown(this.#call("close", { isStopped: this.#isStopped })))
+      : Effect.void
   )
 
   #call(operation: "open" | "renew" | "close", payload: object): Effect.Effect<any, StoreError> {
@@ -218,7 +227,7 @@ export const makeSessions = Effect.fnUntraced(function* (options: Pick<Connectio
   yield* Effect.addFinalizer(() => {
     isClosed = true
     const open = [...sessions.values()].filter((session) => !session.isLost())
-    for (const session of open) session.abandon(closedError)
+    for (const session of open) session.stop(closedError)
     return Effect.forEach(open, ({ close }) => close, { concurrency: "unbounded", discard: true })
   })
   const session = (store = defaultStore): Effect.Effect<ClientSession> =>

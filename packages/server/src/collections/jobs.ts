@@ -306,7 +306,8 @@ const workersOf = <A, B>(
       })
     })
   return {
-    process: (handler) => handle((lease) => cancels.runOrFail(runOf(lease), withRun(timed(handler), lease)), isKept),
+    process: (handler) =>
+      handle((lease) => cancels.runOrFail(runOf(lease), withRun(timed(handler), lease)), { needsResult: isKept }),
     worker: (handler, options) => work(timed(handler), options),
     batchWorker: (handler, options) =>
       Effect.flatMap(Batches.make(observer, handler, options), (batches) =>

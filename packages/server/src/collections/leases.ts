@@ -3,6 +3,7 @@
  * lease by an id, asks for it until a server answers, and tells a server how it has ended.
  */
 import * as Cause from "effect/Cause"
+import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -14,6 +15,7 @@ import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
 import {
   describeCause,
+  exitWithinGrace,
   failIfInterruptedByItself,
   messageOf,
   Owner,
@@ -30,6 +32,7 @@ import { beginWait, patiently } from "../client/patiently.ts"
 import { Remote, currentRemote } from "../client/Remote.ts"
 import type { CallId } from "../protocol/calls/callId.ts"
 import { hasNoSession } from "../protocol/calls/sessionHeaders.ts"
+import { isUnreadableResult } from "../protocol/protocolError.ts"
 import { omittable, type Wire } from "../protocol/Wire.ts"
 import type { Call } from "./Kind.ts"
 import { RequestId } from "./locks/fields.ts"
@@ -73,7 +76,7 @@ const failureFields = {
   told: Schema.Struct({ message: Schema.String, cause: Schema.String, worker: omittable(Schema.String) })
 }
 
-/** How a handler has ended. `Cancelled`: it never got the item. */
+/** How a handler has ended. `Cancelled`: it never got the item, or its worker stops. Nothing counts against the item then. */
 const endOf = <S extends Schema.Constraint>(result: S, error: Schema.Codec<any, unknown> = Schema.Null) =>
   Schema.Union([
     Schema.TaggedStruct("Succeeded", { result }),
@@ -108,7 +111,7 @@ const toEnd = <B>(
     : { ...failed, message: text }
 }
 
-/** `undefined` if the handler never got the item. */
+/** `undefined` if the take is to be undone. */
 const toExit = <B>(end: End<B>): Exit.Exit<B, unknown> | undefined => {
   if (end._tag === "Cancelled") return undefined
   if (end._tag !== "Failed") return end._tag === "Succeeded" ? Exit.succeed(end.result) : Exit.interrupt()
@@ -211,14 +214,52 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
     beginWait
   )
 
+/** How long a taker leaves an item that it can't read to others, and the least time between two warnings about that. */
+const unreadableMillis = { backoff: 1_000, warning: 10_000 }
+
+/**
+ * Like `acquire`, but leaves an item that this client can't read to one of a newer release. The server would give it the
+ * same item again, so it waits for as long as that item is the first.
+ */
+const acquireReadable = <A, B>(calls: LeaseCalls<A, B>): ((restore: Restore) => Calling<Lease<A, B>>) => {
+  let warnedMillis = Number.NEGATIVE_INFINITY
+  const leave = Effect.fnUntraced(function* ({ message }: StoreError) {
+    const now = yield* Clock.currentTimeMillis
+    if (Math.abs(now - warnedMillis) >= unreadableMillis.warning) {
+      warnedMillis = now
+      yield* Effect.logWarning(
+        `This client cannot read its next job or item, and leaves it for one that can. ${message}`
+      )
+    }
+    yield* Effect.sleep(unreadableMillis.backoff)
+  })
+  const next = (restore: Restore): Calling<Lease<A, B>> =>
+    Effect.catchIf(
+      acquire(calls, restore),
+      ({ reason }) => isUnreadableResult(reason.cause),
+      (error) => Effect.flatMap(restore(leave(error)), () => next(restore))
+    )
+  return next
+}
+
+interface HandleOptions<A, B> {
+  /** For how long the handler may go on after its caller is interrupted. */
+  readonly graceMillis?: number | undefined
+  readonly needsResult?: (lease: Lease<A, B>) => boolean
+}
+
 /** Runs handlers with the items of a queue or a job queue, as `LeasedHandlers` does where the store is. */
 export const remoteHandlers = <A, B>(calls: LeaseCalls<A, B>, labelOf: (item: A) => string) => {
-  const end = (lease: Lease<A, B>, exit: Exit.Exit<B, unknown>) =>
-    Effect.flatMap(Owner, (worker) => lease.end(toEnd(exit, worker, calls.isTyped)))
+  const take = acquireReadable(calls)
+  const end = (lease: Lease<A, B>, exit: Exit.Exit<B, unknown>, isOfWorker: boolean) =>
+    Effect.flatMap(Owner, (worker) => {
+      const how = toEnd(exit, worker, calls.isTyped)
+      return lease.end(isOfWorker && how._tag === "Interrupted" ? { _tag: "Cancelled" } : how)
+    })
 
   /** Returns `false` if the item will be delivered again, although its handler has not failed. */
-  const finish = (lease: Lease<A, B>, exit: Exit.Exit<B, unknown>): Effect.Effect<boolean> =>
-    Effect.flatMap(end(lease, exit), (isOurs) => {
+  const finish = (lease: Lease<A, B>, exit: Exit.Exit<B, unknown>, isOfWorker = false): Effect.Effect<boolean> =>
+    Effect.flatMap(end(lease, exit, isOfWorker), (isOurs) => {
       if (isOurs) return Effect.succeed(true)
       const { item, session } = lease
       const isLost = session.isLost()
@@ -234,14 +275,15 @@ export const remoteHandlers = <A, B>(calls: LeaseCalls<A, B>, labelOf: (item: A)
    */
   const handle = <C extends B, E, R>(
     handler: (lease: Lease<A, B>) => Effect.Effect<C, E, R>,
-    needsResult: (lease: Lease<A, B>) => boolean = () => true
+    { graceMillis, needsResult = () => true }: HandleOptions<A, B>
   ): Effect.Effect<C, E | StoreError, R | Remote> =>
     Effect.uninterruptibleMask(
       Effect.fnUntraced(function* (restore) {
         for (;;) {
-          const lease = yield* acquire(calls, restore)
-          const exit = yield* Effect.exit(restore(runWhileLeased(lease, handler)))
-          if (!(yield* finish(lease, yield* failIfInterruptedByItself(lease, exit, restore)))) continue
+          const lease = yield* take(restore)
+          const exit = yield* exitWithinGrace(runWhileLeased(lease, handler), graceMillis, restore)
+          const ended = yield* failIfInterruptedByItself(lease, exit, restore)
+          if (!(yield* finish(lease, ended, graceMillis !== undefined))) continue
           const refusal = needsResult(lease) ? lease.refusedResult() : undefined
           return yield* refusal === undefined ? exit : Effect.fail(refusal)
         }
@@ -255,10 +297,10 @@ export const remoteHandlers = <A, B>(calls: LeaseCalls<A, B>, labelOf: (item: A)
   ): Effect.Effect<void, StoreError, R | Remote> =>
     Effect.uninterruptibleMask(
       Effect.fnUntraced(function* (restore) {
-        const lease = yield* acquire(calls, restore)
+        const lease = yield* take(restore)
         const exit = yield* Effect.exit(runWhileLeased(lease, handler, running))
         // The end travels with the next take. The worker waits for it when it ends.
-        const finished = finish(lease, yield* failIfInterruptedByItself(lease, exit, restore))
+        const finished = finish(lease, yield* failIfInterruptedByItself(lease, exit, restore), true)
         yield* Effect.forkChild(finished, { startImmediately: true, uninterruptible: true })
       })
     )
@@ -266,7 +308,7 @@ export const remoteHandlers = <A, B>(calls: LeaseCalls<A, B>, labelOf: (item: A)
   /** Takes an item until the scope closes. If that succeeds, the run has this result. */
   const scoped = (result: B) =>
     Effect.uninterruptibleMask((restore) =>
-      Effect.tap(acquire(calls, restore), (lease) =>
+      Effect.tap(take(restore), (lease) =>
         Effect.addFinalizer((exit) => finish(lease, Exit.map(exit, constant(result))))
       )
     )

@@ -22,7 +22,7 @@ import { changesFeed, withoutStart } from "./changes.ts"
 import { limitField, optionsOf, requeueCall } from "./fields.ts"
 import { type Stub, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { Dropped, endCall, leasing, remoteHandlers } from "./leases.ts"
-import { withOptionalSelection, withoutPromise } from "@weft/domain/internal/client"
+import { withGraceOf, withOptionalSelection, withoutPromise } from "@weft/domain/internal/client"
 import { beginWait, patiently, stepsOfStream } from "../client/patiently.ts"
 
 /** Converts options from the wire to `PriorityOptions`. */
@@ -157,7 +157,10 @@ const queueHandle = <A>({ listen, name, send, store }: Stub<QueueTable<A>>): DPr
     isFull: send("isFull", {}),
     clear: send("clear", {}),
     stream: Stream.suspend(() => Stream.fromEffectRepeat(takeOne(stepsOfStream()))),
-    process: (handler) => handle(({ item }) => withoutPromise("handler", handler(item.value, item))),
+    process: (handler, options) =>
+      withGraceOf(options, (graceMillis) =>
+        handle(({ item }) => withoutPromise("handler", handler(item.value, item)), { graceMillis })
+      ),
     takeLeased: Effect.map(scoped(undefined), ({ item }) => item),
     delayed: (page) => send("delayed", { limit: page?.limit }),
     deadLetters: ({ after, limit } = {}) => send("deadLetters", { after, limit }),

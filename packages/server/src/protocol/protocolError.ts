@@ -57,7 +57,7 @@ export const misunderstanding = (call: string, defect: unknown): string =>
 
 /** The error of a call that changed nothing. */
 export const protocolError = (call: string, defect: unknown): StoreError =>
-  denied(`${misunderstanding(call, defect)}. Nothing was changed`)
+  denied(`${misunderstanding(call, defect)}. Nothing was changed`, { cause: defect })
 
 /** Whether a call has succeeded, and only its result does not fit the client's Schema. Effect has no code for that. */
 export const isUnreadableResult = (defect: unknown): boolean =>

@@ -42,6 +42,8 @@ const record = {
   added: Schema.Finite,
   ready: Schema.Finite,
   delayedAt: optionalMillis,
+  setAside: optionalMillis,
+  triedBy: Schema.optionalKey(Schema.Array(Schema.Int)),
   failures: optionalCount,
   firstFailed: optionalMillis,
   crashes: optionalCount,

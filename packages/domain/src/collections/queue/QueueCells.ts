@@ -26,6 +26,7 @@ import { type Item, retry, type TxView } from "../../transaction/kernel/TxView.t
 import { waitInQueue } from "../../transaction/run/waits.ts"
 import { type Collection, isExpiredNow } from "../base/Collection.ts"
 import { ShardedCapacity } from "../base/ShardedCapacity.ts"
+import { backoffAfterInterruption } from "./leases/interruptions.ts"
 
 /** Bytes of a number in a key. */
 const numberLength = 9
@@ -53,6 +54,9 @@ interface ExpiredItems {
   readonly next: number
   readonly unseen: ReadonlyArray<Range>
 }
+
+/** Reads a range of items, and may leave some out. */
+type Read = (range: Range) => ReadonlyArray<Item>
 
 /** Key prefixes and single cells of one queue. */
 export class QueueCells {
@@ -215,9 +219,9 @@ export class QueueCells {
    * passes. If the caller then waits, these removals are undone with the attempt. So an eviction is scheduled for them,
    * too.
    */
-  nextAvailable(tx: TxView, max: number): ReadonlyArray<Item> {
+  nextAvailable(tx: TxView, max: number, read: Read = (range) => tx.range(range)): ReadonlyArray<Item> {
     for (let count = max; ;) {
-      const found = this.findAvailable(tx, count, (range) => tx.range(range))
+      const found = this.findAvailable(tx, count, read)
       const live: Array<Item> = []
       for (const item of found) {
         if (this.#base.isExpired(tx, item.value)) this.remove(tx, item)
@@ -269,7 +273,7 @@ export class QueueCells {
    * Returns up to `max` available items: first the delayed ones that are due, then the others. In a priority queue, due
    * items have no precedence.
    */
-  findAvailable(tx: TxView, max: number, read: (range: Range) => ReadonlyArray<Item>): ReadonlyArray<Item> {
+  findAvailable(tx: TxView, max: number, read: Read): ReadonlyArray<Item> {
     const isOrdered = this.#first !== undefined
     const due = this.#findDue(tx, isOrdered ? Math.max(max, maxDueItems) : max, read)
     const rest = isOrdered ? max : max - due.length
@@ -286,7 +290,7 @@ export class QueueCells {
    * Returns the first delayed items that are due. A range that ends now is in no cache, so each take would need a round
    * trip for it. So this reads a little further, to an end that stays the same for `dueStepMillis`.
    */
-  #findDue(tx: TxView, limit: number, read: (range: Range) => ReadonlyArray<Item>): ReadonlyArray<Item> {
+  #findDue(tx: TxView, limit: number, read: Read): ReadonlyArray<Item> {
     const endMillis = (Math.floor(tx.nowMillis() / dueStepMillis) + 1) * dueStepMillis
     const found = read({ start: this.delayed, end: this.delayed + encodePart(endMillis), limit })
     if (found.length === 0) return found
@@ -380,32 +384,55 @@ export class QueueCells {
     }
   }
 
-  /**
-   * Counts a failed delivery of an item that this process can't decode. This process would only fail again. So the item
-   * is delayed for at least a second, whatever the backoff, to give another process the chance to take it.
-   */
-  delayUnreadable(tx: TxView, { key, value }: Item, failure: string): void {
-    const deliveries = ValueMetadata.deliveriesOf(value) + 1
-    const cleanup = this.cleanupFor(key, deliveries, Math.max(unreadableMillis, this.#backoffMillis(deliveries)))
+  /** Like `undoDelivery`, but counts an interruption, and delays an item that has had many. */
+  requeueInterrupted(tx: TxView, { inFlight }: RequeueItem): void {
+    const value = tx.get(inFlight)
+    if (value === undefined) return
+    const interruptions = ValueMetadata.interruptionsOf(value) + 1
+    const cleanup = this.cleanupFor(inFlight, 0, backoffAfterInterruption(interruptions))
+    putBack(tx, cleanup, ValueMetadata.withInterruptions(withoutLastDelivery(value), interruptions))
+  }
+
+  /** Moves an item that this process can't decode among the due ones, where it can be passed (`UnreadableItems.ts`). */
+  setAside(tx: TxView, { key, value }: Item): void {
+    if (key.startsWith(this.delayed)) return
     tx.delete(key)
-    tx.add(this.taken, 1)
-    requeueOrMakeDead(tx, cleanup, withFailure(tx, ValueMetadata.withDeliveries(value, deliveries), failure))
+    tx.set(this.delayed + encodePart(tx.nowMillis()) + this.keySuffix(key), value)
   }
 }
 
-const unreadableMillis = 1_000
-
 /**
- * Requeues an item in flight. Does nothing if the item is no longer in flight. After a `failure`, the item waits for
- * its backoff. Without a failure, it returns to its position at once. In both cases it becomes a dead letter if this
- * was its last delivery.
+ * Requeues an item in flight after a failed delivery. It waits for its backoff, or becomes a dead letter if this was its
+ * last delivery. Does nothing if the item is no longer in flight.
+ *
+ * A dead letter loses its expiry time, or it might expire as soon as it is retried. In a bounded queue, it takes up
+ * capacity until it is removed.
  */
-export const requeue = (tx: TxView, cleanup: RequeueItem, failure?: string): void => {
-  const value = tx.get(cleanup.inFlight)
-  if (value === undefined) return
+export const requeue = (tx: TxView, cleanup: RequeueItem, failure: string): void => {
+  const stored = tx.get(cleanup.inFlight)
+  if (stored === undefined) return
+  const value = withFailure(tx, stored, failure)
+  if (ValueMetadata.deliveriesOf(value) < cleanup.maxDeliveries) return putBack(tx, cleanup, value)
   tx.delete(cleanup.inFlight)
-  if (failure === undefined) requeueOrMakeDead(tx, { ...cleanup, backoff: undefined }, value)
-  else requeueOrMakeDead(tx, cleanup, withFailure(tx, value, failure))
+  tx.set(cleanup.dead, ValueMetadata.withoutExpiry(value))
+}
+
+const putBack = (tx: TxView, { backoff, inFlight, ready, taken }: RequeueItem, value: Value): void => {
+  tx.delete(inFlight)
+  tx.set(
+    backoff === undefined ? ready : backoff.delayed + encodePart(tx.nowMillis() + backoff.millis) + backoff.tail,
+    value
+  )
+  tx.add(taken, -1)
+}
+
+const withoutLastDelivery = (value: Value): Value =>
+  ValueMetadata.withDeliveries(value, Math.max(0, ValueMetadata.deliveriesOf(value) - 1))
+
+/** Returns an item in flight to its position, as if it had not been taken. Does nothing if it is no longer in flight. */
+export const undoDelivery = (tx: TxView, cleanup: RequeueItem): void => {
+  const value = tx.get(cleanup.inFlight)
+  if (value !== undefined) putBack(tx, { ...cleanup, backoff: undefined }, withoutLastDelivery(value))
 }
 
 /** Moves the items that are still under the prefix of a claim back to their positions in the queue. */
@@ -423,25 +450,4 @@ export const moveBack = (tx: TxView, { from, to }: MoveBack): void => {
 const withFailure = (tx: TxView, value: Value, failure: string): Value => {
   const next = ValueMetadata.withDeliveries(value, ValueMetadata.deliveriesOf(value), failure)
   return next.size <= limitsOf(tx).valueBytes ? next : value
-}
-
-/**
- * Writes an item back after a delivery: as a dead letter if that was its last delivery, else as a delayed or available
- * item. A dead letter loses its expiry time, or it might expire as soon as it is retried. In a bounded queue, it takes
- * up capacity until it is removed.
- */
-const requeueOrMakeDead = (
-  tx: TxView,
-  { dead, maxDeliveries, backoff, ready, taken }: RequeueItem,
-  value: Value
-): void => {
-  if (ValueMetadata.deliveriesOf(value) >= maxDeliveries) {
-    tx.set(dead, ValueMetadata.withoutExpiry(value))
-    return
-  }
-  tx.set(
-    backoff === undefined ? ready : backoff.delayed + encodePart(tx.nowMillis() + backoff.millis) + backoff.tail,
-    value
-  )
-  tx.add(taken, -1)
 }

@@ -16,9 +16,10 @@ import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import type { Collection } from "../base/Collection.ts"
 import { messageOf } from "./leases/describeCause.ts"
 import type { LeasedItem, ItemProvider, Unreadable } from "./leases/LeasedHandlers.ts"
-import { requeue as requeueCells, type QueueCells } from "./QueueCells.ts"
+import { requeue as requeueCells, type QueueCells, undoDelivery } from "./QueueCells.ts"
 import type { QueueClaims } from "./QueueClaims.ts"
 import type { Delivery } from "./QueueTypes.ts"
+import { UnreadableItems } from "./UnreadableItems.ts"
 
 /** An item in flight: taken, but not acknowledged. */
 export interface InFlight<A> extends LeasedItem {
@@ -37,39 +38,38 @@ interface Queue<A> {
 }
 
 /** Takes items under a session. */
-export const itemProviderOf = <A>(queue: Queue<A>, claims: QueueClaims): ItemProvider<InFlight<A>> => ({
-  base: queue.base,
-  label: `Queue ${JSON.stringify(queue.base.name)}`,
-  take: (tx, count, session) => {
-    const items = queue.cells.nextAvailable(tx, count)
-    if (items.length === 0) return queue.cells.wait(tx, queue.base)
-    return items.map((item) => startDelivery(queue, tx, item, session))
-  },
-  claiming: {
-    claims,
-    collect: (tx, claimed, session) => claimed.map((item) => startDelivery(queue, tx, item, session))
-  },
-  cancel
-})
+export const itemProviderOf = <A>(queue: Queue<A>, claims: QueueClaims): ItemProvider<InFlight<A>> => {
+  const { base, cells } = queue
+  const unreadable = new UnreadableItems(base, cells)
+  const deliver = (tx: TxView, items: ReadonlyArray<Item>, session: Sessions.Session) =>
+    items.map((item): InFlight<A> | Unreadable => {
+      const read = base.values.decodeOrError(tx, item.value, item.key)
+      if (read._tag === "Success") return startDelivery(queue, tx, item, read.success, session)
+      unreadable.leave(tx, item)
+      return { unreadable: labelOf(cells.stampOf(item.key)), why: read.failure.message }
+    })
+  return {
+    base,
+    label: `Queue ${JSON.stringify(base.name)}`,
+    take: (tx, count, session) => {
+      const { isMore, items } = unreadable.nextAvailable(tx, count)
+      if (items.length > 0) return deliver(tx, items, session)
+      return isMore ? [{ isPrepared: true }] : cells.wait(tx, base)
+    },
+    claiming: { claims, collect: deliver },
+    cancel
+  }
+}
 
-/**
- * Starts a delivery: moves an item to the section "in flight", and adds its cleanup action to the session. If this
- * process can't decode the item, delays the item instead, so that another process can take it.
- */
+/** Starts a delivery: moves an item to the section "in flight", and adds its cleanup action to the session. */
 const startDelivery = <A>(
   { base, cells }: Queue<A>,
   tx: TxView,
   item: Item,
+  value: A,
   session: Sessions.Session
-): InFlight<A> | Unreadable => {
-  const read = base.values.decodeOrError(tx, item.value, item.key)
+): InFlight<A> => {
   const stamp = cells.stampOf(item.key)
-  const label = labelOf(stamp)
-  if (read._tag === "Failure") {
-    const why = read.failure.message
-    cells.delayUnreadable(tx, item, why)
-    return { unreadable: label, why: `After ${cells.maxDeliveries} deliveries it becomes a dead letter. ${why}` }
-  }
   const deliveries = deliveriesOf(item.value) + 1
   const cleanup = cells.cleanupFor(item.key, deliveries)
   const cleanupKey = session.nextSlot()
@@ -79,9 +79,9 @@ const startDelivery = <A>(
   Sessions.addCleanup(tx, session, cleanupKey, cleanup)
   reporterOf(tx)?.tally("take", base.name).call()
   return {
-    delivery: { value: read.success, deliveries, stamp },
+    delivery: { value, deliveries, stamp },
     session,
-    label,
+    label: labelOf(stamp),
     sinceMillis: tx.nowMillis(),
     cleanup,
     cleanupKey
@@ -111,9 +111,7 @@ export const inFlightAt = <A>(
 const cancel = (tx: TxView, { cleanupKey, session }: InFlight<unknown>): void => {
   const cleanup = Sessions.cleanupAt(tx, session, cleanupKey)
   if (cleanup?.kind !== "giveBack") return
-  const value = tx.get(cleanup.inFlight)
-  if (value !== undefined) tx.set(cleanup.inFlight, withDeliveries(value, deliveriesOf(value) - 1))
-  requeueCells(tx, cleanup)
+  undoDelivery(tx, cleanup)
   Sessions.dropCleanup(tx, session, cleanupKey)
 }
 
@@ -128,17 +126,21 @@ export const acknowledge = <A>(queue: Queue<A>, held: InFlight<A>): Effect.Effec
   })
 
 /**
- * Requeues an item. After an interruption it is available at once. After a failure it waits for its next delivery, or
- * becomes a dead letter. Does nothing if the session has ended, because then the cleanup action applies.
+ * Requeues an item. After a failure it waits for its next delivery, or becomes a dead letter. An interruption is no
+ * delivery, and if its worker stops, nothing counts at all. Does nothing if the session has ended, because then the
+ * cleanup action applies.
  */
 export const requeue = <A>(
   queue: Queue<A>,
   held: InFlight<A>,
-  cause: Cause.Cause<unknown>
+  cause: Cause.Cause<unknown>,
+  isOfWorker: boolean
 ): Effect.Effect<boolean, StoreError, any> =>
   queue.base.operation("process.requeue", (tx) => {
     if (!Sessions.exists(tx, held.session)) return false
-    requeueCells(tx, held.cleanup, Cause.hasInterruptsOnly(cause) ? undefined : messageOf(cause))
+    if (!Cause.hasInterruptsOnly(cause)) requeueCells(tx, held.cleanup, messageOf(cause))
+    else if (isOfWorker) undoDelivery(tx, held.cleanup)
+    else queue.cells.requeueInterrupted(tx, held.cleanup)
     Sessions.dropCleanup(tx, held.session, held.cleanupKey)
     return true
   })

@@ -34,6 +34,7 @@ import * as Items from "../base/Items.ts"
 import { GroupTakes } from "./GroupTake.ts"
 import { ClientLeases } from "./leases/ClientLeases.ts"
 import { LeasedHandlers } from "./leases/LeasedHandlers.ts"
+import { type GraceOptions, withGraceOf } from "./leases/leasedRuns.ts"
 import type { QueueCells } from "./QueueCells.ts"
 import { QueueClaims, type TakeRequest } from "./QueueClaims.ts"
 import * as Deliveries from "./QueueDeliveries.ts"
@@ -366,18 +367,26 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
 
   // Acknowledged takes -----------------------------------------------------------------------------------------------
 
-  readonly process = <B, E, R2>(handler: (value: A, delivery: Delivery<A>) => Effect.Effect<B, E, R2>) => {
+  readonly process = <B, E, R2>(
+    handler: (value: A, delivery: Delivery<A>) => Effect.Effect<B, E, R2>,
+    options?: GraceOptions
+  ) => {
     const run = ({ delivery }: Deliveries.InFlight<A>) =>
       countedHandler(this.base, () => withoutPromise("handler", handler(delivery.value, delivery)))
-    return this.#handlers.handle(run, this.#endDelivery)
+    return withGraceOf(options, (graceMillis) =>
+      this.#handlers.handle(run, (held, exit) => this.#endDelivery(held, exit, graceMillis !== undefined), {
+        graceMillis
+      })
+    )
   }
 
   /** Acknowledges an item, or requeues it if its handler failed. */
   readonly #endDelivery = (
     held: Deliveries.InFlight<A>,
-    exit: Exit.Exit<unknown, unknown>
+    exit: Exit.Exit<unknown, unknown>,
+    isOfWorker = false
   ): Effect.Effect<boolean, StoreError, any> =>
-    Exit.isSuccess(exit) ? Deliveries.acknowledge(this, held) : Deliveries.requeue(this, held, exit.cause)
+    Exit.isSuccess(exit) ? Deliveries.acknowledge(this, held) : Deliveries.requeue(this, held, exit.cause, isOfWorker)
 
   get forClients(): QueueForClients<A> {
     return (this.#clientLeases ??= new ClientLeases({

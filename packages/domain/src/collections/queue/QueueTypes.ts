@@ -100,7 +100,7 @@ export interface Undelivered<out A> {
  *
  * - Errors: those of all collections. {@link Store} lists them, and explains conflicts and costs. A take of more than
  *   10,000 items is `InvalidInput`. A take, poll or peek that meets an item that this process can't read fails with
- *   `Undecodable`, and takes nothing. `process` and `takeLeased` count that as a failed delivery, and go on.
+ *   `Undecodable`, and takes nothing. `process` and `takeLeased` leave it to a process that can, and go on.
  */
 export interface DQueue<in out A, out R = Store> {
   readonly name: string
@@ -269,9 +269,9 @@ export interface DQueue<in out A, out R = Store> {
   readonly stream: Stream.Stream<A, StoreError, R>
   /**
    * Takes an item, waiting for one, and runs `handler` with it. If the handler succeeds, the item is removed
-   * permanently. If it fails, the item is delivered again after `redeliverAfter`. If you interrupt it, the item is
-   * available again at once. After the last of `maxDeliveries`, it becomes a dead letter in both cases. Returns the
-   * handler's result.
+   * permanently. If it fails, the item is delivered again after `redeliverAfter`, or becomes a dead letter after the last
+   * of `maxDeliveries`. If you interrupt it, the item returns to its position, and that counts as no delivery. Returns
+   * the handler's result.
    *
    * - Errors: also those of the handler.
    * - Conflicts: as `take`. The handler does not run again for a conflict.
@@ -295,7 +295,14 @@ export interface DQueue<in out A, out R = Store> {
    * ```
    */
   readonly process: <B, E, R2>(
-    handler: (value: A, delivery: Delivery<A>) => Effect.Effect<B, E, R2> & NoPromise<B>
+    handler: (value: A, delivery: Delivery<A>) => Effect.Effect<B, E, R2> & NoPromise<B>,
+    options?: {
+      /**
+       * For a worker that repeats this call: how long the handler may go on after you interrupt it. So a deploy cuts off
+       * no shorter work. Default: none.
+       */
+      readonly grace?: Duration.Input | undefined
+    }
   ) => Effect.Effect<B, E | StoreError, R | R2>
   /**
    * Takes an item until the scope closes. If the scope closes with success, the item is removed permanently. Otherwise

@@ -91,6 +91,12 @@ export interface SessionRef {
 export const isOpen = (tx: { readonly get: (key: Key) => Value | undefined }, session: SessionRef): boolean =>
   tx.get(session.existsKey) !== undefined && session.isOutdated?.() !== true
 
+/**
+ * A cleanup action that does nothing. It says that the session has ended by an orderly stop or in a new epoch, so that its
+ * jobs and items lose no attempt. Its slot is a tuple, so it outlasts their actions.
+ */
+export const plannedEndKey = (sid: string): Key => cleanupPrefix(sid) + encodePart(["planned"])
+
 /** Returns the session of a heartbeat or a cleanup action. */
 export const sidOf = (key: Key, prefix: Key): string => decodePart(key, prefix.length).part as string
 

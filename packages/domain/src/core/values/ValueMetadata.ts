@@ -5,7 +5,7 @@
  * | field | flag in the codec byte | bytes |
  * |---|---|---|
  * | expiry time | 80 | 8: milliseconds since 1970, a float64, big endian |
- * | number of deliveries | 40 | 4 |
+ * | numbers of interruptions and of deliveries | 40 | 4: 4 bits and 28 bits |
  * | error of the last delivery | 20 | UTF-8, then 2 bytes for its length |
  */
 import { Value } from "./Value.ts"
@@ -18,6 +18,9 @@ const flags = timedFlag | deliveredFlag | failedFlag
 const timedBytes = 8
 /** Bytes that the number of deliveries adds to a value. */
 export const deliveredBytes = 4
+/** Both counts stay at their greatest value. */
+const maxDeliveries = 2 ** 28 - 1
+const maxInterruptions = 15
 const lengthBytes = 2
 /** Characters kept of an error. */
 const maxFailureCharacters = 500
@@ -48,14 +51,22 @@ export const isExpired = (value: Value, nowMillis: number): boolean => {
   return expiry !== undefined && expiry <= nowMillis
 }
 
-/** The number of deliveries. 0 if none is stored. */
-export const deliveriesOf = (value: Value): number => {
+const countsOf = (value: Value): number => {
   if (!value.mayHaveMetadata) return 0
   const { bytes } = value
   if ((bytes[0]! & deliveredFlag) === 0) return 0
   const end = bytes.length - ((bytes[0]! & timedFlag) === 0 ? 0 : timedBytes)
   return viewOf(bytes).getUint32(end - deliveredBytes)
 }
+
+const joinCounts = (deliveries: number, interruptions: number): number =>
+  Math.min(interruptions, maxInterruptions) * (maxDeliveries + 1) + Math.min(deliveries, maxDeliveries)
+
+/** The number of deliveries. 0 if none is stored. */
+export const deliveriesOf = (value: Value): number => countsOf(value) & maxDeliveries
+
+/** How often a handler was interrupted with the value. */
+export const interruptionsOf = (value: Value): number => countsOf(value) >>> 28
 
 /** Where the stored error ends, including its length. */
 const failureEnd = (bytes: Uint8Array): number =>
@@ -85,16 +96,11 @@ export const withoutMetadata = (bytes: Uint8Array): Uint8Array => {
   return out
 }
 
-const withMetadata = (
-  value: Value,
-  deliveries: number,
-  failure: string | undefined,
-  expiry: number | undefined
-): Value => {
+const withMetadata = (value: Value, counts: number, failure: string | undefined, expiry: number | undefined): Value => {
   const body = hasMetadata(value.bytes) ? withoutMetadata(value.bytes) : value.bytes
   const text = failure === undefined ? undefined : encoder.encode(failure.slice(0, maxFailureCharacters))
   const failed = text === undefined ? 0 : text.length + lengthBytes
-  const delivered = deliveries === 0 ? 0 : deliveredBytes
+  const delivered = counts === 0 ? 0 : deliveredBytes
   const bytes = new Uint8Array(body.length + failed + delivered + (expiry === undefined ? 0 : timedBytes))
   bytes.set(body)
   if (text !== undefined) {
@@ -104,7 +110,7 @@ const withMetadata = (
   }
   if (delivered > 0) {
     bytes[0]! |= deliveredFlag
-    viewOf(bytes).setUint32(body.length + failed, deliveries)
+    viewOf(bytes).setUint32(body.length + failed, counts)
   }
   if (expiry !== undefined) {
     bytes[0]! |= timedFlag
@@ -115,7 +121,7 @@ const withMetadata = (
 
 /** Gives a value the metadata of another one. */
 export const withMetadataOf = (value: Value, other: Value): Value =>
-  hasMetadata(other.bytes) ? withMetadata(value, deliveriesOf(other), failureOf(other), expiryOf(other)) : value
+  hasMetadata(other.bytes) ? withMetadata(value, countsOf(other), failureOf(other), expiryOf(other)) : value
 
 /** Whether two values have the same bytes, apart from their headers and their metadata. */
 export const hasSameContent = (a: Value, b: Value): boolean => {
@@ -125,15 +131,23 @@ export const hasSameContent = (a: Value, b: Value): boolean => {
 
 /** Adds an expiry time to a value, or replaces it. */
 export const withExpiry = (value: Value, expiryMillis: number): Value =>
-  withMetadata(value, deliveriesOf(value), failureOf(value), expiryMillis)
+  withMetadata(value, countsOf(value), failureOf(value), expiryMillis)
 
 /** Removes the expiry time of a value. */
 export const withoutExpiry = (value: Value): Value =>
-  expiryOf(value) === undefined ? value : withMetadata(value, deliveriesOf(value), failureOf(value), undefined)
+  expiryOf(value) === undefined ? value : withMetadata(value, countsOf(value), failureOf(value), undefined)
 
 /**
  * Sets the number of deliveries. Keeps the expiry time. Keeps the last error unless another one is given or there were
  * no deliveries.
  */
 export const withDeliveries = (value: Value, deliveries: number, failure = failureOf(value)): Value =>
-  withMetadata(value, deliveries, deliveries === 0 ? undefined : failure, expiryOf(value))
+  withMetadata(
+    value,
+    joinCounts(deliveries, interruptionsOf(value)),
+    deliveries === 0 ? undefined : failure,
+    expiryOf(value)
+  )
+
+export const withInterruptions = (value: Value, interruptions: number): Value =>
+  withMetadata(value, joinCounts(deliveriesOf(value), interruptions), failureOf(value), expiryOf(value))

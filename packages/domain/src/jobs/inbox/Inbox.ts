@@ -14,7 +14,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { Collection } from "../../collections/base/Collection.ts"
 import type { Entry, Range } from "../../core/commits/Commit.ts"
 import * as InboxCells from "../../core/InboxCells.ts"
-import { type Key, successor } from "../../core/keys/Key.ts"
+import { successor } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { Value } from "../../core/values/Value.ts"
 import { withSchemaNumber } from "../../core/values/ValueCodec.ts"
@@ -116,10 +116,10 @@ export class Inbox {
   }
 
   /**
-   * Relays the rows of a state, or those before a position. This process may have an older Schema than the workers. So it
+   * Relays the rows of a state. This process may have an older Schema than the workers. So it
    * leaves a row that it can't read to them, and with it the later rows of the same id or group.
    */
-  catchUp(state: InboxCells.State = "waiting", before?: Key): Effect.Effect<void, StoreError, any> {
+  catchUp(state: InboxCells.State = "waiting"): Effect.Effect<void, StoreError, any> {
     return Effect.suspend(() => {
       const held = new Set<string>()
       const mayGo = (row: Row): boolean => {
@@ -130,9 +130,7 @@ export class Inbox {
         for (const order of orders) held.add(order)
         return false
       }
-      const { end, start } = InboxCells.rangeOf(this.name, state)
-      const range = { start, end: before === undefined ? end : start + before }
-      return this.forEachPage(range, (rows) => this.relay(rows.filter(mayGo)))
+      return this.forEachPage(InboxCells.rangeOf(this.name, state), (rows) => this.relay(rows.filter(mayGo)))
     })
   }
 
@@ -162,36 +160,25 @@ export class Inbox {
     return schema !== undefined && schema !== this.#typed?.codec.fingerprint
   }
 
-  /** Adds the jobs of rows, and refuses the other rows. Returns how many fit the queue. */
-  relay(rows: ReadonlyArray<Row>, listener?: Listener): Effect.Effect<number, StoreError, any> {
-    // A child may still be in the inbox of its own queue. It was added before its parent, so this recursion ends.
-    const lastParents = new Map<string, Key>()
-    for (const { job, key } of rows)
-      for (const { queue } of Result.getOrUndefined(job)?.children ?? [])
-        if (queue !== this.name && queue.isWellFormed()) lastParents.set(queue, InboxCells.positionOf(this.name, key))
-    const children = Effect.forEach(lastParents, ([queue, position]) =>
-      Effect.catchIf(this.untyped(queue).catchUp("waiting", position), isOfRow, () => Effect.void)
-    )
-    return Effect.andThen(children, this.#commit(rows, listener))
-  }
-
   /**
-   * Some errors show only in the transaction, such as a child that does not exist, or an encoder that throws. The row would
-   * end each worker that meets it. Halving finds that row.
+   * Adds the jobs of rows, and refuses the other rows. Returns how many fit the queue.
+   *
+   * Some errors show only in the transaction, such as the id of a schedule, or an encoder that throws. The row would end each
+   * worker that meets it. Halving finds that row.
    */
-  #commit(rows: ReadonlyArray<Row>, listener: Listener | undefined): Effect.Effect<number, StoreError, any> {
+  relay(rows: ReadonlyArray<Row>, listener?: Listener): Effect.Effect<number, StoreError, any> {
     if (rows.length === 0) return Effect.succeed(0)
     const half = Math.ceil(rows.length / 2)
     const inParts = (error: StoreError) => {
       if (rows.length > 1)
         return Effect.zipWith(
-          this.#commit(rows.slice(0, half), listener),
-          this.#commit(rows.slice(half), listener),
+          this.relay(rows.slice(0, half), listener),
+          this.relay(rows.slice(half), listener),
           (first, second) => first + second
         )
       const [row] = rows
       return Result.isSuccess(row!.job)
-        ? this.#commit([{ ...row!, job: Result.fail(error.reason.message) }], listener)
+        ? this.relay([{ ...row!, job: Result.fail(error.reason.message) }], listener)
         : Effect.as(listener?.onStuck(error) ?? Effect.void, 0)
     }
     const write = (tx: TxView) => this.#write(tx, rows, listener)

@@ -19,8 +19,11 @@ import * as JobSchemas from "../types/JobSchemas.ts"
 import { tracePattern } from "../worker/observeRun.ts"
 import { fingerprintOf } from "./schemas.ts"
 
+/** Each queue relays its own rows, so a child could be done and gone before its parent arrives. A row therefore has none. */
+type RowOptions = Omit<AddOptions, "children" | "onChildFailure">
+
 /** A job as a row describes it. `hasOwnId` says that the caller has chosen its id. */
-export interface RelayedJob extends AddOptions {
+export interface RelayedJob extends RowOptions {
   readonly id: string
   readonly hasOwnId: boolean
   readonly relayed: Relayed
@@ -57,10 +60,8 @@ const makeRowSchema = () => {
     uniqueFor: time,
     delay: time,
     at: Schema.optional(Schema.Union([Schema.String, Schema.Number])),
-    children: Schema.optional(Schema.Array(JobSchemas.JobRef)),
-    onChildFailure: Schema.optional(JobSchemas.OnChildFailure),
     keepResult: time
-  } satisfies Record<keyof AddOptions, unknown>
+  } satisfies Record<keyof RowOptions, unknown>
   return Schema.Struct({
     error: Schema.optional(Schema.String),
     id: Schema.String,
@@ -117,7 +118,7 @@ export const parseRow = (row: Value): Result.Result<RelayedJob, string> =>
 
 /** Returns the options as JSON. Throws `StoreError` (`InvalidInput`) for a bad one. */
 const optionsToJson = (options: AddOptions) => {
-  const { at, children, id, maxAttempts, onChildFailure, onDuplicate, priority } = options
+  const { at, id, maxAttempts, onDuplicate, priority } = options
   const millis = (name: "delay" | "keepResult" | "maxWait" | "startWithin" | "timeout" | "uniqueFor") =>
     options[name] === undefined ? undefined : finiteMillis(millisOf(`The option ${name}`, options[name]))
   const group = options.group === undefined ? undefined : groupOf(options.group)
@@ -135,10 +136,8 @@ const optionsToJson = (options: AddOptions) => {
     uniqueFor: millis("uniqueFor"),
     delay: millis("delay"),
     at: at === undefined ? undefined : dateMillis("A job cannot start", at),
-    children: children?.map((child) => ({ queue: child.queue, id: child.id })),
-    onChildFailure,
     keepResult: millis("keepResult")
-  } satisfies Record<keyof AddOptions, unknown>
+  } satisfies Record<keyof RowOptions, unknown>
 }
 
 /** Returns the JSON of options that are valid, with what `toSql` adds to them. */

@@ -25,6 +25,10 @@ export const toSql = Effect.fnUntraced(function* <A>(
   const { capabilities, inbox } = engine.backend
   if (inbox === undefined)
     return yield* invalidJobInput(`\`toSql\` needs a store of PostgresBackend, not "${capabilities.name}". Use \`add\``)
+  if (options.children !== undefined || options.onChildFailure !== undefined)
+    return yield* invalidJobInput(
+      `\`toSql\` takes no \`children\`, because a child could be done and gone before its parent arrives in ${JSON.stringify(base.name)}. Add the flow with \`add\`, in a \`PostgresTx\` if it must commit with your SQL`
+    )
   const encode = base.operation("toSql", (tx) => {
     const { trace } = checkOptions(queue, tx, options)
     const encoded = base.values.encode(tx, value, queue.cells.jobs)

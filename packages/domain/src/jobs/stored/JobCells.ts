@@ -366,6 +366,8 @@ export class JobCells extends JobKeys {
     moveMarker(tx, before && this.#indexKey(before), after && this.#indexKey(after))
     const growth = moveMarker(tx, before && this.failingKey(before), after && this.failingKey(after))
     if (growth !== 0) tx.add(this.failingCounter, growth)
+    const aside = moveMarker(tx, before && this.setAsideKey(before), after && this.setAsideKey(after))
+    if (aside !== 0) tx.add(this.setAsideCounter, aside)
   }
 
   #indexKey(job: StoredJob): Key | undefined {

@@ -124,6 +124,10 @@ export class JobKeys {
   readonly failing: Key
   /** `(name, null, "failing jobs")`: the counter of the cells in `failing`. */
   readonly failingCounter: Key
+  /** `(name, null, "set aside", since, time, id)`: an index of the delayed jobs that a process could not read. */
+  readonly setAside: Key
+  /** `(name, null, "set aside jobs", signal)`: the counter of the cells in `setAside`, on the channel of `scheduler`. */
+  readonly setAsideCounter: Key
   /** `(name, null, "children", id, isSettled, index)`: the children of a job (`flows.ts`). */
   readonly children: Key
   /** `(name, null, "parent queue", queue)`: the other queues whose jobs may keep results of this one (`OutputCells.ts`). */
@@ -151,6 +155,8 @@ export class JobKeys {
     this.urgent = others + encodePart("urgent")
     this.failing = others + encodePart("failing")
     this.failingCounter = others + encodePart("failing jobs")
+    this.setAside = others + encodePart("set aside")
+    this.setAsideCounter = others + encodePart("set aside jobs") + signalPart(name)
     this.children = others + encodePart("children")
     this.parentQueues = others + encodePart("parent queue")
     this.schedules = others + encodePart("schedule")
@@ -174,6 +180,10 @@ export class JobKeys {
   /** Returns the key of a job in the index of failing jobs. Its failures include those before a `retry`. */
   failingKey({ id, record: { failure, logged = 0, state } }: StoredJob): Key | undefined {
     return state === "delayed" && failure !== undefined ? this.failing + encode([logged, id]) : undefined
+  }
+
+  setAsideKey({ id, record: { delayedAt = 0, ready, setAside, state } }: StoredJob): Key | undefined {
+    return state === "delayed" && setAside !== undefined ? this.setAside + encode([delayedAt, ready, id]) : undefined
   }
 
   valueKey(id: string, serial = 0): Key {

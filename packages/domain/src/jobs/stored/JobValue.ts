@@ -40,6 +40,10 @@ export interface JobRecord {
   readonly ready: number
   /** The time from which the delay or backoff of a delayed job counts. A job with a date, and a schedule, have none. */
   readonly delayedAt?: number | undefined
+  /** Set while the job is delayed because a process could not read it: the `ready` with which it has waited. */
+  readonly setAside?: number | undefined
+  /** Hashes of the sessions whose handlers could not read the job's work (`SetAsideJobs.ts`). */
+  readonly triedBy?: ReadonlyArray<number> | undefined
   /** How often a handler has failed. `undefined` means 0. `firstFailed` is the time of the first failure. */
   readonly failures?: number | undefined
   readonly firstFailed?: number | undefined

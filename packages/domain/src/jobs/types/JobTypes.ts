@@ -316,11 +316,14 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * exists if, and only if, that transaction commits. From then on, the calls of this queue treat it like a job of
    * `add`. Each run of the statement adds a job. See docs/guide/inbox.md.
    *
-   * - Errors: `InvalidInput` for a bad value or option, or unless the store is one of `PostgresBackend`.
+   * - Errors: `InvalidInput` for a bad value or option, for `children`, or unless the store is one of `PostgresBackend`.
    * - Conflicts: none, also for the statement.
    * - Cost: no round trip, once the Schema is registered. The statement makes one insert, and notifies an idle worker.
    */
-  readonly toSql: (value: A, options?: AddOptions) => Effect.Effect<SqlCall, StoreError, R>
+  readonly toSql: (
+    value: A,
+    options?: Omit<AddOptions, "children" | "onChildFailure">
+  ) => Effect.Effect<SqlCall, StoreError, R>
   /**
    * Waits until the newest job with this id is done, and returns its result, or `undefined` if the queue has no Schema for
    * results. If a newer value replaces that job, the result is that of the newer one. Fails with `NoJobResult`

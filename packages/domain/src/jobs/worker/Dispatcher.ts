@@ -90,6 +90,8 @@ interface Round<A, B> {
   /** How many jobs to take. `joinsIdle` says whether the round also joins the idle workers. */
   readonly count: number
   readonly joinsIdle: boolean
+  /** The entries of jobs that were set aside. The round makes them wait, and so takes them. */
+  readonly recalls: ReadonlyArray<Key>
   /** How many handlers were running when the round began. The less busy of two idle workers is woken first. */
   readonly running: number
   /** The worker's old cell among the idle workers, if this round removes it. */
@@ -137,6 +139,7 @@ export class Dispatcher<A, B> {
   readonly #ending = new Set<Fiber.Fiber<unknown, unknown>>()
   readonly #changed = Latch.makeUnsafe()
   #succeeded: Array<Succeeded<A, B>> = []
+  #recalls: ReadonlyArray<Key> = []
   #state: DispatcherState = "unknown"
   /** The key of this worker's cell among the idle workers. A wake-up may have deleted that cell already. */
   #idleKey: Key | undefined
@@ -193,6 +196,7 @@ export class Dispatcher<A, B> {
         succeeded: this.#succeeded.splice(0, maxTakenJobs),
         count: free,
         joinsIdle: free > 0 && (this.#state === "unknown" || (this.#state === "woken" && free > 1)),
+        recalls: this.#recalls.slice(0, free),
         running: this.#running.size,
         leaves: this.#state === "idle" ? undefined : this.#idleKey,
         started: undefined,
@@ -215,6 +219,10 @@ export class Dispatcher<A, B> {
       for (const each of lost) this.#endAlone(each.job, Exit.succeed(each.result))
       if (round.leaves !== undefined) this.#idleKey = undefined
       if (round.count === 0) return Effect.void
+      if (round.recalls.length > 0) {
+        const done = round.recalls.slice(0, allowed)
+        this.#recalls = this.#recalls.filter((key) => !done.includes(key))
+      }
       if (exists !== undefined && allowed === 0) return Effect.sync(() => this.#awaitLimits(round.session))
       if (exists !== undefined) return this.#startTaken(round, allowed, exists, taken?.[0])
       this.#state = "unknown"
@@ -249,10 +257,13 @@ export class Dispatcher<A, B> {
     const exists = value && { value, version: tx.versionOf(session.existsKey) }
     const allowed = exists === undefined ? 0 : this.#admit(tx, round)
     if (allowed > 0) {
+      const recalled = cells.stillSetAside(tx, round.recalls.slice(0, allowed))
+      if (this.#controls === "limited") this.#recordStarts(tx, allowed, recalled, started)
       if (!isKnown) addCleanup(tx, session, cells)
       // This must be the commit's first take, because `#runRound` finds the jobs in `taken[0]`. Waking a worker is a
       // take, too.
       cells.take(tx, allowed, session.id, started)
+      for (const job of recalled) cells.recall(tx, job)
       if (round.joinsIdle) cells.idleWorkers.join(tx, this.#idleKeyOf(round))
     }
     if (round.leaves !== undefined) {
@@ -266,9 +277,9 @@ export class Dispatcher<A, B> {
     }
   }
 
-  /** Returns how many jobs a round may take. If the queue has a rate limit, also records their starts. */
-  #admit(tx: TxView, { count, started, succeeded }: Round<A, B>): number {
-    const { cells, limits } = this.#queue
+  /** Returns how many jobs a round may take. */
+  #admit(tx: TxView, { count, succeeded }: Round<A, B>): number {
+    const { limits } = this.#queue
     if (!limits.isLimited(tx)) {
       const value = tx.get(limits.controls)
       this.#controls = value && { value, version: tx.versionOf(limits.controls) }
@@ -277,12 +288,18 @@ export class Dispatcher<A, B> {
     this.#controls = "limited"
     // A round that completes jobs takes none while the queue has a limit. A completion may make other jobs ready in the
     // same commit. The store would take these, too, and their starts would not be recorded.
-    const allowed = succeeded.length > 0 ? 0 : limits.countStartable(tx, count)
+    return succeeded.length > 0 ? 0 : limits.countStartable(tx, count)
+  }
+
+  /** If the queue has a rate limit, records the starts of the jobs that a round will take. */
+  #recordStarts(tx: TxView, allowed: number, recalled: ReadonlyArray<StoredJob>, started: number): void {
+    const { cells, limits } = this.#queue
     // Jobs that have missed their deadline don't start. If they counted, the jobs behind them would miss theirs, too.
-    const isInTime = ({ record }: StoredJob) => !missesDeadline(record, started!)
-    if (allowed > 0)
-      limits.recordStarts(tx, () => cells.listJobs(tx, "waiting", { limit: allowed }).filter(isInTime).length)
-    return allowed
+    const isInTime = ({ record }: StoredJob) => !missesDeadline(record, started)
+    limits.recordStarts(tx, () => {
+      const jobs = [...recalled, ...cells.listJobs(tx, "waiting", { limit: allowed })]
+      return Math.min(allowed, jobs.filter(isInTime).length)
+    })
   }
 
   /**
@@ -329,6 +346,7 @@ export class Dispatcher<A, B> {
         else this.#start(job)
       }
       if (this.#state === "idle") this.#awaitWakeUp(session, this.#idleKey!)
+      this.recall(this.#recalls)
       return unreadable === undefined ? Effect.void : Effect.ignore(handlers.handleMissing(unreadable))
     })
   }
@@ -389,6 +407,12 @@ export class Dispatcher<A, B> {
    */
   readonly expectJobs = (): void => {
     if (this.#state === "idle" && this.#controls !== "limited") this.#waiter?.interruptUnsafe()
+  }
+
+  /** Has the next rounds take these jobs, which were set aside. */
+  readonly recall = (keys: ReadonlyArray<Key>): void => {
+    this.#recalls = keys
+    if (keys.length > 0 && this.#state === "idle") this.#waiter?.interruptUnsafe()
   }
 
   #awaitLimits(session: Sessions.Session): void {

@@ -19,6 +19,7 @@ import { sweepLater } from "../stored/states/sweepLater.ts"
 import { missesDeadline } from "../stored/times/deadlines.ts"
 import type { ActiveJob } from "./ActiveJob.ts"
 import { addCleanup } from "./addCleanup.ts"
+import { maxSearchedJobs, SetAsideJobs } from "./SetAsideJobs.ts"
 
 const labelOf = (id: string): string => `job ${JSON.stringify(id)}`
 
@@ -28,6 +29,7 @@ export interface TakeSettings {
 }
 
 export class JobTaker<A> {
+  readonly setAside: SetAsideJobs
   readonly #queue: JobQueue<A>
   readonly #limits: JobLimits
   readonly #settings: TakeSettings
@@ -36,20 +38,24 @@ export class JobTaker<A> {
     this.#queue = queue
     this.#limits = limits
     this.#settings = settings
+    this.setAside = new SetAsideJobs(queue, (tx, job) => Result.isSuccess(this.#valueToRun(tx, job)))
   }
 
   /** Makes up to `count` jobs active, or lets the transaction wait for one. */
   take(tx: TxView, count: number, session: Sessions.Session): ReadonlyArray<ActiveJob<A> | Unreadable | Prepared> {
     const { cells } = this.#queue
-    const { due, jobs } = this.#queue.catchUp.before(tx, () => {
+    const { isMore, keys } = this.setAside.find(tx, Math.min(count, maxSearchedJobs), session.id)
+    const { moved, jobs } = this.#queue.catchUp.before(tx, () => {
       const made = cells.makeDueJobsReady(tx)
       const limit = this.#limits.countStartable(tx, count)
-      return { due: made.count, jobs: limit === 0 ? [] : cells.listJobs(tx, "waiting", { limit }) }
+      const recalled = cells.stillSetAside(tx, keys.slice(0, limit))
+      for (const job of recalled) cells.recall(tx, job)
+      return { moved: made.count + recalled.length, jobs: limit === 0 ? [] : cells.listJobs(tx, "waiting", { limit }) }
     })
     if (jobs.length === 0) {
       // No job can start now, but this transaction has moved due jobs, for example into the wait queue of their group.
       // A wait would undo that, and more jobs may be due behind them. So the take commits, and the caller takes again.
-      if (due > 0) return [{ isPrepared: true }]
+      if (moved > 0 || isMore) return [{ isPrepared: true }]
       const next = cells.nextTimeAfter(tx, "delayed", tx.nowMillis())
       if (next !== undefined) tx.wakeAt(next)
       waitInQueue(tx, cells)
@@ -80,7 +86,7 @@ export class JobTaker<A> {
 
   /**
    * Decodes the jobs that a worker's round has taken, from their entries in the active list. Leaves out the jobs that
-   * were removed since, or have missed their deadline. A job that this process can't decode is delayed for another process.
+   * were removed since, or have missed their deadline. A job that this process can't decode is set aside for another process.
    */
   open(tx: TxView, entries: ReadonlyArray<Item | Entry>, session: Sessions.Session) {
     const { cells } = this.#queue

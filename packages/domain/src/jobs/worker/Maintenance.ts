@@ -4,7 +4,8 @@
  *
  * If every worker did this, all would race for each due job. So one worker of all processes has the role of the
  * *scheduler*. Each new worker takes that role when it starts. The others stand by, and take over if the scheduler
- * stops, dies, or is late. Every worker checks this in *rounds*, with a wait in between.
+ * stops, dies, or is late. Every worker checks this in *rounds*, with a wait in between. In these, it also looks for
+ * jobs that were set aside (`SetAsideJobs.ts`).
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -13,8 +14,10 @@ import { isOutage, isTooLarge } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { Collection } from "../../collections/base/Collection.ts"
+import type { Version } from "../../core/commits/Version.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
+import { toCounter } from "../../core/values/Value.ts"
 import { releaseInBackground } from "../../sessions/eventually.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import { inSmallSteps } from "../../store/StepLimit.ts"
@@ -32,7 +35,8 @@ import { addCleanup } from "./addCleanup.ts"
 import { ClockRepair } from "./ClockRepair.ts"
 import { type KeepCounts, removeExcess } from "./keepCounts.ts"
 import { type OnDead, removeUnwanted } from "./OnDead.ts"
-import type { WorkerPart } from "./runWorker.ts"
+import type { Taker, WorkerPart } from "./runWorker.ts"
+import { maxSearchedJobs, type SetAsideJobs } from "./SetAsideJobs.ts"
 
 /**
  * Least time between two removals of old jobs, in milliseconds. So jobs that expire one after the other share a commit.
@@ -58,6 +62,8 @@ interface NextRound {
   readonly isBusy: boolean
   /** The key of the first delayed job's entry. If it differs in the next round, the scheduler is making progress. */
   readonly firstDelayed: Key | undefined
+  /** The version of the counter of the jobs that are set aside. */
+  readonly setAsideVersion: Version
   /** The store's time at the round. */
   readonly nowMillis: number
   /** When the next round begins at the latest. */
@@ -73,10 +79,19 @@ const warningIntervalMillis = 60_000
 const isSame = (one: WorkerName | undefined, other: WorkerName | undefined): boolean =>
   one !== undefined && one.session === other?.session && one.slot === other.slot
 
+export interface MaintenanceSettings<A = any> {
+  readonly onDead: OnDead<A> | undefined
+  /** How long the jobs in each finished state are kept, in milliseconds. */
+  readonly keepMillis: { readonly completed: number; readonly dead: number; readonly cancelled: number }
+  /** How many finished jobs are kept, for each state that has such a limit. */
+  readonly keepCounts: KeepCounts
+}
+
 export class Maintenance {
   readonly #base: Collection<any>
   readonly #cells: JobStates
   readonly #relay: Relay
+  readonly #setAside: SetAsideJobs
   readonly #onDead: OnDead<any> | undefined
   /** The states of jobs that are done, and how long they are kept, in milliseconds. */
   readonly #kept: ReadonlyArray<Kept>
@@ -89,13 +104,13 @@ export class Maintenance {
     base: Collection<any>,
     cells: JobStates,
     relay: Relay,
-    onDead: OnDead<any> | undefined,
-    keepMillis: { readonly completed: number; readonly dead: number; readonly cancelled: number },
-    keepCounts: KeepCounts
+    setAside: SetAsideJobs,
+    { keepCounts, keepMillis, onDead }: MaintenanceSettings
   ) {
     this.#base = base
     this.#cells = cells
     this.#relay = relay
+    this.#setAside = setAside
     this.#onDead = onDead
     this.#keepCounts = keepCounts
     this.#kept = [
@@ -179,6 +194,15 @@ export class Maintenance {
     )
   }
 
+  /** Tells a worker of the jobs that were set aside, and that it can read. Returns whether the search must go on. */
+  #findSetAside(taker: Taker, session: string): Effect.Effect<boolean, StoreError, any> {
+    const find = (limit: number) => this.#base.operation("keep", (tx) => this.#setAside.find(tx, limit, session))
+    return Effect.map(inSmallSteps(maxSearchedJobs, find), ({ isMore, keys }) => {
+      taker.recall(keys)
+      return isMore
+    })
+  }
+
   /**
    * Returns the time at which the scheduler has work next. Removals of old jobs count no earlier than `removalMillis`,
    * so that several are done together.
@@ -212,7 +236,7 @@ export class Maintenance {
         ...timed.map(([state]) => cells.lists[state])
       ]
       const ranges = [...lists.map((start) => ({ start, end: prefixEnd(start), limit: 1 })), ...this.#relay.lookRanges]
-      const keys = [cells.scheduler, controlsKey(cells.name), cells.deaths.wanted]
+      const keys = [cells.scheduler, controlsKey(cells.name), cells.deaths.wanted, cells.setAsideCounter]
       const reply = yield* engine.backend.read({ keys, ranges })
       const [waiting, idle, lapse, ...heads] = reply.ranges.map(([first]) => first?.key)
       const times = timed.map(([state, keepMillis], i) =>
@@ -221,6 +245,8 @@ export class Maintenance {
       return {
         scheduler: reply.cells[0] && (jsonOf(reply.cells[0].value) as WorkerName),
         recordsDeaths: reply.cells[2] !== undefined,
+        hasSetAside: reply.cells[3] !== undefined && toCounter(reply.cells[3].value) !== 0,
+        setAsideVersion: reply.cells[3]?.version ?? 0,
         isBusy: waiting !== undefined,
         hasIdle: idle !== undefined,
         firstDelayed: heads[0],
@@ -243,7 +269,7 @@ export class Maintenance {
     name: WorkerName,
     isNew: boolean,
     last: NextRound | undefined,
-    repair: ClockRepair
+    { repair, taker }: { readonly repair: ClockRepair; readonly taker: Taker | undefined }
   ): Effect.Effect<NextRound, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       const cells = this.#cells
@@ -284,17 +310,22 @@ export class Maintenance {
       let untilMillis = until(isBusy ? maxLateMillis : session.leaseMillis / 2, lateMillis)
       if (isMore || (isScheduler && isBusy)) untilMillis = until(isMore ? 0 : busyIntervalMillis, delayedMillis)
       else if (isScheduler) untilMillis = nowMillis + session.leaseMillis / 4
-      return { isScheduler, isBusy, firstDelayed, nowMillis, untilMillis }
+      if (look.hasSetAside && taker !== undefined && (yield* this.#findSetAside(taker, session.id)))
+        untilMillis = nowMillis
+      return { isScheduler, isBusy, firstDelayed, setAsideVersion: look.setAsideVersion, nowMillis, untilMillis }
     })
   }
 
   /**
-   * Waits until the next round. While no jobs are waiting, the wait also ends when the role of the scheduler changes,
-   * and for the scheduler when work is due.
+   * Waits until the next round. While no jobs are waiting, the wait also ends when the role of the scheduler or the
+   * jobs that are set aside change, and for the scheduler when work is due.
    */
-  #wait({ isBusy, isScheduler, nowMillis, untilMillis }: NextRound, name: WorkerName) {
+  #wait({ isBusy, isScheduler, nowMillis, setAsideVersion, untilMillis }: NextRound, name: WorkerName) {
     if (isBusy || untilMillis <= nowMillis) return Effect.sleep(Math.max(0, untilMillis - nowMillis))
     return this.#base.operation("due", (tx) => {
+      const { scheduler, setAsideCounter } = this.#cells
+      tx.prefetch([scheduler, setAsideCounter], [])
+      if (tx.versionOf(setAsideCounter) !== setAsideVersion) return
       if (isScheduler ? !this.#isScheduler(tx, name) : this.#cells.schedulerOf(tx) === undefined) return
       const next = Math.min(untilMillis, isScheduler ? this.#nextDue(tx, nowMillis + removalIntervalMillis) : Infinity)
       if (next <= tx.nowMillis() || tx.nowMillis() < nowMillis) return
@@ -304,7 +335,7 @@ export class Maintenance {
   }
 
   /** Makes the part of a worker that runs these rounds, as the scheduler or standing by. */
-  scheduler(expectJobs?: () => void): WorkerPart & { readonly begin: Effect.Effect<unknown, StoreError, any> } {
+  scheduler(taker?: Taker): WorkerPart & { readonly begin: Effect.Effect<unknown, StoreError, any> } {
     const base = this.#base
     let name: WorkerName | undefined
     let next: NextRound | undefined
@@ -320,7 +351,7 @@ export class Maintenance {
       Effect.flatMap(Sessions.current(base.store), (session) => {
         const isNew = name?.session !== session.id
         if (isNew) name = { session: session.id, slot: session.nextSlot() }
-        return Effect.map(this.#round(session, name!, isNew, last, repair), note)
+        return Effect.map(this.#round(session, name!, isNew, last, { repair, taker }), note)
       })
     const waitAndRun = Effect.suspend(() => {
       const last = next
@@ -330,7 +361,7 @@ export class Maintenance {
     const resign = base.operation("resign", (tx) => {
       if (this.#isScheduler(tx, name)) tx.delete(this.#cells.scheduler)
     })
-    const duties = [this.#relay.run(expectJobs), ...(this.#onDead === undefined ? [] : [this.#onDead.run])]
+    const duties = [this.#relay.run(taker?.expectJobs), ...(this.#onDead === undefined ? [] : [this.#onDead.run])]
     return {
       begin: round(),
       loops: [

@@ -13,6 +13,7 @@ import { inMillis } from "../../backend/input/durations.ts"
 import { wholeNumber } from "../../backend/input/numbers.ts"
 import type { Outages } from "../../backend/Outages.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import type { Key } from "../../core/keys/Key.ts"
 import type { WorkerOptions } from "../types/JobTypes.ts"
 import type { SharedSlots } from "./SharedSlots.ts"
 
@@ -45,6 +46,14 @@ export interface WorkerPart {
   readonly stop: Effect.Effect<void, never, any>
 }
 
+/** What the scheduler's part tells the part that takes jobs. */
+export interface Taker {
+  /** Called before the jobs of the inbox are committed. */
+  readonly expectJobs: () => void
+  /** Called with the entries of jobs that were set aside, and that this process can read (`SetAsideJobs.ts`). */
+  readonly recall: (keys: ReadonlyArray<Key>) => void
+}
+
 interface WorkerSteps {
   /** Name of the job queue in messages. */
   readonly label: string
@@ -53,19 +62,17 @@ interface WorkerSteps {
   /** Whether this process is closing either. A store that has stopped by itself says `Closed`, too. */
   readonly isClosing: Effect.Effect<boolean, never, any>
   readonly options: WorkerOptions | undefined
-  /** Makes the part that runs jobs. The scheduler calls its `expectJobs` before it commits the jobs of the inbox. */
+  /** Makes the part that runs jobs. */
   readonly start: (
     concurrency: number,
     running: Running,
     context: Context.Context<any>
-  ) => WorkerPart & { readonly expectJobs?: () => void }
+  ) => WorkerPart & { readonly taker?: Taker }
   /**
    * Makes the part that makes due jobs ready and removes old jobs (`Maintenance.ts`). Its `begin` runs before the first
    * job is taken.
    */
-  readonly scheduler: (
-    expectJobs?: () => void
-  ) => WorkerPart & { readonly begin: Effect.Effect<unknown, StoreError, any> }
+  readonly scheduler: (taker?: Taker) => WorkerPart & { readonly begin: Effect.Effect<unknown, StoreError, any> }
 }
 
 /**
@@ -110,8 +117,8 @@ export const runWorker = ({
       Effect.forever(outages.retry(self, isOutage))
     const running = new Running()
     const context = Context.add(yield* Effect.context<any>(), WorkerStopping, running.stopping)
-    const { expectJobs, ...runner } = start(concurrency, running, context)
-    const { begin, ...timers } = scheduler(expectJobs)
+    const { taker, ...runner } = start(concurrency, running, context)
+    const { begin, ...timers } = scheduler(taker)
     const parts = [timers, runner]
     const unbounded = { concurrency: "unbounded", discard: true } as const
     const loops = Effect.forEach(

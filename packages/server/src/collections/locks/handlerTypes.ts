@@ -77,5 +77,5 @@ export interface Sessions {
   readonly identity: Handled<Identified>
   readonly open: (name: string, leaseMillis: number | undefined) => Handled<ClientSessions.Opened>
   readonly renew: (name: string, version: number) => Handled<ClientSessions.State>
-  readonly close: (name: string) => Handled<void>
+  readonly close: (name: string, isStopped: boolean | undefined) => Handled<void>
 }

@@ -29,7 +29,14 @@ const sessionTable = () => ({
     (p, { sessions }) => sessions.renew(p.session, p.version),
     upkeep
   ),
-  close: rpc("read", { session: Name }, Schema.Void, (p, { sessions }) => sessions.close(p.session), upkeep)
+  /** `isStopped`: the client ends in good order, so its jobs and items lose no attempt. */
+  close: rpc(
+    "read",
+    { session: Name, isStopped: Schema.optional(Schema.Boolean) },
+    Schema.Void,
+    (p, { sessions }) => sessions.close(p.session, p.isStopped),
+    upkeep
+  )
 })
 
 /** Ends a request, whether it holds, waits, or has not come yet. The client sends it after every request. */

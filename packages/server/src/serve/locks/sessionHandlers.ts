@@ -86,7 +86,7 @@ export const sessionsIn = (store: StoreKey<any>, headers: Headers): Sessions => 
         Effect.andThen(ClientSessions.renew(store, id, version))
       )
     ),
-  close: (name) => withId(name, (id) => ClientSessions.close(store, id))
+  close: (name, isStopped) => withId(name, (id) => ClientSessions.close(store, id, isStopped))
 })
 
 const decodeSession = Schema.decodeOption(Header.SessionHeader)

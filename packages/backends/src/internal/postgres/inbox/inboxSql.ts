@@ -105,6 +105,9 @@ begin
   if (octet_length(queue) between 1 and ${maxQueueBytes} and jsonb_typeof(given) = 'object') is not true then
     raise 'A job of Weft needs the name of a queue, of at most ${maxQueueBytes} bytes, and an object as options. No job was added'
       using errcode = 'invalid_parameter_value';
+  elsif given->'children' is not null then
+    raise 'A job for the queue "%" has children, which could be done and gone before it arrives. No job was added. Add the flow with DJobs.add', queue
+      using errcode = 'invalid_parameter_value';
   elsif job_bytes > ${InboxCells.maxInboxRowBytes} then
     raise 'A job for the queue "%" has % bytes, and maxInboxRowBytes is ${InboxCells.maxInboxRowBytes}. No job was added. Pass the key of a row instead', queue, job_bytes
       using errcode = 'program_limit_exceeded';

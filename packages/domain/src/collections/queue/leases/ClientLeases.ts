@@ -95,7 +95,7 @@ export class ClientLeases<H extends LeasedItem, B> {
 
   /**
    * Ends a lease: acknowledges or requeues the item, as the handler's `exit` says. Without an `exit`, the client never
-   * got the item, so the take is undone. If that take has not reached the store yet, it will do nothing. Returns
+   * got the item or its worker stops, so the take is undone. If that take has not reached the store yet, it will do nothing. Returns
    * `false` if the item did not belong to the lease any more. Idempotent.
    */
   end(id: ClientRequests.RequestId, exit: Exit.Exit<B, unknown> | undefined): Effect.Effect<boolean, StoreError, any> {

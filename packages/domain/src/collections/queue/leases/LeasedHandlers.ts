@@ -22,7 +22,7 @@ import { despiteOutages, patiently } from "../../../transaction/run/patiently.ts
 import type { Collection } from "../../base/Collection.ts"
 import { GroupTakes, type Source } from "../GroupTake.ts"
 import type { QueueClaims } from "../QueueClaims.ts"
-import { failIfInterruptedByItself, runWhileLeased } from "./leasedRuns.ts"
+import { exitWithinGrace, failIfInterruptedByItself, runWhileLeased } from "./leasedRuns.ts"
 
 /** An item that was taken and must be acknowledged. */
 export interface LeasedItem {
@@ -40,8 +40,8 @@ export interface Unreadable {
 }
 
 /**
- * Says that a take has found no item, but has written something. A wait would undo these writes, so the take commits
- * them, and the caller takes again.
+ * Says that a take has found no item, but must not wait: it has written something that a wait would undo, or has more to
+ * look at. So the take commits, and the caller takes again.
  */
 export interface Prepared {
   readonly isPrepared: true
@@ -76,6 +76,13 @@ export interface ItemProvider<H extends LeasedItem> {
 
 /** Acknowledges an item, or requeues it. Returns `false` if the lease was lost. */
 type EndDelivery<H, B, E> = (held: H, exit: Exit.Exit<B, E>) => Effect.Effect<boolean, StoreError, any>
+
+interface HandleOptions<H> {
+  /** For how long the handler may go on after its caller is interrupted. */
+  readonly graceMillis?: number | undefined
+  /** If the result could not be stored, and a failure was recorded instead, returns why. `handle` fails with that error. */
+  readonly refusalOf?: (held: H) => StoreError | undefined
+}
 
 /** Nothing was taken, because this session has ended. */
 interface SessionEnded {
@@ -185,8 +192,7 @@ export class LeasedHandlers<H extends LeasedItem> {
 
   /**
    * Takes an item, runs `handler` with it, and returns the handler's result. `end` acknowledges or requeues the item,
-   * and returns `false` if the item no longer belongs to this handler. If `end` could not store the result and has
-   * recorded a failure instead, `refusalOf` returns why, and this fails with that error.
+   * and returns `false` if the item no longer belongs to this handler.
    *
    * If the lease was lost, the handler's success does not count, and the item is delivered again. This then takes
    * another item and runs the handler again.
@@ -194,11 +200,11 @@ export class LeasedHandlers<H extends LeasedItem> {
   handle<B, E, R>(
     handler: (held: H) => Effect.Effect<B, E, R>,
     end: EndDelivery<H, B, E>,
-    refusalOf?: (held: H) => StoreError | undefined
+    { graceMillis, refusalOf }: HandleOptions<H>
   ): Effect.Effect<B, E | StoreError, any> {
     return Effect.uninterruptibleMask((restore) => {
       const next: Effect.Effect<B, E | StoreError, any> = Effect.flatMap(restore(this.take), (held) =>
-        Effect.flatMap(Effect.exit(restore(runWhileLeased(held, handler))), (exit) =>
+        Effect.flatMap(exitWithinGrace(runWhileLeased(held, handler), graceMillis, restore), (exit) =>
           Effect.flatMap(failIfInterruptedByItself(held, exit, restore), (ended) =>
             Effect.flatMap(this.end(held, ended, end), (isOver): Effect.Effect<B, E | StoreError, any> => {
               const refusal = refusalOf?.(held)

@@ -1,9 +1,12 @@
 /** Runs the handler of a leased item. Clients of a server use this too, so it imports nothing of the engine. */
 import * as Cause from "effect/Cause"
 import type * as Context from "effect/Context"
+import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import type * as Fiber from "effect/Fiber"
+import * as Fiber from "effect/Fiber"
+import { inMillis } from "../../../backend/input/durations.ts"
+import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Session } from "../../../sessions/sessionContext.ts"
 import { inTurns } from "../../../sessions/Turns.ts"
 import { addHolderSession } from "../../../transaction/client/cutOff.ts"
@@ -50,3 +53,34 @@ export const runWhileLeased = <H extends UnderSession, A, E, R>(
       )
     })
   ])
+
+export interface GraceOptions {
+  readonly grace?: Duration.Input | undefined
+}
+
+/** Calls `use` with the grace in milliseconds, if there is one. Fails with `InvalidInput` for a bad one. */
+export const withGraceOf = <A, E, R>(
+  options: GraceOptions | undefined,
+  use: (graceMillis: number | undefined) => Effect.Effect<A, E, R>
+): Effect.Effect<A, E | StoreError, R> =>
+  options?.grace === undefined ? use(undefined) : Effect.flatMap(inMillis("The grace of a handler", options.grace), use)
+
+/**
+ * Returns the exit of a handler. If the caller is interrupted, the handler may go on for the grace. Call it in an
+ * uninterruptible region, whose `restore` this is.
+ */
+export const exitWithinGrace = <A, E, R>(
+  handler: Effect.Effect<A, E, R>,
+  graceMillis: number | undefined,
+  restore: <B, E2, R2>(self: Effect.Effect<B, E2, R2>) => Effect.Effect<B, E2, R2>
+): Effect.Effect<Exit.Exit<A, E>, never, R> =>
+  graceMillis === undefined
+    ? Effect.exit(restore(handler))
+    : Effect.gen(function* () {
+        const fiber = yield* Effect.forkChild(handler, { startImmediately: true })
+        if (Exit.isFailure(yield* Effect.exit(restore(Fiber.await(fiber))))) {
+          yield* Effect.timeoutOption(Fiber.await(fiber), graceMillis)
+          fiber.interruptUnsafe()
+        }
+        return yield* Fiber.await(fiber)
+      })

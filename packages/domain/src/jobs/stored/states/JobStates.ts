@@ -4,6 +4,8 @@
  * tell groups (`groups.ts`) and parents (`flows.ts`). docs/internals/JOBS.md has a diagram of the states.
  */
 import * as Effect from "effect/Effect"
+import { backoffAfterInterruption } from "../../../collections/queue/leases/interruptions.ts"
+import type { Key } from "../../../core/keys/Key.ts"
 import { encodePart } from "../../../core/keys/KeyCodec.ts"
 import { murmur3 } from "../../../core/keys/murmur3.ts"
 import type { Value } from "../../../core/values/Value.ts"
@@ -58,10 +60,6 @@ export const fractionOf = (seed: string): number => (murmur3(seed) + 1) / 2 ** 3
 const backoffAfterCrash = (crashes: number, seed: string): number =>
   crashes < 2 ? 0 : 1_000 * 4 ** (Math.min(crashes, maxCrashes - 1) - 1) * fractionOf(seed)
 
-/** From its fourth interruption on, a job waits for 1 second, then twice as long each time, up to a minute. */
-const backoffAfterInterruption = (interruptions: number): number =>
-  interruptions < 4 ? 0 : Math.min(60_000, 1_000 * 2 ** (interruptions - 4))
-
 /**
  * A schedule that allows overlaps catches up on missed times, with a job for each, but only on those within this many
  * milliseconds. All older missed times together give one job.
@@ -99,6 +97,12 @@ const usedRecordOf = (ended: JobRecord): JobRecord | undefined => {
 export interface Completion {
   readonly job: StoredJob
   readonly result: Output | undefined
+}
+
+/** How a session has ended. `worker` is the name of its process. */
+interface SessionEnding {
+  readonly isPlanned: boolean
+  readonly worker: string | undefined
 }
 
 /** A job that a caller has given, and that is not stored yet. */
@@ -207,7 +211,8 @@ export class JobStates extends JobCells {
     if (record.state === "delayed" && before?.record.state === "active" && this.#givesWay(tx, before)) return
     if (record.state === "delayed" && before?.record.state === "active")
       record = { ...record, delayedAt: record.delayedAt ?? tx.nowMillis() }
-    else if (record.state === "waiting" && record.delayedAt !== undefined) record = { ...record, delayedAt: undefined }
+    else if (record.state === "waiting" && record.delayedAt !== undefined)
+      record = { ...record, delayedAt: undefined, setAside: undefined }
     // A job that comes back from a run, or has a slot of its group, has passed these two checks before.
     if (record.state === "waiting" && record.slot === undefined && before?.record.state !== "active") {
       if (record.children !== undefined && (isPending ?? Flows.hasPending(tx, { queue: this.name, id: after.id })))
@@ -622,14 +627,31 @@ export class JobStates extends JobCells {
   }
 
   /**
-   * Delays a job that this process can't decode, so that another process can take it. The delay is a quarter of the
-   * job's age, within `unreadableMillis`. So a job that no process can read is tried less and less often.
+   * Delays a job that this process can't decode, until a process that can recalls it (`worker/SetAsideJobs.ts`). The delay
+   * is a quarter of the job's age, within `unreadableMillis`. So a job that no process can read is tried less and less often.
    */
   delayUnreadable(tx: TxView, job: StoredJob): void {
     const now = tx.nowMillis()
     const { max, min } = unreadableMillis
     const wait = Math.min(max, Math.max(min, (now - job.record.added) / 4))
-    this.move(tx, job, { ...withoutRun(job.record), state: "delayed", ready: now + wait })
+    const delay = { ready: now + wait, delayedAt: now, setAside: job.record.ready }
+    this.move(tx, job, { ...withoutRun(job.record), ...delay, state: "delayed" })
+  }
+
+  /** Returns those of the jobs with these entries that are still set aside. */
+  stillSetAside(tx: TxView, keys: ReadonlyArray<Key>): ReadonlyArray<StoredJob> {
+    if (keys.length === 0) return []
+    tx.prefetch(keys, [])
+    const jobs = keys
+      .flatMap((key) => this.jobWithKey(tx, key) ?? [])
+      .filter(({ record }) => record.setAside !== undefined)
+    this.prefetchStarts(tx, jobs)
+    return jobs
+  }
+
+  /** Lets a job that was set aside wait at its old position. Take it in the same commit, or any process may get it again. */
+  recall(tx: TxView, job: StoredJob): void {
+    this.move(tx, job, { ...job.record, state: "waiting", ready: job.record.setAside! })
   }
 
   /** Ends jobs that a worker was about to run, because they have missed their deadlines. */
@@ -648,15 +670,25 @@ export class JobStates extends JobCells {
   /**
    * Ends a run whose handler has failed. The job is retried after `backoffMillis`. It is dead if that is `undefined`, if this
    * was its last attempt, or if the next would miss its deadline. Returns whether it is dead.
+   *
+   * With `triedBy`, the job is set aside during its backoff, for the processes that have not tried it.
    */
-  endFailed(tx: TxView, job: StoredJob, reason: Reason, backoffMillis: number | undefined): boolean {
+  endFailed(
+    tx: TxView,
+    job: StoredJob,
+    reason: Reason,
+    backoffMillis: number | undefined,
+    triedBy?: JobRecord["triedBy"]
+  ): boolean {
     const now = tx.nowMillis()
     const { failures = 0, firstFailed = reason.finished } = job.record
-    const counted = { failures: failures + 1, firstFailed }
+    const counted = { failures: failures + 1, firstFailed, triedBy }
     const ready = finiteMillis(now + (backoffMillis ?? 0))
     const isDead = backoffMillis === undefined || job.record.isLastAttempt === true || missesDeadline(job.record, ready)
     if (isDead) this.#endAttempt(tx, job, reason, { ...counted, state: "dead", finished: now })
-    else this.#endAttempt(tx, job, reason, { ...counted, state: backoffMillis === 0 ? "waiting" : "delayed", ready })
+    else if (backoffMillis === 0) this.#endAttempt(tx, job, reason, { ...counted, state: "waiting", ready })
+    else
+      this.#endAttempt(tx, job, reason, { ...counted, state: "delayed", ready, setAside: triedBy && job.record.ready })
     return isDead
   }
 
@@ -694,13 +726,10 @@ export class JobStates extends JobCells {
   }
 
   /**
-   * Ends up to `max` runs of a session that has ended, and returns how many. Each counts as a crash of its job.
-   *
-   * A job with `maxCrashes` crashes is dead, because it probably kills its processes. But if another job with many
-   * crashes ran beside it, either job may be the culprit. Then both are retried. A job is also dead if the run was
-   * its last attempt, by `maxAttempts` or by its schedule.
+   * Ends up to `max` runs of a session that has ended, and returns how many. Each counts as a crash of its job, unless
+   * that end was planned.
    */
-  endAbandoned(tx: TxView, session: string, max: number, worker?: string): number {
+  endAbandoned(tx: TxView, session: string, max: number, { isPlanned, worker }: SessionEnding): number {
     const keys = this.activeEntries(tx, encodePart(session))
       .slice(0, max)
       .map(({ key }) => key)
@@ -713,6 +742,20 @@ export class JobStates extends JobCells {
     this.idleWorkers.removeSession(tx, session)
     this.cancelledRuns.removeSession(tx, session)
     if (this.schedulerOf(tx)?.session === session) tx.delete(this.scheduler)
+    if (isPlanned) for (const job of jobs) this.undoTake(tx, job)
+    else this.#endCrashed(tx, jobs, session, worker)
+    // Normally these entries are gone by now. But a damaged entry that belongs to no job would stay, and the cleanup
+    // would find it again for ever.
+    for (const key of keys) tx.delete(key)
+    return keys.length
+  }
+
+  /**
+   * A job with `maxCrashes` crashes is dead, because it probably kills its processes. But if another job with many
+   * crashes ran beside it, either job may be the culprit. Then both are retried. A job is also dead if the run was
+   * its last attempt, by `maxAttempts` or by its schedule.
+   */
+  #endCrashed(tx: TxView, jobs: ReadonlyArray<StoredJob>, session: string, worker: string | undefined): void {
     const reporter = reporterOf(tx)
     if (jobs.length > 0) tx.onCommit({ effect: Effect.sync(() => reporter?.tally("crash", this.name).call()) })
     const suspects = jobs.filter(({ record }) => crashesInARow(record) + 1 >= maxCrashes / 2)
@@ -728,9 +771,5 @@ export class JobStates extends JobCells {
         end({ state: "dead", finished: now })
       else end(backoff === 0 ? { state: "waiting" } : { state: "delayed", ready: now + backoff })
     }
-    // Normally these entries are gone by now. But a damaged entry that belongs to no job would stay, and the cleanup
-    // would find it again for ever.
-    for (const key of keys) tx.delete(key)
-    return keys.length
   }
 }
