@@ -3,6 +3,7 @@ import * as Context from "effect/Context"
 import { WebCrypto } from "effect/crypto/WebCrypto"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import type * as Latch from "effect/Latch"
 import * as Metric from "effect/Metric"
 import * as Option from "effect/Option"
 import { capitalize } from "effect/String"
@@ -31,6 +32,8 @@ export interface Registered {
   readonly workflow: Workflow.Any
   readonly body: (payload: object, id: string) => Effect.Effect<unknown, unknown, WorkflowInstance | WorkflowEngine>
   readonly watch: Watcher
+  /** Opens when the grace of the worker begins. */
+  readonly stopped: Latch.Latch
 }
 
 /** How many of the things that an execution waits for are named in its job. */
@@ -43,7 +46,7 @@ const durations = Metric.histogram("weft_workflow_millis", {
 
 /** Reads the journal and the inbox. A run after a halt is a resume, so it forgets the failures that have caused that. */
 const load = Effect.fnUntraced(function* (
-  { shared, workflow }: Registered,
+  { shared, stopped, workflow }: Registered,
   job: WorkflowRun["job"],
   { wait }: Suspension
 ) {
@@ -71,7 +74,7 @@ const load = Effect.fnUntraced(function* (
   if (halt !== undefined && (halt.isInCompensation || !(isInterrupted || journal.has("interrupt"))))
     journal.forget(halt.forget)
   journal.remove("halt", "", "now")
-  const run = new WorkflowRun(shared, workflow, job, journal, yield* now)
+  const run = new WorkflowRun(shared, workflow, job, journal, stopped, yield* now)
   run.storage.receive(arrivals, millis)
   return run
 })

@@ -54,6 +54,8 @@ export class WorkflowRun implements RunState {
   readonly job: DJobs.Run<unknown, Store, number>
   readonly instance: WorkflowInstance["Service"]
   readonly journal: Journal
+  /** Open once the worker stops. The run then leaves all further steps to another worker. */
+  readonly stopped: Latch.Latch
   readonly history: History
   readonly storage: RunStorage = new RunStorage(this)
   readonly debts: Debts = new Debts(this)
@@ -82,7 +84,15 @@ export class WorkflowRun implements RunState {
   #alarm: { readonly millis: number; readonly fiber: AnyFiber } | undefined
   #sleeper: { readonly latch: Latch.Latch; readonly dispatcher: SchedulerDispatcher } | undefined
 
-  constructor(shared: Shared, workflow: Workflow.Any, job: WorkflowRun["job"], journal: Journal, nowMillis: number) {
+  constructor(
+    shared: Shared,
+    workflow: Workflow.Any,
+    job: WorkflowRun["job"],
+    journal: Journal,
+    stopped: Latch.Latch,
+    nowMillis: number
+  ) {
+    this.stopped = stopped
     this.shared = shared
     this.ref = [workflow._tag, job.id]
     this.job = job

@@ -349,7 +349,13 @@ const rest = (run: WorkflowRun, waits: ReadonlyArray<Wait>, dueMillis: number): 
   return stay ?? { _tag: "suspend" }
 }
 
-export const nextMove = (run: WorkflowRun): Move => {
+const firstDue = (run: WorkflowRun, waits: ReadonlyArray<Wait>, afterMillis: number): number =>
+  waits.reduce((first, wait) => {
+    const due = dueOf(run, wait) ?? Infinity
+    return due > afterMillis ? Math.min(first, due) : first
+  }, Infinity)
+
+const decide = (run: WorkflowRun): Move => {
   const { history, storage } = run
   const replayed = endDeferral(run) ?? (history.next && repeat(run, history.next))
   if (replayed !== undefined) return replayed
@@ -357,10 +363,28 @@ export const nextMove = (run: WorkflowRun): Move => {
   const ended =
     crossGap(run, waits) ?? settle(run, waits, true) ?? giveStep(run, waits, true) ?? giveArrival(run, waits)
   if (ended !== undefined) return ended
-  const dues = waits.map((wait) => dueOf(run, wait) ?? Infinity).filter((due) => due > storage.knownMillis)
-  const dueMillis = dues.reduce((first, due) => Math.min(first, due), Infinity)
+  const dueMillis = firstDue(run, waits, storage.knownMillis)
   const mayHaveCome =
     storage.inbox === "unknown" && waits.some(({ name, work }) => work === undefined && !isTimer(name))
   if (dueMillis <= run.nowMillis || mayHaveCome) return { _tag: "readInbox" }
   return stop(run, waits) ?? start(run, waits) ?? rest(run, waits, dueMillis)
+}
+
+/** A worker that stops lets its steps end, with all their parts. It begins no other, and suspends as soon as it can. */
+const leave = (run: WorkflowRun, move: Move & { _tag: "start" | "wait" }): Move => {
+  const waits = [...run.waits.values()]
+  const parts = start(
+    run,
+    waits.filter(({ branch }) => branch.step !== undefined)
+  )
+  if (parts !== undefined) return parts
+  const isBusy = waits.some((wait) => isInFlight(run, wait))
+  if (move._tag === "wait") return isBusy || run.branches.absent().some(keepsRun) ? move : { _tag: "suspend" }
+  return isBusy ? { _tag: "wait", untilMillis: firstDue(run, waits, run.nowMillis) } : { _tag: "suspend" }
+}
+
+export const nextMove = (run: WorkflowRun): Move => {
+  const move = decide(run)
+  const isLeaving = run.stopped.isOpen() && run.state._tag !== "collecting"
+  return isLeaving && (move._tag === "start" || move._tag === "wait") ? leave(run, move) : move
 }

@@ -62,6 +62,7 @@ const pauseOf = (run: WorkflowRun, isInCompensation: boolean): Halted | Suspende
   // A semaphore or a queue in memory most likely waits for another branch. If it does not, only a later run can find out.
   const lookAgainMillis = Math.max(minLookAgainMillis, (nowMillis - journal.get("start")!.at) / 2)
   const latest = run.branches.absent().some(({ isAwaited }) => isAwaited) ? nowMillis + lookAgainMillis : Infinity
+  if (run.stopped.isOpen()) return allOf(halts) ?? { _tag: "Suspended", labels: [], dueMillis: nowMillis, probes: [] }
   const shown = waits.filter(({ kind, state }) => kind === "signal" || state._tag === "waitsForData")
   const stopping = run.owned.namesIn("stopping").map((name) => labelOf("signal", name))
   return (
@@ -137,7 +138,9 @@ const finalize = Effect.fnUntraced(function* (
     const exit = yield* exitOf(run, branch)
     if (exit === undefined) {
       const pause = pauseOf(run, true)
-      return allOf(pause._tag === "Halted" ? [...halts, pause] : halts) ?? pause
+      if (pause._tag === "Halted") return allOf([...halts, pause])
+      // The next worker must still run the other compensations.
+      return run.stopped.isOpen() ? pause : (allOf(halts) ?? pause)
     }
     if (Exit.isFailure(exit)) halts.push(haltedBy(branch, exit.cause, true))
     else run.debts.pay(finalizer)
@@ -181,6 +184,7 @@ export const runPhases = Effect.fnUntraced(function* <R>(
   })
   yield* Effect.addFinalizer(() => Effect.all([Effect.sync(() => debts.countUnnamed()), run.close, releaseResources]))
 
+  yield* Effect.forkScoped(Effect.map(run.stopped.await, () => run.changed()))
   const root = run.fork(body, context)
   const exit = yield* exitOf(run, root)
   if (exit === undefined && !journal.has("undo")) return pauseOf(run, false)

@@ -1,0 +1,38 @@
+/** An orderly stop and new code repeat no step. */
+import { assert } from "@effect/vitest"
+import { Clock, Effect } from "effect"
+import { Workflow } from "effect/workflow"
+import { race, scenario, sleep, step } from "../../testing/workflows/support.ts"
+import { all, aWhile, beside, fails, law } from "./laws.ts"
+
+const grace = "10 seconds"
+const millisOf = <E, R>(self: Effect.Effect<unknown, E, R>) =>
+  Effect.map(Effect.all([Clock.currentTimeMillis, self, Clock.currentTimeMillis]), ([from, , to]) => to - from)
+
+for (const where of ["function", "compensations"] as const)
+  law(`a worker that stops ends its step in the ${where}, and begins no other`, function* ({ log, slow }) {
+    const steps = ["a", "b", "c"].map((name) => Effect.orDie(slow(name)))
+    const undone = steps.toReversed().map((each) => Workflow.withCompensation(Effect.void, () => each))
+    const it = yield* scenario(() => (where === "function" ? all(...steps) : all(...undone, fails)), { grace })
+    const { stop } = yield* it.work
+    yield* Effect.all([it.start, aWhile])
+    assert.isBelow(yield* millisOf(stop), 3_000)
+    assert.deepStrictEqual([log, (yield* it.job)?.failure], [["a begins", "a"], undefined])
+    assert.isBelow(yield* millisOf(Effect.all([it.work, Effect.exit(it.result)])), 11_000)
+    assert.deepStrictEqual(log, ["a begins", "a", "b begins", "b", "c begins", "c"])
+  })
+
+law("a worker that stops lets a step run its parts", function* ({ does, log, slow }) {
+  const it = yield* scenario(() => all(step("outer", all(slow("a"), does("b"))), does("c")), { grace })
+  const { stop } = yield* it.work
+  yield* Effect.all([it.start, aWhile, stop])
+  assert.deepStrictEqual(log, ["a begins", "a", "b"])
+})
+
+law("a time limit still ends a step while its worker stops", function* ({ does, log, slow }) {
+  const limited = race(slow("late"), sleep("limit", 4_500))
+  const it = yield* scenario(() => beside(limited, all(sleep("nap", 3_500), does("next"))), { grace })
+  const { stop } = yield* it.work
+  yield* Effect.all([it.start, aWhile, stop, it.work, it.result])
+  assert.deepStrictEqual(log, ["late begins", "next"])
+})
