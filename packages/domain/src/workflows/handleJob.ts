@@ -10,6 +10,7 @@ import { capitalize } from "effect/String"
 import type * as Workflow from "effect/workflow/Workflow"
 import { WorkflowEngine, WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import { withRound } from "../interop/idempotencyKeys.ts"
+import { UnreadableWork } from "../jobs/worker/SetAsideJobs.ts"
 import { Store } from "../store/Store.ts"
 import * as Tx from "../transaction/Tx.ts"
 import { takeOverItem } from "./operations/children.ts"
@@ -162,7 +163,7 @@ export const handleJob = Effect.fnUntraced(function* (
   if (start === undefined) return
   const payload = yield* Effect.catch(jsonCodec(workflow.payloadSchema).decode(start.value), ({ message }) => {
     const text = `${run.label} has stalled, because this code can't read its payload. Nothing is lost. Deploy code whose Schema reads it. ${message}`
-    return Effect.die(new Error(text))
+    return Effect.die(new UnreadableWork(text))
   })
   const round = run.journal.get("round")?.value
   // The workflow gets the store of its own layer, which may be another than that of the engine.

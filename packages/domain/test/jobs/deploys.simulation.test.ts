@@ -1,9 +1,13 @@
 /** Planned events cost jobs and items no attempt, and a process leaves work that it can't read to those that can. */
-import { Clock, Deferred, Effect, Exit, Schema, Scope } from "effect"
+import { Clock, Deferred, Effect, Exit, Layer, Schema, Scope } from "effect"
+import { WebCrypto } from "effect/crypto/WebCrypto"
+import { Workflow } from "effect/workflow"
 import { describe, expect, it } from "vitest"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { DJobs, DPriorityQueue, DQueue, type Store } from "../../src/index.ts"
+import * as WeftWorkflow from "../../src/workflows/WeftWorkflow.ts"
 import * as FarStore from "../../testing/FarStore.ts"
+import { executions, promptCrypto } from "../../testing/workflows/support.ts"
 import { simulate, World } from "../admin/move/World.ts"
 
 type Kind = "both" | "old" | "new"
@@ -206,4 +210,30 @@ test("an item that is always too slow for its caller does not die, and lets the 
   for (const _ of upTo(5)) yield* run(Effect.timeoutOption(queue.process(handler), 100))
   expect(seen).toEqual([5_000, 5_000, 5_000, 5_000, 1])
   expect(yield* run(queue.process((_, { deliveries }) => Effect.succeed(deliveries)))).toBe(1)
+})
+
+test("each old worker tries an execution that it can't read once, and then leaves it to a new one", function* () {
+  const start = cluster()
+  const ran: Array<number> = []
+  const workflowOf = (task: Schema.Codec<Task>) =>
+    Workflow.make("Task", { payload: { task }, idempotencyKey: ({ task }) => `${task.n}` })
+  const startWorker = Effect.fnUntraced(function* (task: Schema.Codec<Task>) {
+    const worker = workflowOf(task).toLayer(({ task }) => Effect.sync(() => void ran.push(task.n)))
+    yield* (yield* start)(Layer.build(Layer.provide(worker, WeftWorkflow.layer())))
+    yield* Effect.sleep(300)
+  })
+  const run = yield* start
+  const execute = (n: number) =>
+    workflowOf(all)
+      .execute({ task: { kind: "new", n, text: "" } }, { discard: true })
+      .pipe(Effect.provide(WeftWorkflow.layer()), Effect.provideService(WebCrypto, promptCrypto), run)
+  yield* Effect.forEach([before, before, before], startWorker)
+  yield* Effect.andThen(execute(0), Effect.sleep("1 second"))
+  const [stalled] = yield* run(executions.queue("Task").list("delayed"))
+  // The fourth attempt has followed the backoff.
+  expect(stalled?.attempts).toBe(4)
+  yield* Effect.andThen(Effect.sleep("1 minute"), startWorker(all))
+  expect(ran).toEqual([0])
+  yield* Effect.andThen(execute(1), Effect.sleep(300))
+  expect(ran).toEqual([0, 1])
 })

@@ -32,7 +32,7 @@ import { beginWait, patiently } from "../client/patiently.ts"
 import { Remote, currentRemote } from "../client/Remote.ts"
 import type { CallId } from "../protocol/calls/callId.ts"
 import { hasNoSession } from "../protocol/calls/sessionHeaders.ts"
-import { isUnreadableResult } from "../protocol/protocolError.ts"
+import { isOfUnreadableResult } from "../protocol/protocolError.ts"
 import { omittable, type Wire } from "../protocol/Wire.ts"
 import type { Call } from "./Kind.ts"
 import { RequestId } from "./locks/fields.ts"
@@ -234,10 +234,8 @@ const acquireReadable = <A, B>(calls: LeaseCalls<A, B>): ((restore: Restore) => 
     yield* Effect.sleep(unreadableMillis.backoff)
   })
   const next = (restore: Restore): Calling<Lease<A, B>> =>
-    Effect.catchIf(
-      acquire(calls, restore),
-      ({ reason }) => isUnreadableResult(reason.cause),
-      (error) => Effect.flatMap(restore(leave(error)), () => next(restore))
+    Effect.catchIf(acquire(calls, restore), isOfUnreadableResult, (error) =>
+      Effect.flatMap(restore(leave(error)), () => next(restore))
     )
   return next
 }

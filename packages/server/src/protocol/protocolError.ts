@@ -57,11 +57,17 @@ export const misunderstanding = (call: string, defect: unknown): string =>
 
 /** The error of a call that changed nothing. */
 export const protocolError = (call: string, defect: unknown): StoreError =>
-  denied(`${misunderstanding(call, defect)}. Nothing was changed`, { cause: defect })
+  denied(`${misunderstanding(call, defect)}. Nothing was changed`)
+
+const atResult = /\n\s+at \["value"\]/
 
 /** Whether a call has succeeded, and only its result does not fit the client's Schema. Effect has no code for that. */
 export const isUnreadableResult = (defect: unknown): boolean =>
-  Schema.isSchemaError(defect) && /\n\s+at \["value"\]/.test(defect.message)
+  Schema.isSchemaError(defect) && atResult.test(defect.message)
+
+/** Whether `protocolError` has made an error of such a defect. */
+export const isOfUnreadableResult = ({ reason }: StoreError): boolean =>
+  reason._tag === "Denied" && atResult.test(reason.message)
 
 /** Whether a call has failed with an error that does not fit the client's Schema. Effect has no code for that. */
 export const isUnreadableError = (defect: unknown): boolean =>

@@ -1,5 +1,5 @@
 /** A deploy costs the jobs and items of a server's clients no attempt. */
-import { Context, Deferred, Effect, Exit, Fiber, Layer, Logger, Schema, Scope } from "effect"
+import { Context, Deferred, Effect, Exit, Fiber, Layer, Logger, References, Schema, Scope } from "effect"
 import { SocketServer } from "effect/socket/SocketServer"
 import { describe, expect, it } from "vitest"
 import { DJobs, DQueue } from "@weft/domain"
@@ -82,7 +82,11 @@ describe.each(Object.entries(subjects))("%s", (_, { add, work }) => {
         yield* Effect.provideContext(add("new"), client)
         const old = work(before, () => Effect.asVoid(Deferred.succeed(handled, undefined)), 0)
         const worker = yield* Effect.forkScoped(
-          Effect.provide(Effect.provideContext(old, yield* connect(before)), Logger.layer([logger]))
+          old.pipe(
+            Effect.provide(Logger.layer([logger])),
+            Effect.provideService(References.MinimumLogLevel, "Warn"),
+            Effect.provideContext(yield* connect(before))
+          )
         )
         yield* Effect.raceFirst(Deferred.await(warned), Fiber.join(worker))
         expect((yield* begin(connect, Effect.never)).attempt).toBe(1)

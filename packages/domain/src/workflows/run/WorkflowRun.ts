@@ -17,6 +17,7 @@ import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import type { AnyExit } from "../../interop/compensations.ts"
 import { type AnyFiber, isInterruptible } from "../../interop/fibers.ts"
 import type * as DJobs from "../../jobs/DJobs.ts"
+import { UnreadableWork } from "../../jobs/worker/SetAsideJobs.ts"
 import { Store } from "../../store/Store.ts"
 import { type Entry, isFailure, isTimer, labelOf, type Path, prefixes, type Ref } from "../stored/entries.ts"
 import type { Journal } from "../stored/Journal.ts"
@@ -296,7 +297,7 @@ export class WorkflowRun implements RunState {
   }
 
   unreadable(what: string, { message }: { readonly message: string }): Error {
-    return new Error(
+    return new UnreadableWork(
       `${this.label} has stalled, because this code can't read the stored outcome of ${what}. Nothing is lost. Deploy code whose Schema reads it. ${message}`
     )
   }
