@@ -2,8 +2,8 @@
 import { writeFileSync } from "node:fs"
 import { createRequire } from "node:module"
 import { join } from "node:path"
-import { Effect, Layer, Logger, Schema } from "effect"
-import { Activity, WorkflowEngine } from "effect/workflow"
+import { Effect, Layer, Logger, Option, Schema } from "effect"
+import { Activity, Workflow as OwnWorkflow, WorkflowEngine } from "effect/workflow"
 import { build, type Plugin } from "esbuild"
 import { expect, it } from "vitest"
 import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
@@ -89,4 +89,21 @@ it("a workflow of another copy runs its compensations", async () => {
   const order = WorkflowEngine.WorkflowEngine.use((engine) => engine.execute(Order, { executionId, payload: {} }))
   expect(await Sim.make().run(Effect.provide(Effect.flip(order), layer))).toBe("sold out")
   expect(done).toEqual(["charge", "refund"])
+})
+
+it("a compensation of another copy than that of its workflow stops the execution before its step", async () => {
+  const Order = OwnWorkflow.make("Order", { payload: {}, idempotencyKey: () => "1" })
+  let charges = 0
+  const charge = Activity.make({ name: "charge", execute: Effect.sync(() => void charges++) })
+  const worker = Order.toLayer(() => minified.Workflow.withCompensation(charge, () => Effect.void))
+  const layer = worker.pipe(Layer.provideMerge(WeftWorkflow.layer()), Layer.provide([original.layer, Logger.layer([])]))
+  const start = WorkflowEngine.WorkflowEngine.use((engine) =>
+    engine.execute(Order, { executionId: "1", payload: {}, discard: true })
+  )
+  const program = Effect.andThen(start, Effect.delay(Order.poll("1"), 1000))
+  const result = Option.getOrThrow(await Sim.make().run(Effect.provide(program, layer)))
+  expect([result._tag === "Suspended" && String(result.cause), charges]).toEqual([
+    expect.stringContaining("another copy of Effect"),
+    0
+  ])
 })

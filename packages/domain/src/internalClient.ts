@@ -41,3 +41,4 @@ export { RetriesExhausted, TransactionTimeout } from "./transaction/contention/T
 export { removeByKeys } from "./collections/base/removeByKeys.ts"
 export { boundFields, ifBounded, unlessUndefined, withOptionalSelection } from "./backend/selections.ts"
 export { lossInWords, lossWarning, otherStore } from "./backend/identityMessages.ts"
+export { onlyInStep } from "./transaction/run/inWorkflow.ts"

@@ -31,6 +31,7 @@ import { decodePart } from "@weft/domain/core/keys/KeyDecode"
 import {
   eviction,
   isInTransaction,
+  onlyInStep,
   onlyOutside,
   outsideTransactions,
   takeInstead,
@@ -304,7 +305,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     )
 
   readonly takeLeased = <const P>(template: P): Effect.Effect<Leased<Match<T, P>>, StoreError, Id | Scope.Scope> =>
-    Effect.flatMap(onlyOutside("A leased take", takeInstead), () => {
+    Effect.flatMap(Effect.andThen(onlyOutside("A leased take", takeInstead), onlyInStep("a leased tuple")), () => {
       const lease = Effect.flatMap(this.prepare(template), ({ compiled, watcher }) =>
         blockingTakes.takeLeased(this.takeContext(compiled, watcher))
       )

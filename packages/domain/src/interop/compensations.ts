@@ -77,6 +77,9 @@ const sampleTexts = Effect.fnUntraced(function* (workflow: Workflow.Any) {
   return { frameText, finalizerText }
 })
 
+/** `(value) => addFinalizer((exit) => isSuccess(exit) ? void : compensation(value, exit.cause))` */
+const frameForm = /^\(?([\w$]+)\)? ?=> ?[\w$]+\(\(?([\w$]+)\)? ?=>[^?]+\?[^:]+: ?[\w$]+\(\1, ?\2\.cause\)\)$/
+
 /** Recognizes the compensations of each copy of Effect that it has learned. */
 export class Recognizer {
   readonly #frameTexts = new Set<string>()
@@ -90,6 +93,10 @@ export class Recognizer {
   }
 
   readonly isCompensation = ({ payload }: Frame): boolean => this.#frameTexts.has(String(payload))
+
+  /** Whether a frame has the form of a compensation, also when minified, but is of an unknown copy. */
+  readonly isOfOtherCopy = (frame: Frame): boolean =>
+    !this.isCompensation(frame) && frameForm.test(String(frame.payload))
 
   /** Whether `Workflow.addFinalizer` has added a finalizer. Any other releases a resource of one run. */
   readonly isDurable = (finalizer: Finalizer): boolean => this.#finalizerTexts.has(String(finalizer))

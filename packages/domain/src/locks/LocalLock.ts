@@ -19,6 +19,7 @@ import * as KeyDecode from "../core/keys/KeyDecode.ts"
 import * as Rules from "../core/locks/LockRules.ts"
 import type { NodeMode } from "../core/locks/LockRules.ts"
 import { LockTable, Request } from "../core/locks/LockTable.ts"
+import { refuseInWorkflow } from "../transaction/run/inWorkflow.ts"
 import { type Caller, heldLocksOf, holdInScope, type Restore } from "./internal/heldLocks.ts"
 import * as lockErrors from "./internal/lockErrors.ts"
 import { Trampoline } from "./internal/Trampoline.ts"
@@ -285,6 +286,8 @@ class LocalLock<P> implements Lock.Lock<P> {
       Effect.withFiber((fiber): Effect.Effect<Option.Option<A>, E | StoreError, R2> => {
         const nodes = this.nodesToLock()
         if (StoreError.is(nodes)) return Effect.fail(nodes)
+        const refused = refuseInWorkflow(fiber, this.tree.label)
+        if (refused !== undefined) return refused
         const request = this.tree.acquireIfFree(nodes, this.options?.owner ?? `fiber ${fiber.id}`)
         return request === undefined ? Effect.succeedNone : Effect.asSome(this.runThenRelease(request, restore(self)))
       })
@@ -301,7 +304,10 @@ class LocalLock<P> implements Lock.Lock<P> {
     return Effect.withFiber((fiber) => {
       const nodes = this.nodesToLock()
       if (StoreError.is(nodes)) return Effect.fail(nodes)
-      return this.tree.acquire(nodes, fiber, this.options, this.options?.owner ?? `fiber ${fiber.id}`, restore)
+      return (
+        refuseInWorkflow(fiber, this.tree.label) ??
+        this.tree.acquire(nodes, fiber, this.options, this.options?.owner ?? `fiber ${fiber.id}`, restore)
+      )
     })
   }
 

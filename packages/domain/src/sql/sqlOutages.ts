@@ -86,3 +86,13 @@ export const isSqlOutage = (error: unknown): boolean =>
       return syscall === "connect" || matches([...outageStates, ...connectionCodes], code)
     }
   )
+
+/** Whether an outage may never end by itself: the login is wrong, or a statement or its wait for a lock is too slow. */
+export const isSqlRefusal = (error: unknown): boolean =>
+  causesOf(error).some(
+    ({ code, message, originalCode, reason }) =>
+      reason?._tag === "AuthenticationError" ||
+      matches([/^(28...|3D000|57014|55P03|25P04)$/], originalCode ?? code) ||
+      // PgBouncer, and a time limit of pg itself
+      matches([/authentication failed|^no such (user|database)/, /^Query read timeout$/], message)
+  )

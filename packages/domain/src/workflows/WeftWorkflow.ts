@@ -43,7 +43,7 @@ import { awaitChild, startChild } from "./operations/children.ts"
 import { runStep } from "./operations/steps.ts"
 import { DataWaits } from "./run/DataWaits.ts"
 import type { Shared } from "./run/RunState.ts"
-import { CurrentRun, type WorkflowRun } from "./run/WorkflowRun.ts"
+import { asEngine, CurrentRun, type WorkflowRun } from "./run/WorkflowRun.ts"
 import { type Halt, prefixes, type Ref } from "./stored/entries.ts"
 import { Executions } from "./stored/Executions.ts"
 import { startExpiry } from "./stored/expiry.ts"
@@ -98,7 +98,7 @@ const inRun = <A, R>(
  */
 const guarded = Effect.fnUntraced(function* <A, E>(shared: Shared, self: Effect.Effect<A, E, Store>) {
   const run = isInTransaction(yield* Effect.context()) ? undefined : yield* runOf(shared)
-  return yield* run?.guard(self) ?? Effect.orDie(Effect.provideService(self, Store, shared.store))
+  return yield* run?.guard(self) ?? Effect.orDie(asEngine(self, shared))
 })
 
 const poll = Effect.fnUntraced(function* ({ executions }: Shared, workflow: Workflow.Any, ref: Ref) {
@@ -233,8 +233,10 @@ const make = Effect.fnUntraced(function* (options: Options) {
     const run = yield* runOf(shared)
     // An outage is no outcome of a race or of a queued item either. The run or the item is tried again.
     if (Exit.isFailure(given.exit) && stalls(given.exit.cause)) {
-      if (name.startsWith(prefixes.item)) return yield* Effect.die(Cause.squash(given.exit.cause))
-      if (run !== undefined) return yield* run.abandon(given.exit.cause)
+      const { cause } = given.exit
+      const mustEnd = guarded(shared, executions.isInterrupted([workflowName, executionId]))
+      if (name.startsWith(prefixes.item) && stalls(cause, yield* mustEnd)) return yield* Effect.die(Cause.squash(cause))
+      if (run?.stalls(cause)) return yield* run.abandon(cause)
     }
     const outcome = yield* encodeExit(deferred, given.exit)
     const isOwn = run?.ref[0] === workflowName && run.ref[1] === executionId

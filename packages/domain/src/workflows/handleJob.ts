@@ -3,27 +3,30 @@ import * as Context from "effect/Context"
 import { WebCrypto } from "effect/crypto/WebCrypto"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
 import type * as Latch from "effect/Latch"
 import * as Metric from "effect/Metric"
 import * as Option from "effect/Option"
-import { capitalize } from "effect/String"
 import type * as Workflow from "effect/workflow/Workflow"
 import { WorkflowEngine, WorkflowInstance } from "effect/workflow/WorkflowEngine"
-import { withRound } from "../interop/idempotencyKeys.ts"
+import { withRounds } from "../interop/idempotencyKeys.ts"
 import { Store } from "../store/Store.ts"
+import { InWorkflow } from "../transaction/run/inWorkflow.ts"
 import * as Tx from "../transaction/Tx.ts"
 import { takeOverItem } from "./operations/children.ts"
 import type { Watcher } from "./run/DataWaits.ts"
-import { type Halted, runPhases, type Suspended } from "./run/phases.ts"
+import { type Halted, haltedFor, runPhases, type Suspended } from "./run/phases.ts"
+import { Tried } from "./run/renames.ts"
 import type { Shared } from "./run/RunState.ts"
 import type { Command } from "./run/Wait.ts"
-import { CurrentRun, WorkflowRun } from "./run/WorkflowRun.ts"
-import type { Ref } from "./stored/entries.ts"
+import { CurrentRun, CurrentStep, WorkflowRun } from "./run/WorkflowRun.ts"
+import { choiceOf, labelOf, prefixes, type Ref } from "./stored/entries.ts"
 import { now, type Suspension, together, WorkflowFailed } from "./stored/Executions.ts"
 import { TakeOverItem } from "./stored/items.ts"
 import { Journal } from "./stored/Journal.ts"
 import { defects, encodeExit, jsonCodec } from "./stored/outcomes.ts"
-import { describe, listOf, resultOf } from "./stored/timeline.ts"
+import { reopen } from "./stored/reopen.ts"
+import { resultOf } from "./stored/timeline.ts"
 
 /** A workflow that this process runs. */
 export interface Registered {
@@ -44,7 +47,7 @@ const durations = Metric.histogram("weft_workflow_millis", {
   boundaries: Array.from({ length: 17 }, (_, i) => 4 ** i)
 })
 
-/** Reads the journal and the inbox. A run after a halt is a resume, so it forgets the failures that have caused that. */
+/** Reads the journal and the inbox. A run after a halt is a resume, so it forgets the failures that have caused that. Returns the run, and any question that a person must answer first. */
 const load = Effect.fnUntraced(function* (
   { shared, stopped, workflow }: Registered,
   job: WorkflowRun["job"],
@@ -70,13 +73,15 @@ const load = Effect.fnUntraced(function* (
     tally?.time(millis - stored.reduce((latest, [, { at }]) => Math.max(latest, at), 0))
   }
   const halt = journal.get("halt")?.value
+  const isReopened = journal.has("reopened")
+  const question = isReopened ? reopen(journal, halt?.isChosen ? halt.forget : undefined) : undefined
   // An interrupted execution must take the same path as before, to collect the same compensations.
-  if (halt !== undefined && (halt.isInCompensation || !(isInterrupted || journal.has("interrupt"))))
+  if (!isReopened && halt !== undefined && (halt.isInCompensation || !(isInterrupted || journal.has("interrupt"))))
     journal.forget(halt.forget)
   journal.remove("halt", "", "now")
   const run = new WorkflowRun(shared, workflow, job, journal, stopped, yield* now)
   run.storage.receive(arrivals, millis)
-  return run
+  return { run, question }
 })
 
 const end = Effect.fnUntraced(function* (
@@ -94,15 +99,9 @@ const end = Effect.fnUntraced(function* (
   const ending = resultOf(outcome).outcome
   run.journal.remove("unsettled", "", "later")
   run.journal.remove("finalizers", "", "later")
-  const neverUndone = Exit.isFailure(exit) ? listOf(run.debts.incomplete) : ""
-  const report = neverUndone === "" ? Effect.void : run.shared.executions.neverUndone.set(run.ref, neverUndone)
   yield* run.storage.finish((changes) =>
-    Tx.transact(Effect.all([changes, report, run.job.complete(), run.shared.executions.end(run.ref, outcome, ending)]))
+    Tx.transact(Effect.all([changes, run.job.complete(), run.shared.executions.end(run.ref, outcome, ending)]))
   )
-  if (neverUndone !== "")
-    yield* Effect.logWarning(
-      `${run.label} has not undone ${neverUndone}, because the effect inside its withCompensation has not succeeded with it. Undo that by hand, and put withCompensation directly around each step`
-    )
   // Often no caller waits for the result. A bug could then undo one order after the other, and nobody would know.
   if (Exit.isFailure(exit) && ending === "defect")
     yield* Effect.logError(`${run.label} has ended with a defect`, exit.cause)
@@ -111,16 +110,24 @@ const end = Effect.fnUntraced(function* (
   return ending
 })
 
-const halt = Effect.fnUntraced(function* (run: WorkflowRun, { error, forget, isInCompensation, label }: Halted) {
-  const value = { defect: yield* defects.encode(error), forget, isInCompensation }
-  const what = `${label === undefined ? "Its code" : capitalize(describe(label))} has failed`
+/** Most steps that the error of a failed execution offers. */
+const maxNamed = 20
+
+const halt = Effect.fnUntraced(function* (
+  run: WorkflowRun,
+  { choices, error, forget, isInCompensation, text }: Halted
+) {
+  const names = forget.length > 0 ? [] : Object.keys(choices).slice(0, maxNamed)
+  const command = `weft workflow resume ${run.ref.join(" ")} --step NAME, with ${names.map((name) => JSON.stringify(name)).join(", ")}`
+  const what = names.length === 0 ? text : `${text} (${command})`
   const message = isInCompensation
     ? `${run.label} has failed, and waits to be resumed. A compensation is not done. ${what}`
     : `${run.label} has failed, and waits to be resumed or interrupted. ${what}`
+  const value = { defect: yield* defects.encode(error ?? new Error(what)), forget, choices, isInCompensation }
   run.owned.keepDespiteFailure()
   run.journal.put("halt", "", { at: yield* now, value }, "now")
   yield* run.storage.save()
-  return yield* new WorkflowFailed({ message, cause: error })
+  return yield* new WorkflowFailed({ message, ...(error !== undefined && { cause: error }) })
 })
 
 /**
@@ -150,31 +157,59 @@ const suspend = Effect.fnUntraced(function* (
   else yield* watch(ref, probes, (wait) => replaceJob({ waitsFor, wait }))
 })
 
-export const handleJob = Effect.fnUntraced(function* (
+/** A step has its own round of idempotency keys. Other code may make the key of a step, or of the step that it undoes. */
+const roundOf = ({ journal, state }: WorkflowRun, key: string): number => {
+  // Effect names the signal of an item after its key.
+  if (key.startsWith(prefixes.item)) return 0
+  const step = Fiber.getCurrent()?.getRef(CurrentStep)
+  const label = state._tag === "finalizing" ? state.pays : step?.label
+  const names = [
+    ...(step && state._tag !== "finalizing" ? [] : [key, key.replace(/^\d+-/, "")]),
+    ...(label ? [choiceOf(label)] : [])
+  ]
+  return (names.map((name) => journal.get("round", labelOf("step", name))).find(Boolean) ?? journal.get("round")!).value
+}
+
+const refusal = (holds: string | undefined): string =>
+  holds === undefined
+    ? "It writes to a store outside a step, so each replay would write again. Nothing was written. Put the write into an Activity, deploy, and resume"
+    : `It asks for ${holds} outside a step, but a suspension or a crash would give that away. Nothing was taken. Take it inside one Activity. To keep something across steps, store a claim in a transactional step. Then deploy, and resume`
+
+const contextOf = (run: WorkflowRun, { engine }: Registered, outer: Context.Context<never>) => {
+  const crypto = Context.get(outer, WebCrypto)
+  // The workflow gets the store of its own layer, which may be another than that of the engine.
+  return Context.omit(Store)(outer).pipe(
+    Context.add(WorkflowInstance, run.instance),
+    Context.add(WorkflowEngine, engine),
+    Context.add(CurrentRun, run),
+    Context.add(InWorkflow, (holds) => run.refuse(refusal(holds))),
+    Context.add(
+      WebCrypto,
+      run.journal.has("round") ? withRounds(crypto, run.ref[1], (key) => roundOf(run, key)) : crypto
+    ),
+    Context.add(TakeOverItem, (item) => takeOverItem(run, item))
+  )
+}
+
+const runOnce = Effect.fnUntraced(function* (
   registered: Registered,
   last: Suspension,
-  job: WorkflowRun["job"]
+  job: WorkflowRun["job"],
+  tried?: Tried
 ) {
-  const { body, engine, workflow } = registered
+  const { body, workflow } = registered
   yield* Effect.annotateCurrentSpan("weft.workflow", workflow._tag)
-  const run = yield* load(registered, job, last)
+  const { question = tried?.question, run } = yield* load(registered, job, last)
+  if (question !== undefined && !run.journal.has("interrupt"))
+    return yield* halt(run, { ...haltedFor("", false), ...question })
+  run.areNamesChecked = tried !== undefined
   const start = run.journal.get("start")
   if (start === undefined) return
   const payload = yield* Effect.catch(jsonCodec(workflow.payloadSchema).decode(start.value), ({ message }) => {
     const text = `${run.label} has stalled, because this code can't read its payload. Nothing is lost. Deploy code whose Schema reads it. ${message}`
     return Effect.die(new Error(text))
   })
-  const round = run.journal.get("round")?.value
-  // The workflow gets the store of its own layer, which may be another than that of the engine.
-  const context = Context.omit(Store)(yield* Effect.context()).pipe(
-    Context.add(WorkflowInstance, run.instance),
-    Context.add(WorkflowEngine, engine),
-    Context.add(CurrentRun, run),
-    (self) =>
-      round === undefined ? self : Context.add(self, WebCrypto, withRound(Context.get(self, WebCrypto), job.id, round)),
-    Context.add(TakeOverItem, (item) => takeOverItem(run, item))
-  )
-  const result = yield* runPhases(run, body(payload, job.id), context)
+  const result = yield* runPhases(run, body(payload, job.id), contextOf(run, registered, yield* Effect.context()))
   if (result._tag === "Halted") return yield* halt(run, result)
   const outcome =
     result._tag === "Ended"
@@ -182,3 +217,8 @@ export const handleJob = Effect.fnUntraced(function* (
       : yield* run.storage.finish((changes) => suspend(registered, run, result, changes))
   yield* Effect.annotateCurrentSpan("weft.workflow.outcome", outcome ?? "suspended")
 })
+
+export const handleJob = (registered: Registered, last: Suspension, job: WorkflowRun["job"]) =>
+  Effect.catch(runOnce(registered, last, job), (error) =>
+    Tried.is(error) ? runOnce(registered, last, job, error) : Effect.fail(error)
+  )

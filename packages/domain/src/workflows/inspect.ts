@@ -5,7 +5,7 @@ import * as Option from "effect/Option"
 import type * as DJobs from "../jobs/DJobs.ts"
 import { innermostOf } from "../observe/faults.ts"
 import * as Tx from "../transaction/Tx.ts"
-import { type Ref, unnamedDebts } from "./stored/entries.ts"
+import { type Halt, type Ref, unnamedDebts } from "./stored/entries.ts"
 import { Executions, maxBackoffMillis, now, type Suspension, together } from "./stored/Executions.ts"
 import { Journal } from "./stored/Journal.ts"
 import { awaited, describe, type Entries, resultOf, timelineOf, unpaid } from "./stored/timeline.ts"
@@ -127,13 +127,6 @@ export const overdue = Effect.fnUntraced(function* ({ executions, tag }: Found) 
   // The cast is right, because the kind of an entry says what it has.
   return late[0] && { count: late.length, id: late[0][0][1], what: describe(late[0][1].value as string) }
 })
-
-/** Counts the executions of the last day that have left something done, up to `maxStalled`, and describes one. */
-export const neverUndone = ({ executions, tag }: Found) =>
-  Effect.map(
-    executions.neverUndone.entries({ prefix: [tag], limit: maxStalled }),
-    (all) => all[0] && { count: all.length, id: all[0][0][1], what: all[0][1] }
-  )
 
 const waitsOf = (job: Job | undefined): ReadonlyArray<string> =>
   job?.state === "delayed" && job.failure === undefined ? (Option.getOrUndefined(job.value)?.waitsFor ?? []) : []
@@ -265,6 +258,28 @@ export const change = Effect.fnUntraced(function* (
   if (journal.has("unsettled")) yield* executions.unsettled.remove(ref)
   yield* executions.end(ref, { cause: [{}] }, "interrupted")
   return true
+}, Tx.transact)
+
+/**
+ * Lets the next resume of a failed execution repeat these steps, and no others. Returns the names that it accepts, and
+ * changes nothing if one of `steps` is not among them.
+ */
+export const choose = Effect.fnUntraced(function* (
+  { executions, tag }: Found,
+  id: string,
+  steps: ReadonlyArray<string>
+) {
+  const key = [tag, id, "halt", ""] as const
+  const [{ job }, entry] = yield* Effect.all([executions.find([tag, id]), executions.journal.get(key)], together)
+  if (job?.state !== "dead" || Option.isNone(entry)) return []
+  // The cast is right, because the kind of an entry says what it has.
+  const halt = entry.value.value as Halt
+  const names = Object.keys(halt.choices)
+  if (steps.every((step) => names.includes(step))) {
+    const value = { ...halt, forget: steps.flatMap((step) => halt.choices[step]!), isChosen: true }
+    yield* executions.journal.set(key, { ...entry.value, value })
+  }
+  return names
 }, Tx.transact)
 
 /** Resumes the failed executions whose error contains `error`, and returns how many. They start within the queue's limits. */

@@ -39,7 +39,8 @@ const order = (child: Effect.Effect<unknown, unknown, any>) =>
     const reserved = race(Effect.as(sleep("limit", 6_000), false), Effect.as(reserve, true))
     if (!(yield* Workflow.withCompensation(reserved, (has) => (has === true ? booked("release") : Effect.void))))
       return yield* Effect.fail("no stock")
-    yield* Workflow.withCompensation(Effect.andThen(child, booked("pack")), () => booked("unpack"))
+    yield* child
+    yield* Workflow.withCompensation(booked("pack"), () => booked("unpack"))
     if ((yield* signal("decision")) !== "ship") return yield* Effect.fail("refused")
     return "shipped"
   })

@@ -1,9 +1,9 @@
 /** An orderly stop and new code repeat no step. */
 import { assert } from "@effect/vitest"
-import { Clock, Effect } from "effect"
-import { Workflow } from "effect/workflow"
-import { race, scenario, sleep, step } from "../../testing/workflows/support.ts"
-import { all, aWhile, beside, fails, law } from "./laws.ts"
+import { Clock, Effect, Schema } from "effect"
+import { Activity, Workflow } from "effect/workflow"
+import { race, scenario, signal, sleep, step } from "../../testing/workflows/support.ts"
+import { all, aWhile, beside, fails, law, type Part, resumeWith } from "./laws.ts"
 
 const grace = "10 seconds"
 const millisOf = <E, R>(self: Effect.Effect<unknown, E, R>) =>
@@ -35,4 +35,29 @@ law("a time limit still ends a step while its worker stops", function* ({ does, 
   const { stop } = yield* it.work
   yield* Effect.all([it.start, aWhile, stop, it.work, it.result])
   assert.deepStrictEqual(log, ["late begins", "next"])
+})
+
+for (const success of [Schema.Void, Schema.String] as ReadonlyArray<Schema.Codec<any>>)
+  for (const change of ["added", "renamed", "replaced"] as const)
+    law(`a step with a ${success.ast._tag} is ${change} while its execution waits`, function* ({ does, log, note }) {
+      const named = (name: string) =>
+        Activity.make({ name, success, execute: Effect.as(note(name), success === Schema.Void ? undefined : name) })
+      let middle: Part = named("charge")
+      const it = yield* scenario(() => all(does("first"), middle, signal("go"), does("ship")))
+      yield* Effect.all([it.work, it.start, aWhile])
+      middle = change === "added" ? all(named("pay"), middle) : named("pay")
+      yield* Effect.all([it.send("go"), aWhile, it.resume, aWhile])
+      if (change !== "added") assert.match((yield* it.job)!.failure!, /"pay" instead of the step "charge"/)
+      if (change === "renamed") middle = named("charge")
+      yield* Effect.all([change === "replaced" ? resumeWith(it, "pay") : it.resume, it.result])
+      assert.deepStrictEqual(log, ["first", "charge", ...(change === "renamed" ? [] : ["pay"]), "ship"])
+    })
+
+law("a step that was removed is no old name of a later one", function* ({ does, log }) {
+  let removed: Part = does("old")
+  const it = yield* scenario(() => all(removed, signal("go"), does("ship")))
+  yield* Effect.all([it.work, it.start, aWhile])
+  removed = Effect.void
+  yield* Effect.all([it.send("go"), it.result])
+  assert.deepStrictEqual(log, ["old", "ship"])
 })

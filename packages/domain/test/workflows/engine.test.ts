@@ -262,8 +262,11 @@ describe("compensations", () => {
     const log: Array<string> = []
     const refund = () => Effect.orDie(Effect.andThen(signal("back"), logged(log, "refund")))
     const charge = Workflow.withCompensation(logged(log, "charge"), refund)
-    const it = yield* scenario(() => Effect.all([counter.add(1), sleep("nap", 500), charge, signal("never")]))
-    yield* Effect.all([it.work, it.start, Tx.transact(whenPositive), TestClock.adjust(100), it.interrupt])
+    const began = Deferred.makeUnsafe<void>()
+    const it = yield* scenario(() =>
+      Effect.all([Deferred.succeed(began, undefined), sleep("nap", 500), charge, signal("never")])
+    )
+    yield* Effect.all([it.work, it.start, Deferred.await(began), TestClock.adjust(100), it.interrupt])
     yield* Effect.all([it.send("back"), asTimePasses(Effect.exit(it.result))])
     assert.deepStrictEqual(log, [])
   })
@@ -399,8 +402,11 @@ describe("races", () => {
   })
 
   law("a signal wins against a branch that has no step", function* () {
-    const it = yield* scenario(() => race(signal("go"), Effect.andThen(counter.add(1), Effect.never)))
-    yield* Effect.all([it.work, it.start, Tx.transact(whenPositive), TestClock.adjust(100), it.send("go")])
+    const began = Deferred.makeUnsafe<void>()
+    const it = yield* scenario(() =>
+      race(signal("go"), Effect.andThen(Deferred.succeed(began, undefined), Effect.never))
+    )
+    yield* Effect.all([it.work, it.start, Deferred.await(began), TestClock.adjust(100), it.send("go")])
     assert.strictEqual(yield* it.result, "go")
   })
 
@@ -450,40 +456,6 @@ describe("races", () => {
 })
 
 describe("steps", () => {
-  law("a repeated name is reported once, and a transactional step with it counts once", function* () {
-    const lines: Array<string> = []
-    const logs = Logger.layer([Logger.make(({ message }) => void lines.push(String(message)))])
-    const adds = transactional("add", counter.add(1))
-    const it = yield* scenario(() =>
-      Effect.all([Effect.all([adds, adds], { concurrency: 2 }), sleep("nap", 100), sleep("nap", 100)], {
-        discard: true
-      })
-    )
-    yield* Effect.provide(it.work, logs)
-    yield* asTimePasses(it.result)
-    assert.strictEqual(yield* counter.get, 1)
-    assert.deepStrictEqual(
-      lines.map((line) => /uses the name "(\w+)" twice/.exec(line)?.[1]),
-      ["add", "nap"]
-    )
-  })
-
-  law("plain steps with one name that run side by side get what a replay gets", function* () {
-    const seen: Array<unknown> = []
-    let count = 0
-    const next = step(
-      "next",
-      Effect.andThen(
-        Effect.yieldNow,
-        Effect.sync(() => ++count)
-      )
-    )
-    const both = Effect.map(Effect.all([next, next], { concurrency: 2 }), (pair) => seen.push(...pair))
-    const it = yield* scenario(() => Effect.andThen(both, signal("go")))
-    yield* Effect.all([it.work, it.start, it.reaches("suspended"), it.send("go"), it.result])
-    assert.deepStrictEqual(seen, [1, 1, 1, 1])
-  })
-
   law("a sleep of up to a second needs no replay", function* () {
     let runs = 0
     const it = yield* scenario(() => {

@@ -6,9 +6,10 @@ import { Workflow } from "effect/workflow"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import * as Sessions from "../../src/sessions/Sessions.ts"
 import type { Store } from "../../src/store/Store.ts"
+import * as Workflows from "../../src/workflows/inspect.ts"
 import { openProcess, remote } from "../../testing/FarStore.ts"
 import { Sim } from "../../testing/Sim.ts"
-import { logged, promptCrypto, type scenario, step } from "../../testing/workflows/support.ts"
+import { executions, logged, promptCrypto, type scenario, step } from "../../testing/workflows/support.ts"
 
 export type Part = Effect.Effect<unknown, unknown, any>
 
@@ -16,7 +17,13 @@ export const all = (...parts: ReadonlyArray<Part>) => Effect.all(parts, { discar
 export const beside = (...parts: ReadonlyArray<Part>) => Effect.all(parts, { concurrency: "unbounded", discard: true })
 export const [fails, aWhile] = [step("fails", Effect.fail("no")), Effect.sleep("3 seconds")]
 
-export const asChild = ({ workflow }: Effect.Success<ReturnType<typeof scenario>>) => workflow.execute({ key: "a" })
+type Scenario = Effect.Success<ReturnType<typeof scenario>>
+
+export const asChild = ({ workflow }: Scenario) => workflow.execute({ key: "a" })
+
+/** Does what `weft workflow resume --step` does. */
+export const resumeWith = ({ id, resume, workflow }: Scenario, ...steps: ReadonlyArray<string>) =>
+  Effect.andThen(Workflows.choose({ name: "", tag: workflow._tag, queue: "", executions }, id, steps), resume)
 
 const toolsOf = (log: Array<string>) => {
   const note = (text: string) => Effect.sync(() => void log.push(text))

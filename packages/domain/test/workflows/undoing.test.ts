@@ -74,12 +74,17 @@ describe("the journal knows what is owed", () => {
   })
 
   for (const what of ["an earlier step", "a step that a time limit has cut off"] as const)
-    law(`${what} inside a withCompensation that fails is a problem`, function* ({ slow, undone }) {
-      const part = what === "an earlier step" ? all(slow("book"), fails) : Effect.timeout(slow("book"), 100)
-      const it = yield* scenario(() => undone(Effect.orDie(part), "cancel"))
-      yield* Effect.all([it.work, Effect.exit(it.result)])
-      assert.strictEqual((yield* Workflows.neverUndone(found))?.what, 'the step "book"')
-    })
+    law(
+      `${what} inside a withCompensation that fails stops the execution, until it is forced`,
+      function* ({ does, log, slow, undone }) {
+        const part = what === "an earlier step" ? all(slow("book"), fails) : Effect.timeout(slow("book"), 100)
+        const it = yield* scenario(() => all(undone(does("charge"), "refund"), undone(Effect.orDie(part), "cancel")))
+        yield* Effect.all([it.work, it.start, aWhile, aWhile, it.resume, aWhile])
+        assert.match((yield* it.job)!.failure!, /can't undo the step "book".*by force/)
+        assert.deepStrictEqual([yield* it.state, log.at(-1)], ["failed", "refund"])
+        yield* Effect.all([Workflows.change(found, it.id, "abort"), Effect.exit(it.result)])
+      }
+    )
 
   law("a compensation around a join stalls, until it is moved into the fork", function* ({ log, slow, undone }) {
     let part: Part = Effect.flatMap(Effect.forkChild(slow("book")), (fork) => undone(Fiber.join(fork), "cancel"))
@@ -187,19 +192,32 @@ describe("nothing outlives its owner", () => {
     })
 
   for (const isUndone of [true, false])
-    law(`a child that starts anew has new idempotency keys only if it was undone: ${isUndone}`, function* ({ undone }) {
-      const keys = new Set<string>()
-      const book = step(
-        "book",
-        Effect.map(Activity.idempotencyKey("book"), (key) => keys.add(key).size)
-      )
-      const grandchild = yield* scenario(() => book, { workflow: "Grandchild" })
-      const both = all(book, asChild(grandchild))
-      const child = yield* scenario(() => all(isUndone ? undone(both, "cancel") : both, fails), { workflow: "Child" })
-      const it = yield* scenario(() => asChild(child), { halts: true })
-      yield* Effect.all([it.work, child.work, grandchild.work, it.start, aWhile, it.resume, aWhile, it.resume, aWhile])
-      assert.strictEqual(keys.size, isUndone ? 6 : 2)
-    })
+    law(
+      `a child that starts again has new idempotency keys only if it was undone: ${isUndone}`,
+      function* ({ undone }) {
+        const keys = new Set<string>()
+        const book = step(
+          "book",
+          Effect.map(Activity.idempotencyKey("book"), (key) => keys.add(key).size)
+        )
+        const grandchild = yield* scenario(() => book, { workflow: "Grandchild" })
+        const both = all(book, asChild(grandchild))
+        const child = yield* scenario(() => all(isUndone ? undone(both, "cancel") : both, fails), { workflow: "Child" })
+        const it = yield* scenario(() => asChild(child), { halts: true })
+        yield* Effect.all([
+          it.work,
+          child.work,
+          grandchild.work,
+          it.start,
+          aWhile,
+          it.resume,
+          aWhile,
+          it.resume,
+          aWhile
+        ])
+        assert.strictEqual(keys.size, isUndone ? 6 : 2)
+      }
+    )
 
   law("a child ends only after its own children, which start once", function* ({ log, slow, undone }) {
     const grandchild = yield* scenario(() => all(slow("pack"), signal("never")), { workflow: "Grandchild" })

@@ -56,11 +56,11 @@ law("a detached fork starts no step during the undoing", function* ({ does, log,
 
 for (const [what, program, cure] of [
   ["a step inside its namesake", step("pay", step("pay", Effect.void)), /another name/],
-  ["a long Effect.retry of a step", Effect.retry(fails, { times: 1_000 }), /use Activity.retry/]
+  ["a long loop that waits for one signal", Effect.forever(signal("go")), /add the index/]
 ] as const)
   law(`${what} is refused`, function* () {
     const it = yield* scenario(() => program, { maxJournalEntries: 20 })
-    yield* it.work
+    yield* Effect.all([it.send("go"), it.work])
     assert.match(String(yield* Effect.exit(it.result)), cure)
   })
 

@@ -26,6 +26,7 @@ import { fencesOf } from "../../sessions/LockFences.ts"
 import type { Engine } from "../../transaction/engine/Engine.ts"
 import type { StoreKey, StoreShape } from "../../transaction/engine/StoreKey.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
+import { InWorkflow } from "../../transaction/run/inWorkflow.ts"
 import { oncePerAttempt } from "../../transaction/run/oncePerAttempt.ts"
 import { isInTransaction } from "../../transaction/run/runTransaction.ts"
 
@@ -246,6 +247,7 @@ export const shapeOf = ({ context }: Fiber.Fiber<any, any>, { mayNeedEffect, sto
   if (engine.weftVersion !== weftVersion) return undefined
   if (engine.sync !== undefined || mayNeedEffect || engine.isClosed) return undefined
   if (isInTransaction(context) || fencesOf(context, engine).length > 0) return undefined
+  if (Context.get(context, InWorkflow) !== undefined) return undefined
   if (isInEffectTx(context) || engine.backend.external?.refuseWrite(context) !== undefined) return undefined
   return isSameClock(Context.get(context, Clock.Clock), engine.clock) ? shape : undefined
 }

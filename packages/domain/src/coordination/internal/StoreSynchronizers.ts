@@ -26,6 +26,7 @@ import { ownerOf } from "../../sessions/SessionEnd.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import { retry, type TxView } from "../../transaction/kernel/TxView.ts"
+import { onlyInStep } from "../../transaction/run/inWorkflow.ts"
 import { onlyOutside, waitInstead } from "../../transaction/run/onlyOutside.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import { patiently } from "../../transaction/run/patiently.ts"
@@ -55,7 +56,10 @@ export class StoreLatch<Id> implements Latch<Id> {
         if (remaining(tx) > 0) throw retry
       })
     )
-    this.reset = Operation.make(store, `latch.${name}.reset`, (tx) => tx.delete(key))
+    this.reset = Effect.andThen(
+      onlyInStep(),
+      Operation.make(store, `latch.${name}.reset`, (tx) => tx.delete(key))
+    )
   }
 
   readonly countDown = (by = 1): Effect.Effect<void, StoreError, Id> => {
@@ -64,7 +68,7 @@ export class StoreLatch<Id> implements Latch<Id> {
     // More steps than the latch has would only make the sum overflow.
     const steps = Math.min(by, this.initialCount)
     const addSteps = Operation.make(this.store, `latch.${this.name}.countDown`, (tx) => tx.add(key, steps))
-    return refused === "" ? addSteps : Effect.fail(invalidInput(refused))
+    return refused === "" ? Effect.andThen(onlyInStep(), addSteps) : Effect.fail(invalidInput(refused))
   }
 }
 

@@ -20,6 +20,7 @@ import * as Sessions from "../../sessions/Sessions.ts"
 import type { Engine } from "../../transaction/engine/Engine.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
+import { refuseInWorkflow } from "../../transaction/run/inWorkflow.ts"
 import { lockOutside, refuseInTransaction } from "../../transaction/run/onlyOutside.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import { despiteOutages } from "../../transaction/run/patiently.ts"
@@ -175,7 +176,8 @@ export const requestUnderSession = <A, E, Id>(
     })
   }
   const request = Effect.withFiber((fiber) => {
-    const refused = refuseInTransaction(fiber, `The request for ${label}`, lockOutside)
+    const refused =
+      refuseInTransaction(fiber, `The request for ${label}`, lockOutside) ?? refuseInWorkflow(fiber, label)
     if (refused !== undefined) return refused
     const current = Sessions.currentIn(fiber.context, store)
     const opened: Effect.Effect<Sessions.Session, LockError | StoreError, Id> = Exit.isExit(current)

@@ -1,12 +1,14 @@
 /** Keeps the body of a transaction apart from Effect's shared work, and from transactions of other systems. */
 import * as Context from "effect/Context"
+import { invalidInput } from "../../backend/errors.ts"
 import { isInEffectTx, writeInEffectTx } from "../../interop/effectTx.ts"
-import { refuseSharedWork } from "../../interop/sharedWork.ts"
+import { IsOutside, refuseSharedWork } from "../../interop/sharedWork.ts"
 import { writesData } from "../../interop/strayWrites.ts"
 import { supervise, withGuards } from "../../interop/supervisor.ts"
 import { engineIn } from "../engine/Engine.ts"
 import type { Guard } from "../kernel/EngineParts.ts"
 import { Transaction } from "../kernel/Transaction.ts"
+import { InWorkflow } from "./inWorkflow.ts"
 import { withObservedClock } from "./lifetime.ts"
 
 export const guard: Guard = {
@@ -24,6 +26,9 @@ export const guard: Guard = {
   // A rollback of an `Effect.tx`, or of a SQL transaction that the attempt is not part of, would not undo the write.
   refuseWrite: ({ context }, { engine, journal, transaction }) => {
     const error = isInEffectTx(transaction.context) ? writeInEffectTx() : engine.backend.external?.refuseWrite(context)
-    return error !== undefined && writesData(journal) ? error : undefined
+    if (error !== undefined) return writesData(journal) ? error : undefined
+    const inWorkflow = Context.get(context, InWorkflow)
+    const why = inWorkflow && !Context.get(context, IsOutside) && writesData(journal) ? inWorkflow() : undefined
+    return why === undefined ? undefined : invalidInput(why)
   }
 }

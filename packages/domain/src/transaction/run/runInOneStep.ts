@@ -17,13 +17,14 @@ import { retry } from "../kernel/TxView.ts"
 import { isPauseNear } from "../kernel/withoutYield.ts"
 import { commitSync } from "../memory/commitSync.ts"
 import { guard } from "./guard.ts"
+import { InWorkflow } from "./inWorkflow.ts"
 
 type AnyFiber = Fiber.Fiber<unknown, unknown>
 
 /**
  * Runs and commits an operation on a store in memory, in one synchronous call. Returns `undefined` and commits nothing
  * if the general path is needed: the caller holds a lock, a transaction has priority, or the operation must wait, has a
- * conflict, has hooks to run after the commit, or writes inside `Effect.tx`.
+ * conflict, has hooks to run after the commit, or writes inside `Effect.tx` or a workflow.
  */
 export const runInOneStep = <A>(
   spec: OperationEffect<A>,
@@ -39,7 +40,8 @@ export const runInOneStep = <A>(
   const attempt = transaction.beginAttempt()
   try {
     const value = spec.run(attempt)
-    if (attempt.hooks !== undefined || (attempt.journal.hasWrites && isInEffectTx(fiber.context))) return undefined
+    if (attempt.hooks !== undefined) return undefined
+    if (attempt.journal.hasWrites && (isInEffectTx(fiber.context) || fiber.getRef(InWorkflow))) return undefined
     if (attempt.journal.hasWrites) spec.opening?.afterWrite(attempt)
     // The operation takes items, and the scheduler is about to pause this fiber. An interruption during that pause
     // would lose the committed items. The general path yields before the commit instead.

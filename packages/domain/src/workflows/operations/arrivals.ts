@@ -18,9 +18,9 @@ import { describe } from "../stored/timeline.ts"
 
 type Signal = Schemas & { readonly name: string }
 
-/** Two compensations may have races with the same name. Each must run, so they are named after their debts. */
+/** Two compensations may have races or sleeps with the same name. Each must run, so they are named after their debts. */
 const keyOf = ({ state }: WorkflowRun, name: string): string =>
-  name.startsWith(prefixes.race) && state._tag === "finalizing" && state.pays !== undefined
+  (name.startsWith(prefixes.race) || name.startsWith(prefixes.clock)) && state._tag === "finalizing"
     ? `${name} (for ${state.pays})`
     : name
 
@@ -34,11 +34,7 @@ const enterRace = Effect.fnUntraced(function* (run: WorkflowRun, race: Signal) {
   const [id, winner] = [idOf(path), journal.get("signal", name)]
   // A race may be interrupted, and be decided only when a loop or a retry comes to it again.
   const wasInterrupted = history.hasTurnsInside(id) && history.turnOf(id) === undefined
-  if (winner !== undefined && (run.decidedRaces.has(name) || (winner.mustReplay !== true && !wasInterrupted))) {
-    if (run.decidedRaces.has(name))
-      yield* run.warnOnce(
-        `comes to ${describe(label)} twice. The second race gets the result of the first, and does not run. Give each its own name, such as one with the index of the loop`
-      )
+  if (run.used.has(label) || (winner !== undefined && winner.mustReplay !== true && !wasInterrupted)) {
     history.passInside(id)
     return Option.some(yield* run.outcome({ kind: "signal", name }, race, path))
   }
@@ -66,7 +62,7 @@ export const deferredResult = Effect.fnUntraced(function* (run: WorkflowRun, sig
       yield* run.warnOnce(
         `can't stop or repeat ${describe(label)}, because its queue is not in the workflows' store. Provide WeftPersistedQueue.layerStore() on that store`
       )
-    return Option.some(yield* run.outcome(offer ?? { kind: "signal", name }, signal))
+    return Option.some(yield* run.outcome(offer ?? { kind: "signal", name: keyOf(run, name) }, signal))
   }
   if (name.startsWith(prefixes.race) && !isJoining) return yield* enterRace(run, signal)
   const entry = run.journal.get("signal", name)
@@ -81,22 +77,29 @@ export const signalItself = Effect.fnUntraced(function* (
   value: Outcome
 ) {
   const [name, at] = [keyOf(run, given), yield* run.guard(now)]
-  const { failures, race: around } = run.branchOf(yield* Effect.fiber)
+  const branch = run.branchOf(yield* Effect.fiber)
   const label = labelOf("signal", name)
-  const race = name.startsWith(prefixes.race) ? around : undefined
+  const race = name.startsWith(prefixes.race) ? branch.race : undefined
   const stored = run.journal.get("signal", name)
-  const causes = Exit.isFailure(exit) ? { causes: failures.labelsBehind(Cause.squash(exit.cause)) } : {}
-  if (Exit.isFailure(exit)) failures.addToLast(label)
+  const cause = Exit.isFailure(exit) ? exit.cause : undefined
+  const repair = race && cause && run.failures.take(cause, race.path)
+  if (cause !== undefined) {
+    // A signal that has only passed on a failure is forgotten with it.
+    if (race === undefined) run.failures.before(branch).at(-1)?.labels.push(label)
+    else run.failures.add(label, branch.parent ?? branch, cause, repair)
+  }
   // Broken code may not come to a compensation inside the race. After a rollback, a replay must still find it.
   const mustReplay =
     race !== undefined &&
     (race.mustReplay ||
       (stored === undefined && run.debts.missing.length > 0) ||
       countFinalizers(run.instance.scope) > race.finalizersBefore)
-  if (stored === undefined) run.journal.put("signal", name, { at, value, ...causes, mustReplay }, "beforeWork")
+  if (stored === undefined)
+    run.journal.put("signal", name, { at, value, ...(repair && { repair }), mustReplay }, "beforeWork")
   run.changed()
   if (race === undefined) return
-  run.decidedRaces.add(name)
+  run.used.add(label)
+  run.noteUndoing(label)
   run.history.noteGiven(label)
   if (stored === undefined && !mustReplay) run.noteTurn("given", race.path, "beforeWork")
   if (stored?.mustReplay !== true || ("cause" in value ? "cause" in stored.value : Equal.equals(stored.value, value)))
@@ -109,14 +112,10 @@ export const signalItself = Effect.fnUntraced(function* (
 const endOfTime = 8.64e15
 
 export const scheduleClock = Effect.fnUntraced(function* (run: WorkflowRun, clock: DurableClock.DurableClock) {
-  const { name } = clock.deferred
+  const name = keyOf(run, clock.deferred.name)
   // The wait that follows is refused.
   if (isInTransaction(yield* Effect.context())) return
   const at = yield* run.guard(now)
-  if (run.isRepeated(labelOf("clock", name)))
-    yield* run.warnOnce(
-      `uses the name ${JSON.stringify(clock.name)} twice. The second sleep ends with the first. Give each its own name, such as one with the index of the loop`
-    )
   const value = Math.min(Math.ceil(at + Duration.toMillis(clock.duration)), endOfTime)
   if (!run.journal.has("clock", name)) run.journal.put("clock", name, { at, value }, "later")
 })

@@ -9,10 +9,9 @@ import * as Random from "effect/Random"
 import type * as Schema from "effect/Schema"
 import * as Activity from "effect/workflow/Activity"
 import * as DurableDeferred from "effect/workflow/DurableDeferred"
-import { Store } from "../../store/Store.ts"
 import { isInTransaction } from "../../transaction/run/runTransaction.ts"
 import * as Tx from "../../transaction/Tx.ts"
-import { CurrentStep, type WorkflowRun } from "../run/WorkflowRun.ts"
+import { asEngine, CurrentStep, type WorkflowRun } from "../run/WorkflowRun.ts"
 import { childSignal, labelOf, prefixes, type Ref } from "../stored/entries.ts"
 import { now } from "../stored/Executions.ts"
 import type { Item } from "../stored/items.ts"
@@ -20,20 +19,21 @@ import type { Schemas } from "../stored/outcomes.ts"
 import { describe } from "../stored/timeline.ts"
 
 const startOwned = Effect.fnUntraced(function* (
-  { ref, shared, storage }: WorkflowRun,
+  { journal, ref, shared, storage }: WorkflowRun,
   child: Ref,
   payload: Schema.Json
 ) {
   const [name, at] = [childSignal(child), yield* now]
   const owned = storage.record("owned", name, { at, value: { state: "running", child } })
-  const [value] = yield* Effect.all([shared.executions.startChild(child, payload, ref), owned], { concurrency: 2 })
+  const started = shared.executions.startChild(child, payload, ref, journal.has("owned", name))
+  const [value] = yield* Effect.all([started, owned], { concurrency: 2 })
   if (value !== undefined) yield* storage.record("signal", name, { at, value })
 })
 
 const startDetached = Effect.fnUntraced(function* (run: WorkflowRun, child: Ref, payload: Schema.Json) {
   const { owned, ref, shared, storage } = run
-  // Only its owner can start a child anew.
-  if (owned.stateOf(childSignal(child)) === "stopped") yield* shared.executions.startChild(child, payload, ref)
+  // Only its owner can start a child again.
+  if (owned.stateOf(childSignal(child)) === "stopped") yield* shared.executions.startChild(child, payload, ref, true)
   if (!(yield* shared.executions.start(child, payload))) yield* shared.executions.disown(child)
   yield* storage.record("detached", childSignal(child), { at: yield* now, value: child })
 })
@@ -55,7 +55,7 @@ export const startChild = Effect.fnUntraced(function* (
     }
     if (!isDetached) (yield* CurrentStep)?.children.add(name)
     if (!run.journal.has(kind, name) || (!isDetached && state === "stopped"))
-      yield* Effect.orDie(Effect.provideService(Tx.transact(start), Store, run.shared.store))
+      yield* Effect.orDie(asEngine(Tx.transact(start), run.shared))
     return
   }
   yield* run.ask({ kind, name, work: { _tag: "outside", start } })

@@ -12,6 +12,7 @@ import { withoutPromise } from "../../backend/input/promises.ts"
 import { messageOf } from "../../collections/queue/leases/describeCause.ts"
 import type { AnyExit } from "../../interop/compensations.ts"
 import { Store } from "../../store/Store.ts"
+import { InWorkflow } from "../../transaction/run/inWorkflow.ts"
 import { isInTransaction } from "../../transaction/run/runTransaction.ts"
 import * as Tx from "../../transaction/Tx.ts"
 import { OnWait } from "../../transaction/waiting/OnWait.ts"
@@ -20,9 +21,9 @@ import type { Probe } from "../run/DataWaits.ts"
 import { allowsWork } from "../run/nextMove.ts"
 import type { StepState, Wait, Work } from "../run/Wait.ts"
 import { CurrentStep, type WorkflowRun } from "../run/WorkflowRun.ts"
-import { type Entry, labelOf, type Outcome } from "../stored/entries.ts"
+import { type Entry, type Outcome } from "../stored/entries.ts"
 import { now, together } from "../stored/Executions.ts"
-import { encodeExit, stalls } from "../stored/outcomes.ts"
+import { encodeExit } from "../stored/outcomes.ts"
 
 type AnyActivity = Activity.Activity<any, any, any>
 
@@ -98,7 +99,7 @@ const runTransactional = Effect.fnUntraced(function* (step: Step, transactor: Tr
   })
   const exit = yield* Effect.exit(probe.transact(attempt, () => enter({ _tag: "waitsForData", probe })))
   if (Exit.isSuccess(exit) || Cause.squash(exit.cause) === refused) return
-  if (Cause.hasInterruptsOnly(exit.cause) || stalls(exit.cause)) return yield* stall(step, exit.cause)
+  if (Cause.hasInterruptsOnly(exit.cause) || run.stalls(exit.cause)) return yield* stall(step, exit.cause)
   if (wait.state._tag !== "committing") return yield* exit
   // A transactor may fail after its commit. The step has then succeeded.
   const stored = yield* run.guard(shared.executions.journal.get([...run.ref, "step", wait.name]))
@@ -110,7 +111,7 @@ const unusable = ({ activity, run, wait }: Step, defect: unknown): StepState => 
   // Without a compensation, an interrupt needs no result, and must not run the step again.
   if (wait.compensations.length === 0) run.journal.remove("begun", wait.name, "later")
   const text = `The step "${activity.name}" has run, but its result can't be stored. Mend it, and resume. ${String(defect)}`
-  return { _tag: "paused", failure: { error: new Error(text), forget: [] } }
+  return { _tag: "paused", fault: text }
 }
 
 const storeOutcome = Effect.fnUntraced(function* (
@@ -120,8 +121,13 @@ const storeOutcome = Effect.fnUntraced(function* (
 ) {
   for (const child of run.owned.takeFrom(branch)) wait.children.add(child)
   const entry = yield* entryOf(yield* encodeExit(activity, exit))
-  const causes = Exit.isFailure(exit) ? branch.failures.labelsBehind(Cause.squash(exit.cause)) : []
-  run.journal.put("step", wait.name, causes.length === 0 ? entry : { ...entry, causes }, "now")
+  const repair = Exit.isFailure(exit) ? run.failures.take(exit.cause, wait.path) : undefined
+  run.journal.put(
+    "step",
+    wait.name,
+    repair && Object.keys(repair.choices).length > 0 ? { ...entry, repair } : entry,
+    "now"
+  )
   run.journal.remove("begun", wait.name, "later")
   return idle
 })
@@ -131,13 +137,17 @@ const runToEnd = Effect.fnUntraced(function* (step: Step, transactor: Transactor
   const { activity, run, wait } = step
   const { journal } = run
   const branch = run.branchOf(yield* Effect.fiber)
-  const { failures } = branch
   const ran = yield* (transactor ? runTransactional(step, transactor) : activity.execute).pipe(
-    Effect.catchCauseIf(stalls, (cause) => stall(step, cause)),
-    // The journal keeps no stack.
-    Effect.tapCauseIf(Cause.hasDies, (cause) =>
-      Effect.logWarning(`${run.label} has a defect in the step "${activity.name}"`, cause)
-    ),
+    Effect.catchCauseIf(run.stalls, (cause) => {
+      // An interrupt need not wait for the end of an outage, unless a compensation depends on the step.
+      const isGivenUp =
+        run.state._tag === "stopping" && wait.compensations.length === 0 && wait.branch.step === undefined
+      return isGivenUp ? Effect.interrupt : stall(step, cause)
+    }),
+    Effect.tapCauseIf(Cause.hasDies, (cause) => {
+      run.defects.set(wait.label, Cause.squash(cause))
+      return Effect.logWarning(`${run.label} has a defect in the step "${activity.name}"`, cause)
+    }),
     Workflow.intoResult,
     Effect.exit
   )
@@ -152,10 +162,15 @@ const runToEnd = Effect.fnUntraced(function* (step: Step, transactor: Transactor
   journal.remove("begun", wait.name, "later")
   // The workflow does not capture defects. Someone who interrupts such an execution wants it to end.
   if (Exit.isFailure(ran)) return allowsWork(run, wait) ? yield* stall(step, ran.cause) : idle
-  if (ran.value._tag !== "Suspended" || ran.value.failed !== true) return { _tag: "paused" } satisfies StepState
-  const error = Cause.squash(ran.value.cause ?? Cause.empty)
-  return { _tag: "paused", failure: { error, forget: failures.labelsBehind(error) } } satisfies StepState
+  return { _tag: "paused" } satisfies StepState
 })
+
+/** With `SuspendOnFailure`, Effect would stop at each step that fails, before the function could handle the error. */
+const forSteps = (workflow: Workflow.Any): Workflow.Any => {
+  if (!Context.get(workflow.annotations, Workflow.SuspendOnFailure)) return workflow
+  const annotations = Context.omit(Workflow.SuspendOnFailure, Workflow.CaptureDefects)(workflow.annotations)
+  return Object.create(workflow, { annotations: { value: annotations } })
+}
 
 const workOf = (run: WorkflowRun, activity: AnyActivity, context: Context.Context<any>): Work => {
   const { annotations } = activity
@@ -163,7 +178,7 @@ const workOf = (run: WorkflowRun, activity: AnyActivity, context: Context.Contex
     Context.get(annotations, Transact) ?? (Context.get(annotations, ClusterSchema.WithTransaction) && Tx.transact)
   const start = (wait: Wait) => {
     const { instance, nowMillis: began, shared, state } = run
-    const pays = state._tag === "finalizing" && state.pays !== undefined ? { pays: state.pays } : {}
+    const pays = state._tag === "finalizing" ? { pays: state.pays } : {}
     const unwinds = state._tag === "unwinding" ? { unwinds: true } : {}
     const entryOf = (value: Outcome) =>
       Effect.map(Effect.provideService(now, Store, shared.store), (at) => ({
@@ -179,8 +194,12 @@ const workOf = (run: WorkflowRun, activity: AnyActivity, context: Context.Contex
       wait.state = Exit.isSuccess(exit) ? exit.value : idle
       return Exit.isSuccess(exit) || isAborted ? Effect.void : run.abandon(exit.cause)
     })
-    const own = WorkflowInstance.initial(instance.workflow, instance.executionId)
-    const inside = context.pipe(Context.add(WorkflowInstance, own), Context.add(CurrentStep, wait))
+    const own = WorkflowInstance.initial(forSteps(instance.workflow), instance.executionId)
+    const inside = context.pipe(
+      Context.add(WorkflowInstance, own),
+      Context.add(CurrentStep, wait),
+      Context.add(InWorkflow, (holds) => void (wait.holds = holds ?? wait.holds))
+    )
     return run.branches.fork(running, inside, wait).fiber
   }
   return { _tag: transactor ? "transactional" : "plain", start, isVoid: activity.successSchema.ast._tag === "Void" }
@@ -189,9 +208,9 @@ const workOf = (run: WorkflowRun, activity: AnyActivity, context: Context.Contex
 /** Two steps may have compensations with the same name. Each must run, so the second one is named after its debt. */
 const keyOf = ({ journal, state }: WorkflowRun, name: string, attempt: number): string => {
   const key = `${name}/${attempt}`
-  if (state._tag !== "finalizing" || state.pays === undefined) return key
+  if (state._tag !== "finalizing") return key
   const own = `${name} (for ${state.pays})/${attempt}`
-  return journal.has("step", own) || (journal.get("step", key)?.pays ?? state.pays) !== state.pays ? own : key
+  return journal.has("step", own) || (journal.get("step", key) ?? state).pays !== state.pays ? own : key
 }
 
 /** An activity inside a transactional step commits with that step, or not at all. So it needs no entry. */
@@ -214,9 +233,5 @@ export const runStep = Effect.fnUntraced(function* (run: WorkflowRun, activity: 
     })
   const name = keyOf(run, activity.name, attempt)
   const exit = yield* run.outcome({ kind: "step", name, work: workOf(run, activity, context) }, activity)
-  if (run.isRepeated(labelOf("step", name)))
-    yield* run.warnOnce(
-      `uses the name ${JSON.stringify(activity.name)} twice. The second step gets the result of the first, and does not run. Give each its own name, such as one with the index of the loop`
-    )
   return new Workflow.Complete({ exit })
 })

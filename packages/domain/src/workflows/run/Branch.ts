@@ -2,7 +2,6 @@
 import * as Effect from "effect/Effect"
 import { type AnyFiber, isInterruptible } from "../../interop/fibers.ts"
 import type { Path } from "../stored/entries.ts"
-import { UnhandledFailures } from "./UnhandledFailures.ts"
 
 /** One call of `withCompensation`. */
 export interface Compensation {
@@ -18,6 +17,8 @@ export interface OuterStep {
   readonly path: Path
   /** How many waits the step's code has. */
   innerWaits: number
+  /** The last lock, permit or leased item that the step's code has asked for. */
+  holds: string | undefined
 }
 
 /** A `DurableDeferred.raceAll` whose branches run. */
@@ -43,7 +44,6 @@ export class Branch {
   /** The race for which Effect is about to fork this fiber. */
   nextRace: Race | undefined
   blockedOn: object | undefined
-  readonly failures = new UnhandledFailures()
   /** The names of the children that the branch has started without waiting for them. */
   readonly children: Array<string> = []
   /** An interruption that the fiber gets once its compensation is registered. */

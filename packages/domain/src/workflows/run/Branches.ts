@@ -132,8 +132,6 @@ export class Branches implements Supervisor.Supervisor {
     for (const set of [this.#running, this.#roots, this.deferred]) set.delete(branch)
     const isInterrupted = Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
     if (!isInterrupted) this.reason = Exit.isFailure(exit) ? "failed" : "lost"
-    if (!isInterrupted && Exit.isFailure(exit))
-      branch.parent?.failures.inherit(branch.failures, Cause.squash(exit.cause), branch.parent.blockedOn)
     if (isInterrupted) this.#listener.orphaned(branch.children)
     else branch.parent?.children.push(...branch.children)
     if (matters(branch) || branch.parent === undefined) this.#listener.changed()

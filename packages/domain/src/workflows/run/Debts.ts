@@ -41,7 +41,13 @@ export class Debts {
 
   #adopt(frame: Frame, branch: Branch): Compensation | undefined {
     const run = this.#run
-    if (!run.shared.recognizer.isCompensation(frame)) return undefined
+    if (!run.shared.recognizer.isCompensation(frame)) {
+      if (run.shared.recognizer.isOfOtherCopy(frame))
+        run.refuse(
+          "It uses withCompensation of another copy of Effect than that of its Workflow.make, so Weft could lose the compensation. Use the method withCompensation of the workflow, deploy, and resume"
+        )
+      return undefined
+    }
     if (run.state._tag === "finalizing") {
       // The workflow's scope has closed with the failure. So Effect would undo this part of a compensation at once.
       if (branch.step === undefined) frame.payload = () => Effect.void

@@ -8,7 +8,7 @@
  * Most waits begin as the result of a turn. One that begins after a promise or a timer gets a turn for that, too. Otherwise
  * a replay could interrupt its branch before that has come as far as the first time.
  */
-import { labelOf, type Path, type Turn } from "../stored/entries.ts"
+import { labelIn, labelOf, type Path, type Turn } from "../stored/entries.ts"
 
 export interface StoredTurn {
   readonly id: string
@@ -20,8 +20,6 @@ export interface StoredTurn {
 }
 
 export const idOf = (path: Path): string => JSON.stringify(path)
-
-export const labelIn = (part: string): string => part.slice(0, part.lastIndexOf("#"))
 
 /** A replay does not enter a step that has an outcome. */
 const isInsideStep = (path: Path): boolean => path.slice(0, -1).some((part) => part.startsWith(labelOf("step", "")))

@@ -7,6 +7,7 @@ import type { Transaction } from "../../transaction/Tx.ts"
 import type { Entry } from "../stored/entries.ts"
 import type { Branch, Compensation, Interruption, OuterStep } from "./Branch.ts"
 import type { Probe } from "./DataWaits.ts"
+import type { Failed } from "./Failures.ts"
 
 /** A part of a run's commit. */
 export type Command = Effect.Effect<void, StoreError, Store | Transaction>
@@ -38,12 +39,12 @@ export interface Request {
  * | `committing` | has asked the store to commit, so it must not be interrupted | `idle`; `running` after a conflict |
  * | `waitsForData` | is a transaction that has called `Tx.retry` | `running`, `aborting` |
  * | `aborting` | is interrupted, and runs its finalizers | `idle` |
- * | `paused` | has called `Workflow.suspend`, or has a failure that waits for a resume | none in this run |
+ * | `paused` | has called `Workflow.suspend`, or has a `fault` that waits for a person. Any wait that is refused has that | none in this run |
  */
 export type StepState =
   | { readonly _tag: "idle" | "running" | "committing" | "aborting" }
   | { readonly _tag: "waitsForData"; readonly probe: Probe }
-  | { readonly _tag: "paused"; readonly failure?: { readonly error: unknown; readonly forget: ReadonlyArray<string> } }
+  | { readonly _tag: "paused"; readonly fault?: string }
 
 /**
  * A step may follow a signal that came in time, but that the run could give only after the time limit. The step then gets
@@ -59,6 +60,10 @@ export interface Wait extends Request, OuterStep {
   readonly branch: Branch
   readonly compensations: ReadonlyArray<Compensation>
   readonly headStart: HeadStart | undefined
+  /** The time of the latest outcome that the run had given before. */
+  readonly afterMillis: number
+  /** The failures that its branch has passed on the way here. */
+  readonly follows: ReadonlyArray<Failed>
   state: StepState
   /** The names of the children that the step leaves to its branch. */
   readonly children: Set<string>

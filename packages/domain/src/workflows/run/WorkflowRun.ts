@@ -11,21 +11,33 @@ import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import type { SchedulerDispatcher } from "effect/Scheduler"
-import * as Activity from "effect/workflow/Activity"
 import * as Workflow from "effect/workflow/Workflow"
 import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import type { AnyExit } from "../../interop/compensations.ts"
 import { type AnyFiber, isInterruptible } from "../../interop/fibers.ts"
 import type * as DJobs from "../../jobs/DJobs.ts"
 import { Store } from "../../store/Store.ts"
-import { type Entry, isFailure, isTimer, labelOf, type Path, prefixes, type Ref } from "../stored/entries.ts"
+import { InWorkflow } from "../../transaction/run/inWorkflow.ts"
+import {
+  type Entry,
+  isFailure,
+  isTimer,
+  isWork,
+  labelIn,
+  labelOf,
+  type Path,
+  prefixes,
+  type Ref
+} from "../stored/entries.ts"
+import { WorkflowFailed } from "../stored/Executions.ts"
 import type { Journal } from "../stored/Journal.ts"
-import { decodeExit, type Schemas } from "../stored/outcomes.ts"
+import { decodeExit, type Schemas, stalls } from "../stored/outcomes.ts"
 import { describe } from "../stored/timeline.ts"
 import { type Branch, onRun } from "./Branch.ts"
 import { Branches } from "./Branches.ts"
 import { Debts } from "./Debts.ts"
-import { History, idOf, labelIn } from "./History.ts"
+import { Failures } from "./Failures.ts"
+import { History, idOf } from "./History.ts"
 import { OwnedWork } from "./OwnedWork.ts"
 import type { RunState, Shared, State } from "./RunState.ts"
 import { RunStorage } from "./RunStorage.ts"
@@ -48,6 +60,10 @@ const suspendFiber: Effect.Effect<never> = Effect.withFiber((fiber) =>
   Workflow.suspend(Context.getUnsafe(fiber.context, WorkflowInstance))
 )
 
+/** Runs a part of the engine in a fiber of the user. It may write there, because a replay does it no harm. */
+export const asEngine = <A, E, R>(self: Effect.Effect<A, E, R>, { store }: Shared) =>
+  Effect.provideService(Effect.provideService(self, InWorkflow, undefined), Store, store)
+
 export class WorkflowRun implements RunState {
   readonly shared: Shared
   readonly ref: Ref
@@ -59,6 +75,7 @@ export class WorkflowRun implements RunState {
   readonly history: History
   readonly storage: RunStorage = new RunStorage(this)
   readonly debts: Debts = new Debts(this)
+  readonly failures = new Failures()
   readonly owned: OwnedWork = new OwnedWork(this)
   readonly branches: Branches = new Branches({
     changed: () => this.changed(),
@@ -73,12 +90,16 @@ export class WorkflowRun implements RunState {
   readonly resumed = new Map<string, HeadStart>()
   /** The labels of the new steps that the run has passed on the way to its compensations. */
   readonly skipped: Array<string> = []
-  readonly decidedRaces = new Set<string>()
+  /** The labels of the steps, sleeps and races that the run has used. Each may be used once. */
+  readonly used = new Set<string>()
+  /** The defects of the steps that this run has run. The journal keeps no stack. */
+  readonly defects = new Map<string, unknown>()
+  areNamesChecked = false
   /** The store's time at the run's start, and at its latest move. */
   readonly startMillis: number
   nowMillis: number
   #lastTurn: { readonly millis: number; readonly headStart?: HeadStart | undefined }
-  readonly #names = new Set<string>()
+  #reachedMillis = 0
   /** How often branches have asked for each label. */
   readonly #requests = new Map<string, number>()
   #alarm: { readonly millis: number; readonly fiber: AnyFiber } | undefined
@@ -156,6 +177,19 @@ export class WorkflowRun implements RunState {
     this.changed()
   }
 
+  /** Stops the execution as failed, and returns why. After an interrupt, the caller only gets that as an error. */
+  refuse(text: string): string {
+    const message = `${this.label} has failed, and waits to be resumed or interrupted. ${text}`
+    if (!this.#mustEnd) this.#break(Cause.fail(new WorkflowFailed({ message })))
+    return text
+  }
+
+  get #mustEnd(): boolean {
+    return this.journal.has("interrupt") && this.state._tag !== "finalizing"
+  }
+
+  readonly stalls = (cause: Cause.Cause<unknown>): boolean => stalls(cause, this.#mustEnd)
+
   /**
    * The steps of a fork are debts only if the fork began inside `withCompensation`. If only its join is inside, a failure
    * during the join would leave them done. They may have begun by now, so the execution stalls instead of failing.
@@ -169,7 +203,7 @@ export class WorkflowRun implements RunState {
 
   /** Runs a part of the engine for a branch. The engine's interface has no errors, so an error ends the run. */
   guard<A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, never, Exclude<R, Store>> {
-    const guarded = Effect.catch(Effect.provideService(self, Store, this.shared.store), (error) =>
+    const guarded = Effect.catch(asEngine(self, this.shared), (error) =>
       this.abandon(Cause.fail(this.storage.explain(error)))
     )
     return Effect.suspend(() => (this.state._tag === "closed" ? suspendFiber : guarded))
@@ -185,9 +219,15 @@ export class WorkflowRun implements RunState {
     return Effect.logWarning(`${this.label} ${text}`)
   }
 
-  /** Returns whether the run has used this label before, and notes that it has now. */
-  isRepeated(label: string): boolean {
-    return this.#names.size === this.#names.add(label).size
+  hasAsked(label: string): boolean {
+    return this.#requests.has(label)
+  }
+
+  /** A child that starts again must know what belongs to its undoing. */
+  noteUndoing(label: string): void {
+    const { journal, nowMillis: at, state } = this
+    if (state._tag === "finalizing" && journal.has("parents") && isWork(label) && !journal.has("undoing", label))
+      journal.put("undoing", label, { at, value: state.pays }, "later")
   }
 
   branchOf(fiber: AnyFiber): Branch {
@@ -225,7 +265,16 @@ export class WorkflowRun implements RunState {
     const count = (this.#requests.get(label) ?? 0) + 1
     this.#requests.set(label, count)
     if (count <= this.shared.maxJournalEntries) return undefined
-    return `has asked for ${describe(label)} more than ${this.shared.maxJournalEntries} times (maxJournalEntries), and always gets its first outcome. In a loop, add the index to the name. To retry a step, use Activity.retry`
+    return `has asked for ${describe(label)} more than ${this.shared.maxJournalEntries} times (maxJournalEntries), and always gets its first outcome. In a loop, add the index to the name`
+  }
+
+  /** Says why a person must mend the code before this wait can end, if so. */
+  #faultOf({ kind, name }: Request, label: string, { step }: Branch): string | undefined {
+    if (step?.holds !== undefined && !(kind === "step" && isTimer(name)))
+      return `It waits for ${describe(label)} inside ${describe(step.label)}, which has taken ${step.holds}. A suspension or a crash would give that away between the two. Move the wait out of that step, deploy, and resume`
+    const isOnce = kind === "step" || isTimer(name) || name.startsWith(prefixes.race)
+    if (!isOnce || this.used.size < this.used.add(label).size) return undefined
+    return `It comes to ${describe(label)} twice, and the second would get the outcome of the first. Keep that name for the first, and add the index of the loop or the attempt to the later ones. To retry a step, use Activity.retry. Then deploy, and resume`
   }
 
   #add(
@@ -235,6 +284,11 @@ export class WorkflowRun implements RunState {
   ): Wait {
     const label = labelOf(kind, name)
     const path = given ?? this.history.newPath(branch.path, label)
+    const fault = this.#faultOf({ kind, name }, label, branch)
+    // A backoff belongs to its failure. A finalizer is uninterruptible, and handles no failure.
+    const goesOn = !name.includes(prefixes.retry) && branch.lineage.every(({ fiber }) => isInterruptible(fiber))
+    const follows = goesOn ? this.failures.before(branch) : []
+    for (const failed of follows) failed.isFollowed = true
     const wait: Wait = {
       kind,
       name,
@@ -246,7 +300,10 @@ export class WorkflowRun implements RunState {
       path,
       id: idOf(path),
       headStart: this.#lastTurn.headStart,
-      state: { _tag: "idle" },
+      afterMillis: this.#reachedMillis,
+      follows,
+      state: fault === undefined ? { _tag: "idle" } : { _tag: "paused", fault },
+      holds: undefined,
       children: new Set(),
       fiber: undefined,
       innerWaits: 0,
@@ -257,11 +314,7 @@ export class WorkflowRun implements RunState {
     if (isNew && this.branches.hasReturned && branch.step === undefined) this.journal.addTurn(["asked", path], "later")
     this.debts.asked(wait)
     if (branch.step !== undefined) branch.step.innerWaits++
-    // A finalizer is uninterruptible, and handles no failure.
-    for (const { failures, fiber } of isTimer(name) ? [] : branch.lineage) {
-      if (!isInterruptible(fiber)) break
-      failures.goOn()
-    }
+    this.noteUndoing(label)
     this.changed()
     return wait
   }
@@ -272,19 +325,15 @@ export class WorkflowRun implements RunState {
   }
 
   *#outcome(request: Request, schemas: Schemas, path: Path | undefined) {
-    const { kind, name, work } = request
+    const { kind, name } = request
     const label = labelOf(kind, name)
     const entry = yield* this.ask(request, path)
     const exit = yield* this.decode(label, schemas, entry)
-    const fiber = yield* Effect.fiber
-    const { failures } = this.branchOf(fiber)
-    if (isTimer(name)) {
-      if (name.includes(prefixes.retry)) failures.addToLast(label)
-    } else if (Exit.isFailure(exit)) {
-      // Nobody would send a signal from outside again.
-      const labels = work === undefined && entry.causes === undefined ? [] : [label, ...(entry.causes ?? [])]
-      failures.add({ attempt: fiber.getRef(Activity.CurrentAttempt), labels, error: Cause.squash(exit.cause) })
-    }
+    const branch = this.branchOf(yield* Effect.fiber)
+    if (name.includes(prefixes.retry)) this.failures.before(branch).at(-1)?.labels.push(label)
+    else if (Exit.isSuccess(exit)) this.failures.succeeded(label)
+    // Nobody would send a signal from outside again.
+    else if (isWork(label)) this.failures.add(label, branch, exit.cause, entry.repair)
     return exit
   }
 
@@ -328,8 +377,11 @@ export class WorkflowRun implements RunState {
     this.#remove(wait, isTimer(name) ? undefined : headStart)
     if (compensations.length > 0 && !isFailure(entry)) {
       for (const { labels } of compensations) labels.add(label)
-      for (const { failures } of branch.lineage) failures.keepWayHere()
+      // Each replay must reach the compensation, so the way there must stay.
+      for (const failed of wait.follows) failed.needsOperator = true
     }
+    // Steps may share a millisecond. What follows a signal, a sleep or a race is later than all of these.
+    this.#reachedMillis = Math.max(this.#reachedMillis, entry.at + (kind === "signal" ? 0.5 : 0))
     for (const child of entry.children ?? []) this.owned.hold(branch, child)
     wait.resume(Effect.succeed(entry))
   }
@@ -358,6 +410,7 @@ export class WorkflowRun implements RunState {
     const isNew = this.history.turnOf(wait.id) === undefined
     this.noteTurn("dropped", wait.path, isLogged ? "beforeWork" : "never")
     this.#remove(wait, this.#lastTurn.headStart)
+    if (wait.kind === "step") this.used.delete(wait.label)
     if (isNew && wait.kind === "step") this.giveUp(wait)
     if (isNew && wait.work?._tag === "outside") this.owned.release(wait.name, wait.interruption)
     for (const child of this.journal.get(wait.kind, wait.name)?.children ?? [])

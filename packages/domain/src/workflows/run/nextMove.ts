@@ -27,7 +27,7 @@ export const stopPath: Path = [`${labelOf("interrupt", "")}#1`]
 const stopId = idOf(stopPath)
 
 /** How long a run waits for an absent branch that may ask for something earlier, in milliseconds. */
-const patienceMillis = 1_000
+export const patienceMillis = 1_000
 
 /** A sleep that ends within so many milliseconds stays in its run. A suspension would cost four commits and a replay. */
 const maxSleepInRunMillis = 1_000
@@ -39,7 +39,7 @@ const maxSleepInRunMillis = 1_000
 const linger = { minChildren: 16, millisEach: 25, maxMillis: 60_000 }
 
 /** Most new steps that one run passes on the way to its compensations. A loop could ask for ever more. */
-const maxSkips = 100
+export const maxSkips = 100
 
 const waitUntil = (run: WorkflowRun, untilMillis: number): Move | undefined =>
   run.nowMillis < untilMillis ? { _tag: "wait", untilMillis } : undefined
@@ -225,6 +225,9 @@ const settleOne = (run: WorkflowRun, wait: Wait, isLogged: boolean): Move | unde
     const goesOn = work?._tag === "plain" && interruption !== "lost" && !isTimer(name) && isInFlight(run, wait)
     return goesOn ? undefined : { _tag: "abort", wait }
   }
+  // The end of a race must not hide a fault. The entry with its name may be that of another wait.
+  if (state._tag === "paused" && state.fault !== undefined)
+    return run.journal.has("interrupt") && !mustSettle(run, wait) ? drop : undefined
   const entry = run.journal.get(wait.kind, name)
   if (entry !== undefined) return endOf(wait, entry, isLogged)
   if (mustSettle(run, wait)) return undefined

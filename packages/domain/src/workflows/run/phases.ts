@@ -4,24 +4,24 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
+import { capitalize } from "effect/String"
 import * as Workflow from "effect/workflow/Workflow"
 import { messageOf } from "../../collections/queue/leases/describeCause.ts"
 import { type AnyExit, type Finalizer, finalizersOf, takeFinalizers } from "../../interop/compensations.ts"
-import { labelOf } from "../stored/entries.ts"
-import { decodeExit, encodeExit, stalls } from "../stored/outcomes.ts"
-import { listOf } from "../stored/timeline.ts"
+import { labelOf, type Repair } from "../stored/entries.ts"
+import { decodeExit, encodeExit } from "../stored/outcomes.ts"
+import type { Question } from "../stored/reopen.ts"
+import { describe, listOf } from "../stored/timeline.ts"
 import type { Branch } from "./Branch.ts"
 import type { Probe } from "./DataWaits.ts"
 import { drive, lacksCompensations } from "./drive.ts"
 import { dueOf } from "./nextMove.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
 
-/** A failure that waits for a resume. `label` names the work that has failed, if it was not the code around that. */
-export interface Halted {
+/** A failure that waits for a resume. */
+export interface Halted extends Question, Repair {
   readonly _tag: "Halted"
-  readonly error: unknown
-  readonly label: string | undefined
-  readonly forget: ReadonlyArray<string>
+  readonly error?: unknown
   readonly isInCompensation: boolean
 }
 
@@ -39,14 +39,33 @@ const minLookAgainMillis = 60_000
 
 const isInterruption = (exit: AnyExit): boolean => Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
 
-const haltedBy = ({ failures }: Branch, cause: Cause.Cause<unknown>, isInCompensation: boolean): Halted => {
-  const error = Cause.squash(cause)
-  const forget = failures.labelsBehind(error)
-  return { _tag: "Halted", error, label: forget[0], forget, isInCompensation }
+export const haltedFor = (text: string, isInCompensation: boolean): Halted => ({
+  _tag: "Halted",
+  text,
+  forget: [],
+  choices: {},
+  isInCompensation
+})
+
+const haltedBy = (run: WorkflowRun, cause: Cause.Cause<unknown>, isInCompensation: boolean): Halted => {
+  const repair = run.failures.take(cause)
+  const [label] = repair.forget
+  const text =
+    label !== undefined
+      ? `${capitalize(describe(label))} has failed`
+      : Object.keys(repair.choices).length === 0
+        ? "Its code has failed"
+        : "Its code has failed, perhaps because of an earlier failure. Weft can't tell, so a resume repeats a step only if you name it"
+  const error = (Cause.hasDies(cause) && label !== undefined && run.defects.get(label)) || Cause.squash(cause)
+  return { ...haltedFor(text, isInCompensation), ...repair, error }
 }
 
 const allOf = (halts: ReadonlyArray<Halted>): Halted | undefined =>
-  halts[0] && { ...halts[0], forget: halts.flatMap(({ forget }) => forget) }
+  halts[0] && {
+    ...halts[0],
+    forget: halts.flatMap(({ forget }) => forget),
+    choices: Object.assign({}, ...halts.map(({ choices }) => choices))
+  }
 
 /** Says what a run that has just closed is waiting for. */
 const pauseOf = (run: WorkflowRun, isInCompensation: boolean): Halted | Suspended => {
@@ -54,32 +73,27 @@ const pauseOf = (run: WorkflowRun, isInCompensation: boolean): Halted | Suspende
   const waits = [...run.waits.values()]
   for (const { name } of waits.filter(({ innerWaits }) => innerWaits > 0))
     journal.put("begun", name, { at: run.resumed.get(name)?.cameMillis ?? nowMillis, value: "waiting" }, "later")
-  const halts = waits.flatMap(({ label, state }): Halted | [] =>
-    state._tag === "paused" && state.failure ? { _tag: "Halted", ...state.failure, label, isInCompensation } : []
-  )
-  // The function's finalizers can see why it stops, as in Effect's engines.
-  if (halts[0] !== undefined) Object.assign(run.instance, { failed: true, cause: Cause.die(halts[0].error) })
+  for (const { state } of waits)
+    if (state._tag === "paused" && state.fault !== undefined) return haltedFor(state.fault, isInCompensation)
+  if (run.stopped.isOpen()) return { _tag: "Suspended", labels: [], dueMillis: nowMillis, probes: [] }
   // A semaphore or a queue in memory most likely waits for another branch. If it does not, only a later run can find out.
   const lookAgainMillis = Math.max(minLookAgainMillis, (nowMillis - journal.get("start")!.at) / 2)
   const latest = run.branches.absent().some(({ isAwaited }) => isAwaited) ? nowMillis + lookAgainMillis : Infinity
-  if (run.stopped.isOpen()) return allOf(halts) ?? { _tag: "Suspended", labels: [], dueMillis: nowMillis, probes: [] }
   const shown = waits.filter(({ kind, state }) => kind === "signal" || state._tag === "waitsForData")
   const stopping = run.owned.namesIn("stopping").map((name) => labelOf("signal", name))
-  return (
-    allOf(halts) ?? {
-      _tag: "Suspended",
-      labels: [...new Set([...shown.map(({ label }) => label), ...stopping])],
-      dueMillis: waits.reduce((first, wait) => Math.min(first, dueOf(run, wait) ?? first), latest),
-      probes: waits.flatMap(({ state }) => (state._tag === "waitsForData" ? state.probe : []))
-    }
-  )
+  return {
+    _tag: "Suspended",
+    labels: [...new Set([...shown.map(({ label }) => label), ...stopping])],
+    dueMillis: waits.reduce((first, wait) => Math.min(first, dueOf(run, wait) ?? first), latest),
+    probes: waits.flatMap(({ state }) => (state._tag === "waitsForData" ? state.probe : []))
+  }
 }
 
 /** Drives a branch to its end, and then ends the fibers that it has detached. Returns `undefined` if the run must pause. */
 const exitOf = Effect.fnUntraced(function* (run: WorkflowRun, { fiber }: Branch) {
   if (!(yield* drive(run, () => fiber.pollUnsafe() !== undefined))) return undefined
   const exit = fiber.pollUnsafe()!
-  if (Exit.isFailure(exit) && stalls(exit.cause)) return yield* Effect.failCause(exit.cause)
+  if (Exit.isFailure(exit) && run.stalls(exit.cause)) return yield* Effect.failCause(exit.cause)
   if (run.waits.size === 0) return exit
   run.branches.reason = Exit.isFailure(exit) ? "failed" : "lost"
   const forks = [...run.waits.values()].flatMap(({ branch }) => (branch.step ? [] : branch.lineage.reverse()))
@@ -88,7 +102,7 @@ const exitOf = Effect.fnUntraced(function* (run: WorkflowRun, { fiber }: Branch)
 })
 
 /** Returns the exit that the execution will have, or why it waits for a resume. Fails if the run must be retried. */
-const endingOf = Effect.fnUntraced(function* (run: WorkflowRun, root: Branch, exit: AnyExit) {
+const endingOf = Effect.fnUntraced(function* (run: WorkflowRun, exit: AnyExit) {
   const { instance, journal } = run
   const { annotations } = instance.workflow
   const undo = journal.get("undo")
@@ -96,11 +110,16 @@ const endingOf = Effect.fnUntraced(function* (run: WorkflowRun, root: Branch, ex
     return yield* Effect.mapError(decodeExit(instance.workflow, undo.value), (it) => run.unreadable("its function", it))
   if (journal.has("interrupt", "unsafe")) return Exit.interrupt()
   if (Exit.isSuccess(exit)) return exit
+  const halted = haltedBy(run, exit.cause, false)
   const halts = !isInterruption(exit) && Context.get(annotations, Workflow.SuspendOnFailure)
   const escapes = isInterruption(exit) || (Exit.hasDies(exit) && !Context.get(annotations, Workflow.CaptureDefects))
+  if (halts || (journal.has("parents") && (!escapes || journal.has("interrupt")))) {
+    const value = { forget: halted.forget, choices: journal.has("interrupt") ? {} : halted.choices }
+    journal.put("repair", "", { at: run.nowMillis, value }, "later")
+  }
   // Someone who interrupts such an execution wants it to end.
   if ((halts || escapes) && journal.has("interrupt")) return Exit.interrupt()
-  if (halts) return haltedBy(root, exit.cause, false)
+  if (halts) return halted
   if (escapes) return yield* Effect.die(Cause.squash(exit.cause))
   return Exit.failCause(Cause.fromReasons(exit.cause.reasons.filter((reason) => !Cause.isInterruptReason(reason))))
 })
@@ -128,9 +147,10 @@ const finalize = Effect.fnUntraced(function* (
   const halts: Array<Halted> = []
   while (finalizers.length > 0) {
     const finalizer = finalizers.pop()!
-    const [pays] = run.debts.labelsOf(finalizer)
-    if (pays !== undefined && Exit.isSuccess(ending)) continue
-    run.state = { _tag: "finalizing", pays }
+    const [debt] = run.debts.labelsOf(finalizer)
+    if (debt !== undefined && Exit.isSuccess(ending)) continue
+    run.state = { _tag: "finalizing", pays: debt ?? labelOf("finalizers", `${finalizers.length}`) }
+    run.failures.take(undefined)
     const branch = run.fork(
       run.debts.isPaid(finalizer) ? Effect.void : Effect.suspend(() => finalizer(ending)),
       context
@@ -142,8 +162,13 @@ const finalize = Effect.fnUntraced(function* (
       // The next worker must still run the other compensations.
       return run.stopped.isOpen() ? pause : (allOf(halts) ?? pause)
     }
-    if (Exit.isFailure(exit)) halts.push(haltedBy(branch, exit.cause, true))
+    if (Exit.isFailure(exit)) halts.push(haltedBy(run, exit.cause, true))
     else run.debts.pay(finalizer)
+  }
+  const left = Exit.isSuccess(ending) || run.journal.has("interrupt", "unsafe") ? "" : listOf(run.debts.incomplete)
+  if (left !== "") {
+    const text = `It can't undo ${left}, because the effect inside its withCompensation has not succeeded with it. Undo that by hand, and interrupt the execution by force. For later executions, put withCompensation directly around each step`
+    halts.push(haltedFor(text, true))
   }
   return allOf(halts)
 })
@@ -185,12 +210,11 @@ export const runPhases = Effect.fnUntraced(function* <R>(
   yield* Effect.addFinalizer(() => Effect.all([Effect.sync(() => debts.countUnnamed()), run.close, releaseResources]))
 
   yield* Effect.forkScoped(Effect.map(run.stopped.await, () => run.changed()))
-  const root = run.fork(body, context)
-  const exit = yield* exitOf(run, root)
+  const exit = yield* exitOf(run, run.fork(body, context))
   if (exit === undefined && !journal.has("undo")) return pauseOf(run, false)
   // Mended code may go further than the function did when it failed.
   if (exit === undefined) yield* run.close
-  const ending = yield* endingOf(run, root, exit ?? Exit.void)
+  const ending = yield* endingOf(run, exit ?? Exit.void)
   if (ending._tag === "Halted") return ending
 
   run.state = { _tag: "unwinding" }

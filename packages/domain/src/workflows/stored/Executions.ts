@@ -14,7 +14,18 @@ import * as DMap from "../../collections/map/DMap.ts"
 import * as DJobs from "../../jobs/DJobs.ts"
 import { withoutInbox } from "../../jobs/inbox/handles.ts"
 import { Store } from "../../store/Store.ts"
-import { childSignal, Ending, Entry, isSameRef, Kind, type Outcome, type Owned, type Parents, Ref } from "./entries.ts"
+import {
+  childSignal,
+  Ending,
+  Entry,
+  isFailure,
+  isSameRef,
+  Kind,
+  type Outcome,
+  type Owned,
+  type Parents,
+  Ref
+} from "./entries.ts"
 import { itemQueue } from "./items.ts"
 import type { Change } from "./Journal.ts"
 
@@ -66,8 +77,6 @@ export class Executions {
   readonly inbox: DMap.DMap<Key, Entry>
   /** A copy of each entry of this kind, so that `weft problems` need not read journals. */
   readonly unsettled: DMap.DMap<Ref, Entry>
-  /** For a while, what an execution could not undo before its end, in words. */
-  readonly neverUndone: DMap.DMap<Ref, string>
   /** Callers wait for these. In the journal, each step of each execution would be reported to their processes. */
   readonly results: DMap.DMap<Ref, Entry>
   /** The executions that have a result, in the order in which they expire. */
@@ -83,7 +92,6 @@ export class Executions {
     this.journal = DMap.make(`${name}/journal`, entries)
     this.inbox = DMap.make(`${name}/inbox`, entries)
     this.unsettled = DMap.make(`${name}/unsettled`, { key: Ref, value: Entry })
-    this.neverUndone = DMap.make(`${name}/never-undone`, { key: Ref, value: String, timeToLive: "1 day" })
     this.results = DMap.make(`${name}/results`, { key: Ref, value: Entry })
     this.ended = DMap.make(`${name}/ended`, { key: Tuple([String, Finite, String]), value: Ending })
     this.#limits = limits
@@ -165,36 +173,41 @@ export class Executions {
 
   /**
    * Starts a child that the journal of `parent` does not have. Returns its outcome if it has one. Otherwise the parent gets
-   * that as a signal. A child that has ended under the same owner was stopped, or its owner has forgotten it. It starts anew.
+   * that as a signal. With `isAgain`, the parent has stopped the child before, or has forgotten its outcome.
    */
-  readonly startChild = Effect.fnUntraced({ self: this }, function* (ref: Ref, payload: Schema.Json, parent: Ref) {
-    const [{ result }, before] = yield* Effect.all([this.find(ref), this.parents(ref)], together)
-    if (result !== undefined) {
-      // The cast is right, because each result is an outcome.
-      if (!isSameRef(before.owner, parent)) return result.value as Outcome
-      yield* this.#clearForRestart(ref, result, parent)
+  readonly startChild = Effect.fnUntraced(
+    { self: this },
+    function* (ref: Ref, payload: Schema.Json, parent: Ref, isAgain: boolean) {
+      const [{ job, result }, before] = yield* Effect.all([this.find(ref), this.parents(ref)], together)
+      if (result !== undefined) {
+        // The cast is right, because each result is an outcome.
+        if (!isSameRef(before.owner, parent)) return result.value as Outcome
+        // Otherwise the child is that of an earlier execution with the parent's key.
+        if (isAgain) yield* this.#reopen(ref, payload, result)
+        else while (yield* this.deleteSome([ref[0], result.at, ref[1]]));
+      } else if (isAgain && job === undefined && !(yield* this.journal.has([...ref, "start", ""]))) {
+        const defect = `${ref[0]}.execute: execution "${ref[1]}" has expired, so a new start would repeat its steps. Interrupt its parent. To run all its steps again, give the child another idempotency key`
+        return { cause: [{ defect }] } satisfies Outcome
+      }
+      if (yield* this.start(ref, payload)) return yield* Effect.as(this.#setParents(ref, [parent], parent), undefined)
+      if (yield* this.#isAbove(ref, parent)) {
+        const defect = `${ref[0]}.execute: execution "${ref[1]}" cannot await itself, also not through a child. Give the child another idempotency key`
+        return { cause: [{ defect }] } satisfies Outcome
+      }
+      yield* this.#setParents(ref, [...before.all.filter((each) => !isSameRef(each, parent)), parent], before.owner)
+      return undefined
     }
-    if (yield* this.start(ref, payload)) return yield* Effect.as(this.#setParents(ref, [parent], parent), undefined)
-    if (yield* this.#isAbove(ref, parent)) {
-      const defect = `${ref[0]}.execute: execution "${ref[1]}" cannot await itself, also not through a child. Give the child another idempotency key`
-      return { cause: [{ defect }] } satisfies Outcome
-    }
-    yield* this.#setParents(ref, [...before.all.filter((each) => !isSameRef(each, parent)), parent], before.owner)
-    return undefined
-  })
+  )
 
-  /** Deletes a child that has ended, and counts a new round if it was undone: by itself, or by an earlier round of its parent. */
-  readonly #clearForRestart = Effect.fnUntraced({ self: this }, function* (ref: Ref, result: Entry, parent: Ref) {
-    const keys = [
-      [...ref, "undo", ""],
-      [...ref, "round", ""],
-      [...parent, "round", ""]
-    ] as const
-    const [undo, own, ofParent] = (yield* this.journal.getMany(keys)).map(Option.getOrUndefined)
-    const wasUndone = undo !== undefined || (ofParent !== undefined && ofParent.at >= result.at)
-    const round = wasUndone ? { at: yield* now, value: Number(own?.value ?? 0) + 1 } : own
-    while (yield* this.deleteSome([ref[0], result.at, ref[1]]));
-    if (round !== undefined) yield* this.journal.set(keys[1], round)
+  /** Takes back the end of a child. Its next run does the rest. A success is forgotten only if the parent has undone it. */
+  readonly #reopen = Effect.fnUntraced({ self: this }, function* (ref: Ref, payload: Schema.Json, result: Entry) {
+    const [at, round] = [yield* now, Option.getOrUndefined(yield* this.journal.get([...ref, "round", ""]))]
+    const value = { isUndone: !isFailure(result), round: Number(round?.value ?? 0) + 1 }
+    const interrupts = ["", "unsafe"].map((name) => [...ref, "interrupt", name] as const)
+    yield* Effect.all([this.journal.removeMany(interrupts), this.inbox.removeMany(interrupts)], together)
+    yield* Effect.all([this.results.remove(ref), this.ended.remove([ref[0], result.at, ref[1]])], together)
+    yield* this.journal.set([...ref, "reopened", ""], { at, value })
+    yield* this.journal.set([...ref, "start", ""], { at, value: payload })
   })
 
   /** Whether `ref` is `other`, or one of its ancestors. */
@@ -235,6 +248,10 @@ export class Executions {
     return "stopped"
   })
 
+  isInterrupted(ref: Ref) {
+    return this.#has([...ref, "interrupt", ""])
+  }
+
   /** Whether the journal or the inbox has an entry. */
   #has(key: Key) {
     return Effect.map(Effect.all([this.journal.has(key), this.inbox.has(key)], together), (both) => both.includes(true))
@@ -244,7 +261,8 @@ export class Executions {
    * Stores a signal, unless it has a value already, and wakes its execution. A run in progress needs no wake-up, because
    * it suspends only if its inbox is empty.
    *
-   * If the execution does not exist, the signal is kept for `earlyMillis`, or dropped without that.
+   * If the execution does not exist, the signal is kept for `earlyMillis`, or dropped without that. A child that has ended
+   * keeps it, too, because its parent may start it again.
    */
   readonly signal = Effect.fnUntraced(
     { self: this },
@@ -257,8 +275,9 @@ export class Executions {
       if (Option.isSome(job)) {
         yield* this.inbox.set(key, entry)
         if (job.value.state === "delayed") yield* queue.retry(ref[1])
-      } else if (earlyMillis !== undefined && !(yield* this.results.has(ref)))
-        yield* this.inbox.set(key, entry, { timeToLive: earlyMillis })
+      } else if (earlyMillis === undefined) return
+      else if (!(yield* this.results.has(ref))) yield* this.inbox.set(key, entry, { timeToLive: earlyMillis })
+      else if ((yield* this.parents(ref)).owner !== undefined) yield* this.inbox.set(key, entry)
     }
   )
 

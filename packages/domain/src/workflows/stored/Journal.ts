@@ -1,6 +1,6 @@
 /** The journal of an execution as its run sees it: what is stored, and the changes that the next commit takes along. Pure. */
 import { isAscii } from "../../core/values/ValueCodec.ts"
-import { type Entry, type Kind, labelOf, partsOf, type Turn } from "./entries.ts"
+import { type Entry, type Kind, labelIn, labelOf, partsOf, type Turn } from "./entries.ts"
 
 /** When a change must be stored: before the function gets another outcome, before more work starts, or with any commit. */
 export type Urgency = "now" | "beforeWork" | "later"
@@ -72,6 +72,15 @@ export class Journal {
     return [...Array.from({ length: parts.size }, (_, i) => parts.get(`${i}`)!.value).flat(), ...this.#newTurns]
   }
 
+  /** For each turn, the labels of its wait and of the races and steps around that. */
+  get paths(): ReadonlyArray<ReadonlyArray<string>> {
+    return this.turns.flatMap(([how, path]) => (how === "forgotten" ? [] : [path.map(labelIn)]))
+  }
+
+  hasForgotten(label: string): boolean {
+    return this.turns.some(([how, labels]) => how === "forgotten" && labels.includes(label))
+  }
+
   /** Takes an entry that the store has. */
   learn(kind: Kind, name: string, entry: Entry | undefined): void {
     this.#bytes += bytesOf(entry) - bytesOf(this.get(kind, name))
@@ -112,13 +121,13 @@ export class Journal {
     if (urgency !== "later") this.#turnsUrgency = urgency
   }
 
-  /** Forgets the failures with these labels, and what they own, so that they happen anew. */
+  /** Forgets the outcomes with these labels, so that their work happens again. A child stays known, as one that has stopped. */
   forget(labels: ReadonlyArray<string>): void {
     for (const [kind, name] of labels.map(partsOf)) {
-      this.remove(kind, name, "now")
-      if (kind !== "signal") continue
-      this.remove("clock", name, "now")
-      this.remove("owned", name, "now")
+      if (kind !== "owned") this.remove(kind, name, "now")
+      this.remove(kind === "step" ? "begun" : "clock", name, "now")
+      const owned = kind === "signal" ? this.get("owned", name) : undefined
+      if (owned !== undefined) this.put("owned", name, { ...owned, value: { ...owned.value, state: "stopped" } }, "now")
     }
     if (labels.length > 0) this.addTurn(["forgotten", labels], "beforeWork")
   }

@@ -19,11 +19,18 @@ export type Ending = typeof Ending.Type
 /** Who gets the outcome of an execution. Only its `owner` may stop it, or start it anew. */
 export type Parents = { readonly all: ReadonlyArray<Ref>; readonly owner?: Ref }
 
-/** Why an execution has failed and stopped, and the labels of what a resume forgets. */
-export type Halt = {
+/** The labels of what a resume forgets: by itself, and for each step that an operator may name instead. */
+export const Repair = Schema.Struct({
+  forget: Schema.Array(Schema.String),
+  choices: Schema.Record(Schema.String, Schema.Array(Schema.String))
+})
+export type Repair = typeof Repair.Type
+
+/** Why an execution has failed and stopped. With `isChosen`, an operator has set `forget`. */
+export type Halt = Repair & {
   readonly defect: Schema.Json
-  readonly forget: ReadonlyArray<string>
   readonly isInCompensation: boolean
+  readonly isChosen?: true
 }
 
 /**
@@ -50,8 +57,14 @@ export interface Values {
   /** The payload. */
   readonly start: Schema.Json
   readonly parents: Parents
-  /** How often a child was undone, and has started anew. */
+  /** Set when a parent starts its child again, until a run has prepared for that (`reopen.ts`). `isUndone`: as a whole. */
+  readonly reopened: { readonly isUndone: boolean; readonly round: number }
+  /** The round of a child's idempotency keys. Under the label of a step without its attempt, the round of that step. */
   readonly round: number
+  /** That of the function's last failure, if the execution may go on after it. */
+  readonly repair: Repair
+  /** In a child, its name is the label of something that a finalizer has asked for. The value is what that one pays. */
+  readonly undoing: string
   readonly step: Outcome
   /** A plain step that has no outcome yet, and must run again after a crash or a suspension, unless it has `lost` a race. */
   readonly begun: "running" | "waiting" | "lost"
@@ -81,7 +94,10 @@ export type Kind = keyof Values
 export const Kind: Schema.Literals<ReadonlyArray<Kind>> = Schema.Literals([
   "start",
   "parents",
+  "reopened",
   "round",
+  "repair",
+  "undoing",
   "step",
   "begun",
   "clock",
@@ -103,13 +119,13 @@ export const Entry = Schema.Struct({
   value: Schema.Json,
   /** How many milliseconds a step has run before `at`. */
   took: Schema.optionalKey(Schema.Finite),
-  /** The labels of the failures inside a step or a race that have made it fail. */
-  causes: Schema.optionalKey(Schema.Array(Schema.String)),
+  /** That of the failures inside a step or a race that has failed. */
+  repair: Schema.optionalKey(Repair),
   /** The names of the children that a step has started without waiting. The branch around the step owns them. */
   children: Schema.optionalKey(Schema.Array(Schema.String)),
   /** Set for a step of a handler that began after the function had got its interrupt. */
   unwinds: Schema.optionalKey(Schema.Boolean),
-  /** The debt whose compensation has run this step. */
+  /** The debt whose compensation has run this step, or the position of a finalizer without one. */
   pays: Schema.optionalKey(Schema.String),
   /** Set for a race whose branches each replay must run again, because they add compensations or keep children. */
   mustReplay: Schema.optionalKey(Schema.Boolean)
@@ -128,11 +144,30 @@ export const partsOf = (label: string): readonly [Kind, name: string] => {
   return [label.slice(0, space) as Kind, label.slice(space + 1)]
 }
 
+/** Returns the label in a part of a path. */
+export const labelIn = (part: string): string => part.slice(0, part.lastIndexOf("#"))
+
 /** The prefixes of the names that no user has chosen. */
 export const prefixes = {
   ...effectPrefixes,
   child: "child/"
 } as const
+
+/** Whether a label is of something that the execution does itself. A signal from outside is not. */
+export const isWork = (label: string): boolean => {
+  const [kind, name] = partsOf(label)
+  return kind !== "signal" || Object.values(prefixes).some((prefix) => name.startsWith(prefix))
+}
+
+/** The name by which an operator chooses a step, a child or an item, with all its attempts. */
+export const choiceOf = (label: string): string => {
+  const [kind, name] = partsOf(label)
+  return kind === "step"
+    ? name.replace(/\/\d+$/, "")
+    : name.startsWith(prefixes.item)
+      ? name.replace(/-\d+$/, "")
+      : name
+}
 
 /** The name of the signal that has the outcome of a child. */
 export const childSignal = ([workflow, id]: Ref): string => `${prefixes.child}${workflow}/${id}`

@@ -9,7 +9,7 @@ import { sharedByCopies } from "../../backend/copies.ts"
 import { isOutage } from "../../backend/errors.ts"
 import { StoreError } from "../../backend/StoreError.ts"
 import * as JsonCodec from "../../schema/json/JsonCodec.ts"
-import { causesOf, isSqlOutage } from "../../sql/sqlOutages.ts"
+import { causesOf, isSqlOutage, isSqlRefusal } from "../../sql/sqlOutages.ts"
 import { Store } from "../../store/Store.ts"
 import type { Outcome } from "./entries.ts"
 
@@ -95,11 +95,14 @@ const isForeign = (error: unknown): boolean => {
 /**
  * Whether a failure says nothing about the workflow: a store or a database is away, or this version of the code can't
  * read the data. It does not matter whether the error has become a defect, or the `cause` of another error.
+ *
+ * A wrong login or a slow statement may last for ever. So it is an outcome for an execution that `mustEnd`.
  */
-export const stalls = (cause: Cause.Cause<unknown>): boolean =>
-  cause.reasons.some((reason) =>
-    reason._tag === "Die" ? isForeign(reason.defect) : reason._tag === "Fail" && isForeign(reason.error)
-  )
+export const stalls = (cause: Cause.Cause<unknown>, mustEnd = false): boolean =>
+  cause.reasons.some((reason) => {
+    const error = reason._tag === "Die" ? reason.defect : reason._tag === "Fail" ? reason.error : undefined
+    return isForeign(error) && !(mustEnd && isSqlRefusal(error))
+  })
 
 /** Repeats background work after any error, until it succeeds or the store is closed. Logs each error but an outage. */
 export const forever = <R>(self: Effect.Effect<unknown, StoreError, R>): Effect.Effect<void, never, R | Store> =>

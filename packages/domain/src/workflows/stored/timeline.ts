@@ -51,7 +51,7 @@ const splitLast = (name: string) =>
   [name.slice(0, name.lastIndexOf("/")), name.slice(name.lastIndexOf("/") + 1)] as const
 
 const sleepName = (name: string): string => {
-  const given = name.slice(ofClock.length)
+  const given = name.slice(ofClock.length).replace(/ \(for .*\)$/, "")
   return given.startsWith(ofRetry) ? `backoff of ${splitLast(given.slice(ofRetry.length))[0]}` : given
 }
 

@@ -7,10 +7,12 @@ export type What =
   | ("runs" | "differs")
   // A run comes to a node, or leaves it.
   | ("enters" | "returns" | "throws" | "stops")
+  // A run has got a lock.
+  | "locks"
   // Work begins, takes effect, or meets its flaw. A transaction that fails writes `leaks`, which must not be stored.
   | ("begins" | "does" | "fails" | "leaks")
   // The operator has done something.
-  | ("sent" | "interrupting" | "interrupted" | "resuming")
+  | ("sent" | "interrupting" | "interrupted" | "resuming" | "names")
   // The operator has seen an execution in a state.
   | ("halted" | "ended" | "stalled" | "hangs" | "spins")
 

@@ -70,6 +70,36 @@ export class Life {
     return this.visits.some((it) => is(it.node, ...kinds) && ownNodes(it.node.parts[1]!).includes(node))
   }
 
+  /** This life, and the earlier ones of the same child. */
+  get sofar(): ReadonlyArray<Life> {
+    return this.#all.slice(0, this.#all.indexOf(this) + 1).filter(({ start }) => start.place === this.start.place)
+  }
+
+  /** The events of this life, and of the earlier ones. */
+  ever(what: What, visit?: Visit): ReadonlyArray<Event> {
+    return this.sofar.flatMap((life) => life.all(what, visit))
+  }
+
+  /** When the compensations around a node have begun in any life: its own, and those around its execution in the parents. */
+  undoingsOf({ attempt, node }: Visit): ReadonlyArray<number> {
+    const lives = this.#all.filter(({ start }) => start.place === this.start.place)
+    const around = this.visits.filter(
+      (it) => is(it.node, "compensate") && ownNodes(it.node.parts[0]!).some(({ id }) => id === node.id)
+    )
+    const own = around.filter((it) => attempt === undefined || (it.attempt ?? attempt) === attempt)
+    const parent = this.#all.find(({ start }) => `${start.place}/${this.start.node}` === this.start.place)
+    const asChild = parent?.visits.find((it) => it.node.id === this.start.node)
+    return [
+      ...lives.flatMap((life) => own.map((it) => life.beginOf(partOf(it, 1)))).filter(Number.isFinite),
+      ...(asChild ? parent!.undoingsOf({ node: asChild.node }) : [])
+    ]
+  }
+
+  /** Whether this execution or one below it has such an event. */
+  hasBelow(what: What): boolean {
+    return this.#all.some((it) => `${it.start.place}/`.startsWith(`${this.start.place}/`) && it.has(what))
+  }
+
   childrenAt(node: Node): ReadonlyArray<Life> {
     return this.#all.filter(({ start }) => start.node === node.id && start.life.startsWith(`${this.start.life}/`))
   }
@@ -81,7 +111,7 @@ export class Life {
       .flatMap((child) => [child, ...(child.outcome === "success" ? [] : child.owned)])
   }
 
-  /** A child that the operator has never seen at its end was started anew, so it has failed. */
+  /** A child that the operator has never seen at its end was started again, so it has failed. */
   get outcome(): "success" | "failure" | "open" {
     if (this.has("stalled") || this.has("hangs")) return "open"
     return this.all("ended")[0]?.value === "success" ? "success" : "failure"

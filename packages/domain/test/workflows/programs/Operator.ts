@@ -33,14 +33,15 @@ const maxResumes = 2
 export class Operator {
   readonly #ledger: Writer
   readonly #root: Start
-  /** How often each life that has been seen has halted. */
+  /** How often each life has halted. */
   readonly #halts = new Map<string, number>()
+  readonly #served = new Set<string>()
   readonly #ended = new Set<string>()
 
   constructor(ledger: Writer, scenario: Scenario, life: string) {
     const { halts = false, program, seed } = scenario
     this.#ledger = ledger
-    this.#root = { key: `${seed}`, life, program, halts, since: ledger.now() }
+    this.#root = { key: `${seed}`, life, place: life, program, halts, since: ledger.now() }
   }
 
   start() {
@@ -81,19 +82,38 @@ export class Operator {
     return Effect.gen({ self: this }, function* () {
       const found = yield* this.executions()
       for (const it of found) {
-        const { life, since } = it.start
-        if (!this.#halts.has(life)) yield* this.#serve(it.start)
+        const { life, place, since } = it.start
+        if (!this.#served.has(place)) yield* this.#serve(it.start)
         if ("outcome" in it) {
           if (!this.#ended.has(life)) this.#ledger.note({ what: "ended", life, value: it.outcome })
           this.#ended.add(life)
         } else if (it.state === "failed" && this.#ledger.now() > since + maxFlawMillis / 2) {
-          const halts = this.#halts.get(life)!
-          this.#halts.set(life, halts + 1)
           this.#ledger.note({ what: "halted", life, value: `${it.failure}` })
-          yield* halts === maxResumes ? this.interrupt(it.start) : this.resume(it.start)
+          yield* this.#repair(it.start, it.id, `${it.failure}`)
         }
       }
       return found.every(({ state }) => state === "ended")
+    })
+  }
+
+  /** Follows the advice of a failure. The cause of a wrapped error is the latest failure. No finalizer undoes another step. */
+  #repair(start: Start, id: string, failure: string) {
+    return Effect.gen({ self: this }, function* () {
+      const [{ life }, found] = [start, start.halts ? halting! : undoing!]
+      const halts = this.#halts.get(life) ?? 0
+      this.#halts.set(life, halts + 1)
+      if (failure.includes("interrupt the execution by force")) {
+        this.#ledger.note({ what: "interrupting", life })
+        return yield* inspect.change(found, id, "abort")
+      }
+      if (halts === maxResumes) return yield* this.interrupt(start)
+      const names: ReadonlyArray<string> = JSON.parse(`[${/--step NAME, with (".*?")\)/.exec(failure)?.[1] ?? ""}]`)
+      const name = names.includes("none") ? "none" : failure.includes("wrapped planned <") ? names.at(-1) : undefined
+      if (name !== undefined) {
+        this.#ledger.note({ what: "names", life, value: name })
+        yield* inspect.choose(found, id, [name])
+      }
+      yield* this.resume(start)
     })
   }
 
@@ -108,10 +128,10 @@ export class Operator {
     })
   }
 
-  /** Sends each signal and each piece of data once, at its time. */
+  /** Sends each signal and each piece of data once, at its time. It sends nothing again to a child that starts again. */
   #serve(start: Start) {
-    const { halts, life, program } = start
-    this.#halts.set(life, 0)
+    const { halts, life, place, program } = start
+    this.#served.add(place)
     const send = Effect.fnUntraced({ self: this }, function* (node: Node) {
       if (node.comes === "never") return
       yield* Effect.sleep(node.comes ?? 0)
@@ -119,7 +139,7 @@ export class Operator {
         workflow: workflowOf(halts),
         executionId: yield* idOf(start)
       })
-      if (is(node, "data")) yield* data.add([life, node.id])
+      if (is(node, "data")) yield* data.add([place, node.id])
       else yield* DurableDeferred.succeed(signalOf(node), { token, value: nameOf(node) })
       this.#ledger.note({ what: "sent", life, node: node.id })
     })

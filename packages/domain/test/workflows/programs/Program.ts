@@ -18,10 +18,10 @@ export type Kind =
   | ("signal" | "sleep" | "fail")
   // These have any number of parts.
   | ("sequence" | "all" | "durableRace" | "race" | "raceFirst")
-  // These have a body.
-  | ("limit" | "retry" | "child" | "discarded" | "detached")
-  // These have a body and a handler.
-  | ("compensate" | "catch" | "catchCause" | "onError" | "ensuring")
+  // These have a body. A loop runs it twice, under one name.
+  | ("limit" | "retry" | "child" | "discarded" | "detached" | "lock" | "loop")
+  // These have a body and a handler. After that of `wrap`, the function fails with an error of its own.
+  | ("wrap" | "compensate" | "catch" | "catchCause" | "onError" | "ensuring")
 
 export interface Node {
   readonly kind: Kind
@@ -49,9 +49,9 @@ export interface Change {
   readonly node: number
 }
 
-/** Happens `delay` after the workers have made so many `commits`. */
+/** Happens `delay` after the workers have made so many `commits`. A `stop` is a deploy with enough grace for any step. */
 export interface Incident {
-  readonly kind: "kill" | "outage" | "interrupt" | "resume" | "deploy"
+  readonly kind: "kill" | "outage" | "interrupt" | "resume" | "deploy" | "stop"
   readonly commits: number
   readonly delay?: number
   /** How long an outage lasts, or how long it takes until the next worker starts. */

@@ -14,19 +14,22 @@ interface Place {
 const leaves: ReadonlyArray<Kind> = ["step", "transaction", "data", "asking", "item", "signal", "sleep"]
 const lists: ReadonlyArray<Kind> = ["sequence", "all", "all", "durableRace", "race", "raceFirst"]
 const wrappers: ReadonlyArray<Kind> = ["limit", "limit", "retry", "child", "child", "discarded", "detached"]
-const handled: ReadonlyArray<Kind> = ["compensate", "catch", "catchCause", "onError", "ensuring"]
+const handled: ReadonlyArray<Kind> = ["wrap", "compensate", "catch", "catchCause", "onError", "ensuring"]
+const mistakes: ReadonlyArray<Kind> = ["lock", "loop"]
 
 class Programs {
   readonly #random: Prng
   /** Each program uses only some kinds, so that these meet each other often. */
   readonly #leaves: ReadonlyArray<Kind>
   readonly #branches: ReadonlyArray<Kind>
+  readonly #mistakes: ReadonlyArray<Kind>
   #nodes = 0
 
   constructor(random: Prng) {
     this.#random = random
     this.#leaves = ["step", "transaction", ...leaves.filter(() => random.chance(0.6))]
     this.#branches = ["sequence", ...[...lists, ...wrappers, ...handled].filter(() => random.chance(0.4))]
+    this.#mistakes = mistakes.filter(() => random.chance(0.06))
   }
 
   /** A wait after the rest causes a replay, and a failure shows what is undone. */
@@ -89,7 +92,7 @@ class Programs {
 
   #branch(size: number, place: Place): Node {
     const random = this.#random
-    const kind = random.pick(this.#branches.filter((it) => it !== "retry" || !place.inRetry))
+    const kind = random.pick([...this.#branches, ...this.#mistakes].filter((it) => it !== "retry" || !place.inRetry))
     const body = (inner = place) => this.#tree(random.chance(0.3) ? 1 : size - 1, inner)
     switch (kind) {
       case "limit":
@@ -105,6 +108,12 @@ class Programs {
         const program = this.program(size - 2, { inLimit: kind === "child" && place.inLimit === true })
         return this.#node(kind, [program], random.chance(0.15) && { halts: true })
       }
+      case "lock":
+        return this.#node(kind, [body()])
+      case "loop":
+        return this.#node(kind, [this.#leaf(random.pick(["step", "transaction", "sleep"]), place)])
+      case "wrap":
+        return this.#node(kind, [body(), this.#node("step")])
       case "catch":
       case "catchCause":
         return this.#node(kind, [body(), this.#tree(size / 3, place)])
@@ -151,7 +160,8 @@ const chances = [
   ["outage", 0.15],
   ["interrupt", 0.35],
   ["resume", 0.1],
-  ["deploy", 0.25]
+  ["deploy", 0.25],
+  ["stop", 0.25]
 ] as const
 
 export const generate = (seed: number): Scenario => {
@@ -161,7 +171,7 @@ export const generate = (seed: number): Scenario => {
     seed,
     program,
     incidents: chances.flatMap(([kind, chance]) => (random.chance(chance) ? [incidentOf(random, kind, program)] : [])),
-    ...(random.chance(0.25) && { halts: true }),
+    ...(random.chance(0.35) && { halts: true }),
     ...(random.chance(0.2) && { twoWorkers: true }),
     ...(random.chance(0.6) && { latency: random.pick([3, 15]) }),
     ...(random.chance(0.08) && { expires: true })

@@ -7,6 +7,7 @@ import type { Scope } from "effect/Scope"
 import type { WorkflowEngine, WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import * as StoreError from "../../../src/backend/StoreError.ts"
 import * as DSet from "../../../src/collections/DSet.ts"
+import * as Lock from "../../../src/locks/Lock.ts"
 import type { Store } from "../../../src/store/Store.ts"
 import * as Tx from "../../../src/transaction/Tx.ts"
 import { committed, type Fact, type Writer } from "./Ledger.ts"
@@ -17,6 +18,8 @@ export interface Start {
   readonly key: string
   /** That of the parent, a slash and a unique word. */
   readonly life: string
+  /** What the user means by the execution. It stays the same when a child starts again. */
+  readonly place: string
   readonly program: Node
   readonly halts: boolean
   /** When the outermost program has started. */
@@ -30,6 +33,7 @@ export interface Start {
 interface Task {
   readonly node: Node
   readonly since: number
+  readonly place: string
   readonly where: Required<Pick<Fact, "life" | "run" | "node" | "attempt">>
 }
 
@@ -53,7 +57,7 @@ export const workflowOf = (halts: boolean) => (halts ? Halting : Undoing)
 export const payloadOf = (start: Start) => ({ key: start.key, json: JSON.stringify(start) })
 export const signalOf = (node: Node) => DurableDeferred.make(nameOf(node), texts)
 
-/** The data that has come, by life and node. */
+/** The data that has come, by place and node. */
 export const data = DSet.make("data", { value: Schema.Tuple([Schema.String, Schema.Int]) })
 
 const flawOf = (ledger: Writer, { node: { flaw }, since, where }: Task) =>
@@ -120,9 +124,9 @@ class Run {
   }
 
   #withTask(node: Node, use: (task: Task) => Code): Code {
-    const { life, since } = this.#start
+    const { life, place, since } = this.#start
     return Activity.CurrentAttempt.use((attempt) =>
-      use({ node, since, where: { life, run: this.#run, node: node.id, attempt } })
+      use({ node, since, place, where: { life, run: this.#run, node: node.id, attempt } })
     )
   }
 
@@ -131,10 +135,7 @@ class Run {
       const act = work(this.#ledger, task)
       if (is(node, "asking")) return Effect.andThen(DurableDeferred.await(signalOf(node)), act)
       if (!is(node, "data")) return act
-      return Effect.andThen(
-        Effect.orDie(Tx.transact(Effect.flatMap(data.has([task.where.life, node.id]), Tx.check))),
-        act
-      )
+      return Effect.andThen(Effect.orDie(Tx.transact(Effect.flatMap(data.has([task.place, node.id]), Tx.check))), act)
     })
     // The new Schema reads only what this code has made. The old Schema reads both.
     const isRetyped = this.#change?.node === node.id && this.#change.kind === "retype"
@@ -155,13 +156,14 @@ class Run {
       : Activity.retry(this.#activity(body), policy)
   }
 
-  #child({ node, since, where }: Task): Code {
+  #child({ node, place, since, where }: Task): Code {
     const halts = node.halts === true
-    // The first payload counts. So `life` changes only if the child starts anew.
+    // The first payload counts. So `life` changes only if the child starts again.
     const [key, life] = [`${this.#start.key}/${node.id}`, `${where.life}/${this.#ledger.unique()}`]
     const payload = payloadOf({
       key,
       life,
+      place: `${place}/${node.id}`,
       program: node.parts[0]!,
       halts,
       since,
@@ -214,6 +216,16 @@ class Run {
         return this.#child(task)
       case "compensate":
         return Workflow.withCompensation(body, cleanup)
+      case "loop":
+        return Effect.andThen(body, body)
+      case "lock": {
+        const locked = Effect.sync(() => this.#ledger.note({ ...task.where, what: "locks" }))
+        return Effect.flatten(
+          Effect.orDie(Lock.write([task.where.life, node.id]).withLock(Effect.exit(Effect.andThen(locked, body))))
+        )
+      }
+      case "wrap":
+        return Effect.mapError(Effect.tapError(body, cleanup), (error) => `wrapped ${error}`)
       case "catch":
         return Effect.catch(body, () => handler)
       case "catchCause":

@@ -7,7 +7,12 @@ import { simulate } from "./simulate.ts"
 
 export const judge = async (scenario: Scenario): Promise<ReadonlyArray<Fault>> => {
   const isCalm = scenario.incidents.every(({ kind }) => kind === "interrupt" || kind === "resume")
-  return faultsOf(await simulate(scenario), isCalm ? 600 : Infinity)
+  const isPlanned = scenario.incidents.every(({ kind }) => kind !== "kill" && kind !== "outage")
+  const hasGrace =
+    isPlanned &&
+    scenario.incidents.some(({ kind }) => kind === "stop") &&
+    !scenario.incidents.some(({ change }) => change)
+  return faultsOf(await simulate(scenario), isCalm ? 600 : Infinity, hasGrace)
 }
 
 export const describeFault = async (scenario: Scenario, { law }: Fault): Promise<string> => {

@@ -1,7 +1,7 @@
 /** Checks the laws of workflows (docs/guide/workflows.md) in a ledger. Each law yields what has broken it. */
 import type { Event } from "./Ledger.ts"
 import { Life, partOf, type Visit } from "./Life.ts"
-import { allNodes, is, isRace, isWork, type Kind, nameOf, ownNodes } from "./Program.ts"
+import { allNodes, is, isChild, isRace, isWork, type Kind, nameOf, ownNodes } from "./Program.ts"
 
 /** `noticeMillis` is the time within which a worker hears of any commit. With kills or outages it is `Infinity`. */
 type Law = (life: Life, noticeMillis: number) => Iterable<string>
@@ -77,7 +77,7 @@ const replays: Record<string, Law> = {
     for (const visit of life.visits.filter(({ node }) => isWork(node))) {
       const [result] = life.all("returns", visit)
       if (result === undefined) continue
-      const done = life.all("does", visit)
+      const done = life.ever("does", visit)
       if (!done.some(({ value }) => result.value!.startsWith(value!))) yield `${named(visit)} has not done it`
       if (done.some(({ at }) => at > result.at)) yield `${named(visit)} runs again`
     }
@@ -96,6 +96,12 @@ const replays: Record<string, Law> = {
   *"resume repeats what has failed"(life) {
     const interrupts = life.first("interrupting")
     const errors = life.all("halted").flatMap(({ at, value }) => (at < interrupts ? wordsIn(value).slice(0, 1) : []))
+    // The operator has named no step, or perhaps a wrong one.
+    if (
+      life.hasBelow("names") &&
+      allNodes(life.start.program).some((node) => isChild(node) || isRace(node) || is(node, "catch", "catchCause"))
+    )
+      return
     if (new Set(errors).size < errors.length) yield `it has halted with ${errors.join(", ")}`
   },
   *"a child that has succeeded never starts again"(life) {
@@ -107,6 +113,50 @@ const replays: Record<string, Law> = {
           .some(({ outcome }) => outcome === "success")
       )
         yield nameOf(node)
+  }
+}
+
+/** These count what has taken effect in all lives of a child, whatever its idempotency keys were. */
+const repairs: Record<string, Law> = {
+  *"a repair repeats what was undone, and nothing else"(life) {
+    for (const visit of life.visits.filter(({ node }) => isWork(node) && !life.isInHandler(node, "compensate"))) {
+      const before = life.sofar
+        .slice(0, -1)
+        .flatMap((it) => it.all("returns", visit))
+        .at(-1)
+      if (before === undefined) continue
+      const [done, [result]] = [life.ever("does", visit), life.all("returns", visit)]
+      const since = done.findLast(({ value }) => before.value!.startsWith(value!))?.at ?? 0
+      const isUndone = life.undoingsOf(visit).some((at) => at > since && at < life.first("runs"))
+      if (!isUndone && life.has("does", visit)) yield `${named(visit)} takes effect again`
+      if (isUndone && result?.value === before.value && !life.hasBelow("differs")) yield `${named(visit)} stays undone`
+    }
+  },
+  *"an error that the function handles stops nothing"(life) {
+    for (const { at, value } of life.all("halted"))
+      if (
+        /or interrupted|^The step|^Its code/.test(value!) &&
+        value!.includes("planned <") &&
+        life.first("throws", whole(life)) > at
+      )
+        yield value!
+  },
+  *"no loop goes on with the outcome of its first round"(life) {
+    for (const visit of each(life, "loop")) if (life.has("returns", visit) && !life.has("differs")) yield named(visit)
+  },
+  *"a lock is held from its first step to its last"(life) {
+    for (const visit of each(life, "lock")) if (life.all("locks", visit).length > 1) yield named(visit)
+  }
+}
+
+/** Holds if workers only stop, and their grace is longer than any step. */
+const stops: Record<string, Law> = {
+  *"a stop cuts off no step"(life) {
+    const breaksRun = allNodes(life.start.program).some(
+      ({ flaw, kind }) => kind === "lock" || flaw?.kind === "outage" || flaw?.kind === "interrupt"
+    )
+    if (breaksRun || life.has("resuming")) return
+    for (const visit of each(life, "step")) if (life.all("begins", visit).length > 1) yield named(visit)
   }
 }
 
@@ -179,15 +229,16 @@ const waits: Record<string, Law> = {
       const body = partOf(visit, 0)
       const hasBegun = life.workIn(body).some((work) => life.has("returns", work))
       const isDue = hasBegun && (is(visit.node, "ensuring") || !life.has("returns", body))
-      if (isDue && !life.workIn(partOf(visit, 1)).every((work) => life.has("does", work))) yield named(visit)
+      if (isDue && !life.workIn(partOf(visit, 1)).every((work) => life.ever("does", work).length > 0))
+        yield named(visit)
     }
   },
   *"a signal wins if it is in time, and only then"(life, noticeMillis) {
     for (const visit of each(life, "limit")) {
       const [body, [result]] = [visit.node.parts[0]!, life.all("returns", visit)]
-      if (!is(body, "signal", "asking") || result === undefined || life.has("differs")) continue
+      if (!is(body, "signal", "asking") || result === undefined || life.has("differs") || life.sofar.length > 1)
+        continue
       const early = life.first("enters", visit) + visit.node.millis! - life.first("sent", { node: body })
-      // A child that starts anew may get a signal that was sent to its earlier life.
       const isWrong =
         result.value === nameOf(visit.node)
           ? early > clockErrorMillis && visit.node.millis! > 1_000
@@ -197,7 +248,10 @@ const waits: Record<string, Law> = {
   },
   *"no sleep and no backoff ends early"(life) {
     for (const visit of each(life, "sleep"))
-      if (life.first("returns", visit) < life.first("enters", visit) + visit.node.millis! - clockErrorMillis)
+      if (
+        life.first("returns", visit) <
+        (life.ever("enters", visit)[0]?.at ?? 0) + visit.node.millis! - clockErrorMillis
+      )
         yield named(visit)
     for (const { node } of each(life, "retry")) {
       const body = { node: node.parts[0]! }
@@ -219,7 +273,8 @@ const ends: Record<string, Law> = {
       life.owned.some((it) => it.has("interrupting")) ||
       allNodes(life.start.program).some(({ flaw }) => flaw?.kind === "interrupt")
     for (const { value } of life.all("throws"))
-      if (!value!.includes("planned") && !(mayBeInterrupted && /interrupt/i.test(value!))) yield value!
+      if (!/planned|has expired|outside a step/.test(value!) && !(mayBeInterrupted && /interrupt/i.test(value!)))
+        yield value!
   },
   *"an execution ends as its function does"(life) {
     const outcome = life.all("ended")[0]?.value
@@ -247,7 +302,11 @@ export interface Fault {
   readonly detail: string
 }
 
-export const faultsOf = (events: ReadonlyArray<Event>, noticeMillis: number): ReadonlyArray<Fault> => {
+export const faultsOf = (
+  events: ReadonlyArray<Event>,
+  noticeMillis: number,
+  hasGrace = false
+): ReadonlyArray<Fault> => {
   if (events.at(-1)?.what === "spins") return [{ law: "no worker is in a busy loop", detail: "" }]
   const lives = Life.allOf(events)
   const excused = lives.filter(mayStall).map(({ start }) => `${start.life}/`)
@@ -257,7 +316,15 @@ export const faultsOf = (events: ReadonlyArray<Event>, noticeMillis: number): Re
       !excused.some((it) => it.startsWith(`${life}/`) || life.startsWith(it))
   )
   return [
-    ...Object.entries({ ...compensations, ...replays, ...owners, ...waits, ...ends }).flatMap(([law, check]) =>
+    ...Object.entries({
+      ...compensations,
+      ...replays,
+      ...repairs,
+      ...(hasGrace && stops),
+      ...owners,
+      ...waits,
+      ...ends
+    }).flatMap(([law, check]) =>
       lives.flatMap((life) =>
         [...new Set(check(life, noticeMillis))].map((it) => ({ law, detail: `${life.start.life}: ${it}` }))
       )

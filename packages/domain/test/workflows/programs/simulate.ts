@@ -17,6 +17,8 @@ import { allNodes, type Change, type Incident, is, type Scenario } from "./Progr
 
 const leaseMillis = 5_000
 const keepMillis = 12_000
+/** Longer than any step. */
+const graceMillis = 3_000
 /** A deploy is rolled back after this time. */
 const deployMillis = 6_000
 /** An execution that has not ended after this time never will. Each level of halting children triples the resumes. */
@@ -114,7 +116,8 @@ class World {
   }
 
   #engine() {
-    return engine({ grace: 100, ...(this.#scenario.expires && { keep: keepMillis }) })
+    const grace = this.#scenario.incidents.some(({ kind }) => kind === "stop") ? graceMillis : 100
+    return engine({ grace, ...(this.#scenario.expires && { keep: keepMillis }) })
   }
 
   #until<E, R>(condition: Effect.Effect<boolean, E, R>) {

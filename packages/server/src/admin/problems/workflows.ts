@@ -35,7 +35,7 @@ const longWait = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }
 })
 
 const failures = Effect.fnUntraced(function* (found: Workflows.Found, { counts, firstFailed, worstStall }: Summary) {
-  const [left, defects] = [yield* Workflows.neverUndone(found), yield* Workflows.recentDefects(found)]
+  const defects = yield* Workflows.recentDefects(found)
   const answers: ReadonlyArray<Omit<Answer, "kind"> | undefined> = [
     firstFailed && {
       level: "error",
@@ -48,12 +48,6 @@ const failures = Effect.fnUntraced(function* (found: Workflows.Found, { counts, 
       list: "stalled",
       message: `${counts.stalled === Workflows.maxStalled ? "at least " : ""}${some(counts.stalled, "stalled execution")}`,
       ...causeOf(Workflows.whyFailed(worstStall))
-    },
-    left && {
-      level: "warning",
-      list: "ended",
-      message: `${some(left.count, "execution")} of the last day could not undo everything`,
-      detail: `Execution ${left.id} has left ${left.what}. Undo that by hand, and put withCompensation directly around each step`
     },
     defects && {
       level: defects.streak >= manyDefects ? "error" : "warning",

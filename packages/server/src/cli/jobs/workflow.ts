@@ -171,6 +171,18 @@ const interrupt = Command.make(
   }, inStore)
 ).pipe(Command.withDescription("Lets executions run their compensations and end. Prints their ids"))
 
+const choose = Effect.fnUntraced(function* (workflow: Workflows.Found, text: string, steps: ReadonlyArray<string>) {
+  const names = yield* byIdOrKey(workflow, text, (id) =>
+    Effect.map(Workflows.choose(workflow, id, steps), (all) => (all.length > 0 ? all : undefined))
+  )
+  if (names === undefined)
+    return yield* refuse(`${text} is no failed execution with a step to name. Nothing was resumed.`)
+  if (!steps.every((step) => names.includes(step)))
+    return yield* refuse(
+      `--step must be one of ${names.map((each) => JSON.stringify(each)).join(", ")}. Nothing was resumed.`
+    )
+})
+
 const resume = Command.make(
   "resume",
   {
@@ -181,12 +193,19 @@ const resume = Command.make(
       "failed",
       "Resumes all failed executions, and prints how many. They start within the limits of the queue"
     ),
-    error: optional(Flag.String("error"), "With --failed, only those whose error contains this text")
+    error: optional(Flag.String("error"), "With --failed, only those whose error contains this text"),
+    steps: Flag.String("step").pipe(
+      Flag.withDescription("The step to run, if the error of one execution asks for it. Repeat it for several"),
+      Flag.atLeast(0)
+    )
   },
-  Effect.fnUntraced(function* ({ error, executions, failed, json, name }) {
+  Effect.fnUntraced(function* ({ error, executions, failed, json, name, steps }) {
     if (failed === executions.length > 0 || (!failed && Option.isSome(error)))
       return yield* refuse("Give either executions, or --failed with or without --error. Nothing was resumed.")
+    if (steps.length > 0 && executions.length !== 1)
+      return yield* refuse("--step needs one execution. Nothing was resumed.")
     const workflow = yield* open(name)
+    if (steps.length > 0) yield* choose(workflow, executions[0]!, steps)
     if (!failed) return yield* change(workflow, executions, "resume", json)
     yield* printValue(json, yield* Workflows.resumeFailed(workflow, Option.getOrUndefined(error)))
   }, inStore)

@@ -17,6 +17,7 @@ import {
   heldLocksOf,
   holdInScope,
   lockLost,
+  onlyInStep,
   ownerOf,
   type RequestDeadline,
   type Restore,
@@ -210,7 +211,10 @@ export class RemoteHold<G extends Grant = Grant> extends Guard<never> implements
 
 const take = <G extends Grant>(queue: Queue, ask: Ask<G>, options: Options) =>
   Effect.map(
-    withDeadline(queue.label, options.timeout, (deadline) => request(queue, ask, { ...options, deadline })),
+    Effect.andThen(
+      onlyInStep(queue.label),
+      withDeadline(queue.label, options.timeout, (deadline) => request(queue, ask, { ...options, deadline }))
+    ),
     Option.map(([grant, requester]) => new RemoteHold(queue, grant, requester))
   )
 

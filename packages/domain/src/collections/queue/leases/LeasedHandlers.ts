@@ -17,6 +17,7 @@ import * as Sessions from "../../../sessions/Sessions.ts"
 import type { StoreShape } from "../../../transaction/engine/StoreKey.ts"
 import type { Item, TxView } from "../../../transaction/kernel/TxView.ts"
 import { withoutYield } from "../../../transaction/kernel/withoutYield.ts"
+import { refuseInWorkflow } from "../../../transaction/run/inWorkflow.ts"
 import { refuseInTransaction, takeInstead } from "../../../transaction/run/onlyOutside.ts"
 import { despiteOutages, patiently } from "../../../transaction/run/patiently.ts"
 import type { Collection } from "../../base/Collection.ts"
@@ -153,7 +154,8 @@ export class LeasedHandlers<H extends LeasedItem> {
 
   /** Takes one item under the session of this process. Waits for one. */
   readonly take: Effect.Effect<H, StoreError, any> = Effect.withFiber((fiber) => {
-    const refused = refuseInTransaction(fiber, "`process` or `takeLeased`", takeInstead)
+    const refused =
+      refuseInTransaction(fiber, "`process` or `takeLeased`", takeInstead) ?? refuseInWorkflow(fiber, "a leased item")
     if (refused !== undefined) return refused
     return Effect.flatMap(patiently(this.#provider.base.store, this.#groupTakes.takeOne), (taken) => {
       if (!isHeld(taken)) return Effect.andThen(this.handleMissing(taken), this.take)

@@ -1,0 +1,84 @@
+/**
+ * The work of a run that has failed, and which of it a resume repeats. Pure.
+ *
+ * A failure that the workflow has handled must stay. If it has paid by invoice after the card was declined, a resume must not
+ * try the card again. So a resume repeats only a failure that the final error contains, or that nothing has followed. In any
+ * other case the operator names the step.
+ */
+import type * as Cause from "effect/Cause"
+import * as Predicate from "effect/Predicate"
+import { choiceOf, type Path, type Repair } from "../stored/entries.ts"
+import type { Branch } from "./Branch.ts"
+
+export interface Failed {
+  readonly branch: Branch
+  /** Of the attempts that have failed since the last success, of the failures inside them, and of their backoffs. */
+  readonly labels: Array<string>
+  readonly errors: ReadonlyArray<unknown>
+  isFollowed: boolean
+  /** A step with a compensation has followed it, or its cause inside a step or a race is unclear. */
+  needsOperator: boolean
+}
+
+/** Most values of an error that are searched, and most failures that an operator is offered. */
+const [maxSearched, maxChoices] = [1_000, 20]
+
+const errorsOf = ({ reasons }: Cause.Cause<unknown>): Array<unknown> =>
+  reasons.flatMap((it) => (it._tag === "Fail" ? [it.error] : it._tag === "Die" ? [it.defect] : []))
+
+/** Returns the errors of a cause, with their fields and causes. */
+const contentsOf = (cause: Cause.Cause<unknown>): Set<unknown> => {
+  const found = new Set(errorsOf(cause))
+  for (const each of found)
+    if (Predicate.isObjectKeyword(each) && found.size < maxSearched)
+      for (const part of [...Object.values(each), Reflect.get(each, "cause") ?? each]) found.add(part)
+  return found
+}
+
+export class Failures {
+  /** By the names that operators use, the latest last. */
+  readonly #all = new Map<string, Failed>()
+
+  /** `inner` is the repair of what has failed inside a step or a race. */
+  add(label: string, branch: Branch, cause: Cause.Cause<unknown>, inner?: Repair): void {
+    const earlier = this.#all.get(choiceOf(label))
+    const choices = inner?.forget.length === 0 ? Object.entries(inner.choices) : []
+    const put = (name: string, labels: Array<string>) => {
+      this.#all.delete(name)
+      this.#all.set(name, {
+        branch,
+        labels,
+        errors: errorsOf(cause),
+        isFollowed: false,
+        needsOperator: choices.length > 0
+      })
+    }
+    for (const [name, labels] of choices) put(name, [...labels, label])
+    put(choiceOf(label), [label, ...(inner?.forget ?? []), ...(earlier?.needsOperator === false ? earlier.labels : [])])
+  }
+
+  succeeded(label: string): void {
+    if (this.#all.size > 0) this.#all.delete(choiceOf(label))
+  }
+
+  /** Returns the failures that a branch may know of. Those of its living siblings are not among them. */
+  before({ lineage }: Branch): Array<Failed> {
+    return [...this.#all.values()].filter(({ branch }) => branch.fiber.pollUnsafe() ?? lineage.includes(branch))
+  }
+
+  /** Takes out the failures inside the step or race with this path, or else all. Returns the repair of its `cause`. */
+  take(cause: Cause.Cause<unknown> | undefined, outer: Path = []): Repair {
+    const inside = [...this.#all].filter(([, { branch }]) => outer.every((part, i) => branch.path[i] === part))
+    for (const [name] of inside) this.#all.delete(name)
+    const [all, contents] = [inside.map(([, failed]) => failed), cause && contentsOf(cause)]
+    // Equal strings may come from different steps.
+    const isOnlyOne = (error: unknown) => all.filter(({ errors }) => errors.includes(error)).length === 1
+    const named = all.filter(({ errors }) => errors.some((error) => contents?.has(error) && isOnlyOne(error)))
+    const isLast = ({ isFollowed }: Failed) => !isFollowed
+    const causes = [named.filter(isLast), named, all.filter(isLast)].find(({ length }) => length > 0) ?? []
+    return {
+      forget: causes.some(({ needsOperator }) => needsOperator) ? [] : causes.flatMap(({ labels }) => labels),
+      choices: Object.fromEntries(inside.slice(-maxChoices).map(([name, { labels }]) => [name, labels]))
+    }
+  }
+}

@@ -1,0 +1,78 @@
+/**
+ * Keeps a step that a deploy has renamed from running again.
+ *
+ * A replay may ask for an unknown step where an earlier run went on to a stored one. The new step was added, or is the old one
+ * under another name. To find out, the run pretends that it has succeeded, and sees whether the function comes to the old one.
+ * It stores nothing of that trial, and its job begins another run.
+ */
+import * as Data from "effect/Data"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Predicate from "effect/Predicate"
+import { choiceOf, type Entry, isFailure, isTimer, labelIn, labelOf } from "../stored/entries.ts"
+import type { Question } from "../stored/reopen.ts"
+import { describe } from "../stored/timeline.ts"
+import { maxSkips, type Move, nextMove, patienceMillis } from "./nextMove.ts"
+import type { Wait } from "./Wait.ts"
+import type { WorkflowRun } from "./WorkflowRun.ts"
+
+/** Ends the run of a trial. It has a question if the function has not come to the old step. */
+export class Tried extends Data.TaggedClass("Tried")<{ readonly question?: Question }> {
+  static readonly is = (error: unknown): error is Tried => Predicate.isTagged(error, "Tried")
+}
+
+const isNewStep = ({ branch, kind, name }: Wait): boolean => kind === "step" && !isTimer(name) && !branch.step
+
+/** Returns the first stored step whose place a wait may have taken. */
+const oldStepAt = (run: WorkflowRun, wait: Wait): readonly [string, Entry] | undefined => {
+  const { journal } = run
+  // The steps of handlers that ran before a resume are on no path any more.
+  const repairMillis = journal.get("repair")?.at ?? -1
+  const ahead = [...journal.all("step")].flatMap(([name, entry]) => {
+    const label = labelOf("step", name)
+    const counts = entry.at >= wait.afterMillis && (entry.at > repairMillis || journal.has("debt", label))
+    return counts && !run.hasAsked(label) && !isTimer(name) && !isFailure(entry) ? [[label, entry] as const] : []
+  })
+  if (ahead.length === 0 || journal.has("begun", wait.name) || journal.hasForgotten(wait.label)) return undefined
+  const places = new Map(journal.paths.map((path) => [path.at(-1)!, path.slice(0, -1).join()]))
+  const place = wait.path.slice(0, -1).map(labelIn).join()
+  if (places.has(wait.label)) return undefined
+  return ahead.filter(([label]) => (places.get(label) ?? place) === place).sort(([, a], [, b]) => a.at - b.at)[0]
+}
+
+const trial = Effect.fnUntraced(function* (
+  run: WorkflowRun,
+  first: Wait,
+  [old, { at, value }]: readonly [string, Entry],
+  make: (move: Move) => unknown
+) {
+  const fiber = yield* Effect.fiber
+  for (
+    let passed = 0;
+    passed < maxSkips && !run.hasAsked(old) && run.state._tag === "running" && !run.stopped.isOpen();
+  ) {
+    const move = run.branches.isQuiet ? nextMove(run) : undefined
+    const wait = move?._tag === "start" ? move.waits.find((it) => isNewStep(it) && it.afterMillis <= at) : undefined
+    if (wait?.work !== undefined && wait.work._tag !== "outside") {
+      run.give(wait, { at: wait.afterMillis, value: wait.work.isVoid ? { value: null } : value }, false)
+      passed++
+    } else if (move?._tag === "readInbox") break
+    else if (move !== undefined && !["start", "wait", "stall", "suspend"].includes(move._tag)) make(move)
+    else if (move !== undefined && run.branches.absent().length === 0) {
+      const text = `This code has ${describe(first.label)} instead of ${describe(old)}, which has run. If that is a new name, it would run twice. Deploy the old name, and resume. If it is other work, name it`
+      return new Tried({ question: { text, choices: { [choiceOf(first.label)]: [first.label] } } })
+    } else if (Option.isNone(yield* Effect.timeoutOption(run.nextChange(fiber), patienceMillis))) break
+  }
+  return new Tried({})
+})
+
+/** Returns a trial, if one of the first steps that a run wants to start may be a renamed one. */
+export const checkNames = (run: WorkflowRun, waits: ReadonlyArray<Wait>, make: (move: Move) => unknown) => {
+  if (run.areNamesChecked || run.state._tag !== "running") return undefined
+  run.areNamesChecked = true
+  for (const wait of waits.filter(isNewStep)) {
+    const old = oldStepAt(run, wait)
+    if (old !== undefined) return Effect.flatMap(trial(run, wait, old, make), Effect.fail)
+  }
+  return undefined
+}

@@ -1,0 +1,102 @@
+/**
+ * Prepares the journal of a child that has ended, and that its parent starts again. Pure.
+ *
+ * The child forgets its failure, what was undone, and the undoing. It keeps its signals and all other steps. A crash may store
+ * only the first of these changes. So they come in an order in which the next run can do the rest.
+ */
+import { choiceOf, isFailure, isTimer, isWork, labelIn, labelOf, partsOf, prefixes, type Repair } from "./entries.ts"
+import type { Journal } from "./Journal.ts"
+import { listOf, unpaid } from "./timeline.ts"
+
+/** What a person must decide before an execution can go on. */
+export interface Question {
+  readonly text: string
+  readonly choices: Repair["choices"]
+}
+
+const labelsOf = (journal: Journal, ...kinds: ReadonlyArray<"step" | "begun" | "signal" | "clock" | "owned">) =>
+  kinds.flatMap((kind) =>
+    [...journal.all(kind).keys()].map((name) =>
+      labelOf(kind === "begun" ? "step" : kind === "clock" ? "signal" : kind, name)
+    )
+  )
+
+/** Adds the steps and races around some work, and all inside it. */
+const withRelatives = (journal: Journal, labels: ReadonlyArray<string>): Set<string> => {
+  const given = new Set(labels)
+  const related = journal.paths.filter((path) => path.some((label) => given.has(label)))
+  const ofChildren = labels.flatMap((label) => (label.startsWith("owned ") ? labelOf("signal", partsOf(label)[1]) : []))
+  return new Set([...labels, ...ofChildren, ...related.flat()])
+}
+
+/**
+ * A vendor would answer the old idempotency key of an undone step with the cancelled booking. So the child begins a new round
+ * of keys. Each other step that has begun stays in its round, because it may have taken effect.
+ */
+const beginRound = (journal: Journal, undone: ReadonlySet<string>): void => {
+  const { at, value } = journal.get("reopened")!
+  const before = { at, value: journal.get("round")?.value ?? 0 }
+  const stepsAmong = (labels: Iterable<string>) =>
+    new Set([...labels].filter((it) => it.startsWith("step ")).map(choiceOf))
+  const renewed = stepsAmong(undone)
+  for (const name of stepsAmong([...labelsOf(journal, "step", "begun"), ...journal.paths.flat()]))
+    if (renewed.has(name)) journal.remove("round", labelOf("step", name), "now")
+    else if (!journal.has("round", labelOf("step", name))) journal.put("round", labelOf("step", name), before, "now")
+  journal.put("round", "", { at, value: value.round }, "now")
+}
+
+/** The sleeps that the child did not live to see end, the work that it has stopped, and the races that each replay runs. */
+const unfinished = (journal: Journal): Array<string> => {
+  const given = new Set(journal.turns.flatMap(([how, path]) => (how === "given" ? labelIn(path.at(-1)!) : [])))
+  const stopped = [...journal.all("owned").keys()].filter((name) => !journal.has("signal", name))
+  return [
+    ...labelsOf(journal, "clock").filter((label) => !given.has(label)),
+    ...stopped.flatMap((name) => [labelOf("owned", name), labelOf("signal", name)]),
+    ...[...journal.all("signal")].flatMap(([name, { mustReplay }]) => (mustReplay ? labelOf("signal", name) : []))
+  ]
+}
+
+/** Changes nothing if it returns a question. `answer` has the labels of the steps that the operator has named. */
+export const reopen = (journal: Journal, answer: ReadonlyArray<string> | undefined): Question | undefined => {
+  const {
+    at,
+    value: { isUndone }
+  } = journal.get("reopened")!
+  const [undoing, repair] = [journal.all("undoing"), journal.get("repair")?.value ?? { forget: [], choices: {} }]
+  const all = labelsOf(journal, "step", "signal", "clock", "owned").filter((label) => !undoing.has(label))
+  const paid = [...journal.all("debt")].flatMap(([label, { value }]) => (isUndone || value === "paid" ? label : []))
+  const gone = withRelatives(journal, isUndone ? all : paid)
+  const entryOf = (label: string) => journal.get(...partsOf(label))
+  const hasEffect = (label: string) => isWork(label) && !isTimer(partsOf(label)[1]) && !label.includes(prefixes.race)
+  const stay = all.filter((label) => hasEffect(label) && !gone.has(label))
+  const done = stay.filter((label) => !label.startsWith("owned ") && !isFailure(entryOf(label)!))
+  // These may have undone any step: a finalizer that belongs to none, a person, and the stop of a step's child.
+  const doubts = [
+    ...[...undoing].flatMap(([label, { value }]) => (value.startsWith("finalizers") && hasEffect(label) ? label : [])),
+    ...unpaid(journal),
+    ...done.filter((label) => entryOf(label)!.children?.some((name) => !journal.has("signal", name)))
+  ]
+  const isInDoubt = doubts.length > 0 && done.length > 0
+  if (answer === undefined && (isInDoubt || (repair.forget.length === 0 && Object.keys(repair.choices).length > 0))) {
+    const choices: Record<string, ReadonlyArray<string>> = { none: [], ...repair.choices }
+    for (const label of isInDoubt ? done : []) choices[choiceOf(label)] = [...(choices[choiceOf(label)] ?? []), label]
+    const what = isInDoubt ? `which of its steps are undone, after ${listOf(doubts)}` : "which step has made it fail"
+    return {
+      text: `Its parent starts it again, but Weft can't tell ${what}. Name the steps that must run again`,
+      choices
+    }
+  }
+  const named = doubts.length === 0 ? [] : withRelatives(journal, answer ?? stay)
+  const undone = new Set([...named, ...gone, ...undoing.keys()])
+  if (undone.size > 0) beginRound(journal, undone)
+  const failed = [...repair.forget, ...(answer ?? []), labelOf("interrupt", "")]
+  journal.forget([...new Set([...failed, ...unfinished(journal), ...undone])].filter(isWork))
+  for (const label of [...paid, ...named]) journal.remove("debt", label, "now")
+  for (const label of undoing.keys()) journal.remove("undoing", label, "now")
+  journal.remove("undo", "", "now")
+  journal.put("repair", "", { at, value: { forget: [], choices: {} } }, "now")
+  // This puts the new turns before the last change.
+  journal.unsaved(at)
+  journal.remove("reopened", "", "now")
+  return undefined
+}

@@ -1,0 +1,144 @@
+/** A resume repeats what has failed or was undone, and nothing else. An interrupt ends any execution. */
+import { assert, describe } from "@effect/vitest"
+import { Effect } from "effect"
+import { Activity, Workflow } from "effect/workflow"
+import { scenario, signal, step } from "../../testing/workflows/support.ts"
+import { all, asChild, aWhile, fails, law, type Part, resumeWith } from "./laws.ts"
+
+/** A step that fails so many times, with a new object. */
+const flaky = (log: Array<string>, name: string, failures = 1) =>
+  step(
+    name,
+    Effect.suspend(() => (log.push(name) && failures-- > 0 ? Effect.fail({ down: name }) : Effect.void))
+  )
+
+const family = Effect.fnUntraced(function* (body: () => Part, options?: { readonly keep: number }) {
+  const child = yield* scenario(body, { ...options, workflow: "Child" })
+  const parent = yield* scenario(() => asChild(child), { ...options, halts: true })
+  yield* Effect.all([parent.work, child.work, parent.start, aWhile])
+  return { child, parent }
+})
+
+describe("the resume of a parent", () => {
+  law("repeats only what its child has undone, and keeps all signals", function* ({ does, log, undone }) {
+    const ship = flaky(log, "ship", 2)
+    const reserve = undone(step("outer", does("reserve")), "release")
+    const { child, parent } = yield* family(() =>
+      all(undone(signal("before"), "thank"), reserve, does("charge"), ship, signal("after"))
+    )
+    yield* Effect.all([
+      child.send("before"),
+      aWhile,
+      child.send("after"),
+      parent.resume,
+      aWhile,
+      parent.resume,
+      parent.result
+    ])
+    const again = ["release", "thank", "reserve", "ship"]
+    assert.deepStrictEqual(log, ["reserve", "charge", "ship", ...again, ...again])
+  })
+
+  law(
+    "keeps the key of a step that has failed, and renews those of an undone step and its compensation",
+    function* ({ log }) {
+      const keys: Record<string, Set<string>> = { reserve: new Set(), release: new Set(), ship: new Set() }
+      const noted = (name: string) => Effect.map(Activity.idempotencyKey("key"), (key) => void keys[name]!.add(key))
+      const reserve = Workflow.withCompensation(step("reserve", noted("reserve")), () =>
+        Effect.orDie(step("release", noted("release")))
+      )
+      const ship = step("ship", all(noted("ship"), flaky(log, "call", 2).execute))
+      const { parent } = yield* family(() => all(reserve, ship))
+      yield* Effect.all([parent.resume, aWhile, parent.resume, parent.result])
+      assert.deepStrictEqual(
+        Object.values(keys).map(({ size }) => size),
+        [3, 2, 1]
+      )
+    }
+  )
+
+  law("asks what a finalizer without a step has undone", function* ({ does, log, undone }) {
+    const ship = flaky(log, "ship")
+    const { child, parent } = yield* family(() =>
+      all(does("charge"), undone(Effect.void, "cancel"), does("book"), ship)
+    )
+    yield* Effect.all([parent.resume, aWhile, child.resume, aWhile])
+    assert.match((yield* child.job)!.failure!, /which of its steps are undone, after the step "cancel"/)
+    yield* Effect.all([resumeWith(child, "book"), parent.result])
+    assert.deepStrictEqual(log, ["charge", "book", "ship", "cancel", "book", "ship"])
+  })
+
+  law("does not start a child that has expired", function* ({ does, log }) {
+    const { parent } = yield* family(() => all(does("charge"), fails), { keep: 5_000 })
+    yield* Effect.all([Effect.sleep("20 seconds"), parent.resume, aWhile])
+    assert.match((yield* parent.job)!.failure!, /has expired/)
+    assert.deepStrictEqual(log, ["charge"])
+  })
+})
+
+describe("a resume", () => {
+  const forms: Record<string, (charge: Part, other: Part) => Part> = {
+    "is the cause of another": (charge, other) =>
+      Effect.mapError(
+        Effect.tapError(charge, () => other),
+        (cause) => new Error("no", { cause })
+      ),
+    "is collected": (charge, other) => Effect.validate([charge, other], (each) => each),
+    "is replaced after onError": (charge, other) =>
+      Effect.mapError(
+        Effect.onError(charge, () => Effect.orDie(other)),
+        () => "no"
+      )
+  }
+  for (const [how, form] of Object.entries(forms))
+    law(`repeats a step whose error ${how}`, function* ({ does, log }) {
+      const charge = flaky(log, "charge")
+      const it = yield* scenario(() => all(form(charge, does("other")), does("ship")), { halts: true })
+      yield* Effect.all([it.work, it.start, aWhile, it.resume, it.result])
+      assert.deepStrictEqual(log, ["charge", "other", "charge", "ship"])
+    })
+
+  for (const where of ["function", "step", "child"] as const)
+    law(`asks for the name if a step has followed the failure, in a ${where}`, function* ({ does, log }) {
+      const body = Effect.catch(flaky(log, "card"), () => all(does("invoice"), Effect.fail("no")))
+      const child = yield* scenario(() => body, { workflow: "Child" })
+      const it = yield* scenario(() => ({ function: body, step: step("outer", body), child: asChild(child) })[where], {
+        halts: true
+      })
+      const asks = where === "child" ? child : it
+      yield* Effect.all([it.work, child.work, it.start, aWhile, it.resume, aWhile])
+      assert.match((yield* asks.job)!.failure!, /--step NAME, with .*"card"/)
+      assert.deepStrictEqual(log, ["card", "invoice"])
+      yield* Effect.all([resumeWith(asks, "card"), it.result])
+      assert.deepStrictEqual(log, ["card", "invoice", "card"])
+    })
+
+  law("is not needed for an error that the function handles", function* ({ does }) {
+    const it = yield* scenario(() => Effect.catch(fails, () => does("invoice")), { halts: true })
+    yield* Effect.all([it.work, it.result])
+  })
+})
+
+describe("an interrupt", () => {
+  const errors = { "a wrong login": "28P01", "a slow statement": "57014", "a lost connection": "08006" }
+  for (const [what, code] of Object.entries(errors))
+    for (const where of ["a step", "a step with a compensation", "a finalizer"] as const)
+      law(`meets ${what} in ${where}`, function* ({ does, log, undone }) {
+        const read = step("read", Effect.die(Object.assign(new Error(what), { code, severity: "ERROR" })))
+        const parts = {
+          "a step": read,
+          "a step with a compensation": undone(read, "unread"),
+          "a finalizer": Effect.ensuring(signal("never"), Effect.orDie(read))
+        }
+        const it = yield* scenario(() => all(undone(does("charge"), "refund"), parts[where]))
+        yield* Effect.all([it.work, it.start, aWhile])
+        assert.deepStrictEqual(log, ["charge"])
+        yield* Effect.all([it.interrupt, aWhile])
+        // The statement may have taken effect, or be needed. Such an outage ends by itself.
+        const waits = code === "08006" && where !== "a step"
+        assert.deepStrictEqual(
+          [(yield* it.state) === "ended", log],
+          waits ? [false, ["charge"]] : [true, ["charge", "refund"]]
+        )
+      })
+})
