@@ -3,22 +3,35 @@
  * does not answer, the worker waits and tries again.
  */
 import * as Cause from "effect/Cause"
-import type * as Context from "effect/Context"
+import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
 import { isOutage } from "../../backend/errors.ts"
 import { inMillis } from "../../backend/input/durations.ts"
 import { wholeNumber } from "../../backend/input/numbers.ts"
 import type { Outages } from "../../backend/Outages.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import type { Key } from "../../core/keys/Key.ts"
 import type { WorkerOptions } from "../types/JobTypes.ts"
 import type { SharedSlots } from "./SharedSlots.ts"
 
 /** The fibers of a worker's handlers. They continue after an interruption, until the grace is over. */
 export class Running extends Set<Fiber.Fiber<unknown, unknown>> {
+  /** Opens when the grace begins. */
+  readonly stopping = Latch.makeUnsafe()
   isGraceOver = false
 }
+
+/**
+ * Tells a handler that its worker stops. A handler with many steps can then end between two of them, with
+ * `Effect.interrupt`. That costs no attempt, and its job keeps its position. Outside a worker, the latch never opens.
+ */
+export const WorkerStopping = /* @__PURE__ */ Context.Reference<Pick<Latch.Latch, "await" | "isOpen">>(
+  "@weft/domain/WorkerStopping",
+  { defaultValue: () => Latch.makeUnsafe() }
+)
 
 /** The options of a worker that shares its `concurrency` with those of other stores. */
 export interface SharingOptions extends WorkerOptions {
@@ -33,6 +46,14 @@ export interface WorkerPart {
   readonly stop: Effect.Effect<void, never, any>
 }
 
+/** What the scheduler's part tells the part that takes jobs. */
+export interface Taker {
+  /** Called before the jobs of the inbox are committed. */
+  readonly expectJobs: () => void
+  /** Called with the entries of jobs that were set aside, and that this process can read (`SetAsideJobs.ts`). */
+  readonly recall: (keys: ReadonlyArray<Key>) => void
+}
+
 interface WorkerSteps {
   /** Name of the job queue in messages. */
   readonly label: string
@@ -41,19 +62,17 @@ interface WorkerSteps {
   /** Whether this process is closing either. A store that has stopped by itself says `Closed`, too. */
   readonly isClosing: Effect.Effect<boolean, never, any>
   readonly options: WorkerOptions | undefined
-  /** Makes the part that runs jobs. The scheduler calls its `expectJobs` before it commits the jobs of the inbox. */
+  /** Makes the part that runs jobs. */
   readonly start: (
     concurrency: number,
     running: Running,
     context: Context.Context<any>
-  ) => WorkerPart & { readonly expectJobs?: () => void }
+  ) => WorkerPart & { readonly taker?: Taker }
   /**
    * Makes the part that makes due jobs ready and removes old jobs (`Maintenance.ts`). Its `begin` runs before the first
    * job is taken.
    */
-  readonly scheduler: (
-    expectJobs?: () => void
-  ) => WorkerPart & { readonly begin: Effect.Effect<unknown, StoreError, any> }
+  readonly scheduler: (taker?: Taker) => WorkerPart & { readonly begin: Effect.Effect<unknown, StoreError, any> }
 }
 
 /**
@@ -97,8 +116,9 @@ export const runWorker = ({
     const repeatDespiteOutages = (self: Effect.Effect<unknown, StoreError, any>) =>
       Effect.forever(outages.retry(self, isOutage))
     const running = new Running()
-    const { expectJobs, ...runner } = start(concurrency, running, yield* Effect.context<any>())
-    const { begin, ...timers } = scheduler(expectJobs)
+    const context = Context.add(yield* Effect.context<any>(), WorkerStopping, running.stopping)
+    const { taker, ...runner } = start(concurrency, running, context)
+    const { begin, ...timers } = scheduler(taker)
     const parts = [timers, runner]
     const unbounded = { concurrency: "unbounded", discard: true } as const
     const loops = Effect.forEach(
@@ -118,6 +138,7 @@ export const runWorker = ({
         const exit = yield* Effect.exit(restore(Deferred.await(failed)))
         // Stops taking jobs. Running handlers may go on for the grace, and are interrupted after that.
         all.interruptUnsafe()
+        running.stopping.openUnsafe()
         yield* Effect.timeoutOption(Fiber.await(all), graceMillis)
         running.isGraceOver = true
         for (const handler of running) handler.interruptUnsafe()
