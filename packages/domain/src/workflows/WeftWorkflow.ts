@@ -23,6 +23,7 @@ import * as Deferred from "effect/Deferred"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import * as Latch from "effect/Latch"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as Workflow from "effect/workflow/Workflow"
@@ -42,7 +43,7 @@ import { awaitChild, startChild } from "./operations/children.ts"
 import { runStep } from "./operations/steps.ts"
 import { DataWaits } from "./run/DataWaits.ts"
 import type { Shared } from "./run/RunState.ts"
-import { CurrentRun, type WorkflowRun } from "./run/WorkflowRun.ts"
+import { asEngine, CurrentRun, type WorkflowRun } from "./run/WorkflowRun.ts"
 import { type Halt, prefixes, type Ref } from "./stored/entries.ts"
 import { Executions } from "./stored/Executions.ts"
 import { startExpiry } from "./stored/expiry.ts"
@@ -97,7 +98,7 @@ const inRun = <A, R>(
  */
 const guarded = Effect.fnUntraced(function* <A, E>(shared: Shared, self: Effect.Effect<A, E, Store>) {
   const run = isInTransaction(yield* Effect.context()) ? undefined : yield* runOf(shared)
-  return yield* run?.guard(self) ?? Effect.orDie(Effect.provideService(self, Store, shared.store))
+  return yield* run?.guard(self) ?? Effect.orDie(asEngine(self, shared))
 })
 
 const poll = Effect.fnUntraced(function* ({ executions }: Shared, workflow: Workflow.Any, ref: Ref) {
@@ -217,11 +218,13 @@ const make = Effect.fnUntraced(function* (options: Options) {
     function* (workflow: Workflow.Any, body: Parameters<WorkflowEngine.Encoded["register"]>[1]) {
       yield* shared.recognizer.learnCopyOf(workflow)
       yield* startChores
-      const registered = { shared, engine, workflow, body, watch: yield* dataWaits.watcher(concurrency) }
+      const [watch, stopped] = [yield* dataWaits.watcher(concurrency), Latch.makeUnsafe()]
+      const registered = { shared, engine, workflow, body, watch, stopped }
       const queue = executions.queue(workflow._tag)
       yield* Effect.forkScoped(
         forever(queue.worker((last, job) => handleJob(registered, last, job), { concurrency, grace }))
       )
+      yield* Effect.addFinalizer(() => stopped.open)
     },
     Effect.provideService(Store, store)
   )
@@ -230,8 +233,10 @@ const make = Effect.fnUntraced(function* (options: Options) {
     const run = yield* runOf(shared)
     // An outage is no outcome of a race or of a queued item either. The run or the item is tried again.
     if (Exit.isFailure(given.exit) && stalls(given.exit.cause)) {
-      if (name.startsWith(prefixes.item)) return yield* Effect.die(Cause.squash(given.exit.cause))
-      if (run !== undefined) return yield* run.abandon(given.exit.cause)
+      const { cause } = given.exit
+      const mustEnd = guarded(shared, executions.isInterrupted([workflowName, executionId]))
+      if (name.startsWith(prefixes.item) && stalls(cause, yield* mustEnd)) return yield* Effect.die(Cause.squash(cause))
+      if (run?.stalls(cause)) return yield* run.abandon(cause)
     }
     const outcome = yield* encodeExit(deferred, given.exit)
     const isOwn = run?.ref[0] === workflowName && run.ref[1] === executionId

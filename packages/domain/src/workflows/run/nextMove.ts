@@ -27,7 +27,7 @@ export const stopPath: Path = [`${labelOf("interrupt", "")}#1`]
 const stopId = idOf(stopPath)
 
 /** How long a run waits for an absent branch that may ask for something earlier, in milliseconds. */
-const patienceMillis = 1_000
+export const patienceMillis = 1_000
 
 /** A sleep that ends within so many milliseconds stays in its run. A suspension would cost four commits and a replay. */
 const maxSleepInRunMillis = 1_000
@@ -39,7 +39,7 @@ const maxSleepInRunMillis = 1_000
 const linger = { minChildren: 16, millisEach: 25, maxMillis: 60_000 }
 
 /** Most new steps that one run passes on the way to its compensations. A loop could ask for ever more. */
-const maxSkips = 100
+export const maxSkips = 100
 
 const waitUntil = (run: WorkflowRun, untilMillis: number): Move | undefined =>
   run.nowMillis < untilMillis ? { _tag: "wait", untilMillis } : undefined
@@ -225,6 +225,9 @@ const settleOne = (run: WorkflowRun, wait: Wait, isLogged: boolean): Move | unde
     const goesOn = work?._tag === "plain" && interruption !== "lost" && !isTimer(name) && isInFlight(run, wait)
     return goesOn ? undefined : { _tag: "abort", wait }
   }
+  // The end of a race must not hide a fault. The entry with its name may be that of another wait.
+  if (state._tag === "paused" && state.fault !== undefined)
+    return run.journal.has("interrupt") && !mustSettle(run, wait) ? drop : undefined
   const entry = run.journal.get(wait.kind, name)
   if (entry !== undefined) return endOf(wait, entry, isLogged)
   if (mustSettle(run, wait)) return undefined
@@ -349,7 +352,13 @@ const rest = (run: WorkflowRun, waits: ReadonlyArray<Wait>, dueMillis: number): 
   return stay ?? { _tag: "suspend" }
 }
 
-export const nextMove = (run: WorkflowRun): Move => {
+const firstDue = (run: WorkflowRun, waits: ReadonlyArray<Wait>, afterMillis: number): number =>
+  waits.reduce((first, wait) => {
+    const due = dueOf(run, wait) ?? Infinity
+    return due > afterMillis ? Math.min(first, due) : first
+  }, Infinity)
+
+const decide = (run: WorkflowRun): Move => {
   const { history, storage } = run
   const replayed = endDeferral(run) ?? (history.next && repeat(run, history.next))
   if (replayed !== undefined) return replayed
@@ -357,10 +366,28 @@ export const nextMove = (run: WorkflowRun): Move => {
   const ended =
     crossGap(run, waits) ?? settle(run, waits, true) ?? giveStep(run, waits, true) ?? giveArrival(run, waits)
   if (ended !== undefined) return ended
-  const dues = waits.map((wait) => dueOf(run, wait) ?? Infinity).filter((due) => due > storage.knownMillis)
-  const dueMillis = dues.reduce((first, due) => Math.min(first, due), Infinity)
+  const dueMillis = firstDue(run, waits, storage.knownMillis)
   const mayHaveCome =
     storage.inbox === "unknown" && waits.some(({ name, work }) => work === undefined && !isTimer(name))
   if (dueMillis <= run.nowMillis || mayHaveCome) return { _tag: "readInbox" }
   return stop(run, waits) ?? start(run, waits) ?? rest(run, waits, dueMillis)
+}
+
+/** A worker that stops lets its steps end, with all their parts. It begins no other, and suspends as soon as it can. */
+const leave = (run: WorkflowRun, move: Move & { _tag: "start" | "wait" }): Move => {
+  const waits = [...run.waits.values()]
+  const parts = start(
+    run,
+    waits.filter(({ branch }) => branch.step !== undefined)
+  )
+  if (parts !== undefined) return parts
+  const isBusy = waits.some((wait) => isInFlight(run, wait))
+  if (move._tag === "wait") return isBusy || run.branches.absent().some(keepsRun) ? move : { _tag: "suspend" }
+  return isBusy ? { _tag: "wait", untilMillis: firstDue(run, waits, run.nowMillis) } : { _tag: "suspend" }
+}
+
+export const nextMove = (run: WorkflowRun): Move => {
+  const move = decide(run)
+  const isLeaving = run.stopped.isOpen() && run.state._tag !== "collecting"
+  return isLeaving && (move._tag === "start" || move._tag === "wait") ? leave(run, move) : move
 }
