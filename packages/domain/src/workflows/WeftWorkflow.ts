@@ -23,7 +23,6 @@ import * as Deferred from "effect/Deferred"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import * as Latch from "effect/Latch"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as Workflow from "effect/workflow/Workflow"
@@ -218,13 +217,11 @@ const make = Effect.fnUntraced(function* (options: Options) {
     function* (workflow: Workflow.Any, body: Parameters<WorkflowEngine.Encoded["register"]>[1]) {
       yield* shared.recognizer.learnCopyOf(workflow)
       yield* startChores
-      const [watch, stopped] = [yield* dataWaits.watcher(concurrency), Latch.makeUnsafe()]
-      const registered = { shared, engine, workflow, body, watch, stopped }
+      const registered = { shared, engine, workflow, body, watch: yield* dataWaits.watcher(concurrency) }
       const queue = executions.queue(workflow._tag)
       yield* Effect.forkScoped(
         forever(queue.worker((last, job) => handleJob(registered, last, job), { concurrency, grace }))
       )
-      yield* Effect.addFinalizer(() => stopped.open)
     },
     Effect.provideService(Store, store)
   )

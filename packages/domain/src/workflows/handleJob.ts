@@ -4,12 +4,12 @@ import { WebCrypto } from "effect/crypto/WebCrypto"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
-import type * as Latch from "effect/Latch"
 import * as Metric from "effect/Metric"
 import * as Option from "effect/Option"
 import type * as Workflow from "effect/workflow/Workflow"
 import { WorkflowEngine, WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import { withRounds } from "../interop/idempotencyKeys.ts"
+import { WorkerStopping } from "../jobs/worker/runWorker.ts"
 import { Store } from "../store/Store.ts"
 import { InWorkflow } from "../transaction/run/inWorkflow.ts"
 import * as Tx from "../transaction/Tx.ts"
@@ -35,8 +35,6 @@ export interface Registered {
   readonly workflow: Workflow.Any
   readonly body: (payload: object, id: string) => Effect.Effect<unknown, unknown, WorkflowInstance | WorkflowEngine>
   readonly watch: Watcher
-  /** Opens when the grace of the worker begins. */
-  readonly stopped: Latch.Latch
 }
 
 /** How many of the things that an execution waits for are named in its job. */
@@ -49,7 +47,7 @@ const durations = Metric.histogram("weft_workflow_millis", {
 
 /** Reads the journal and the inbox. A run after a halt is a resume, so it forgets the failures that have caused that. Returns the run, and any question that a person must answer first. */
 const load = Effect.fnUntraced(function* (
-  { shared, stopped, workflow }: Registered,
+  { shared, workflow }: Registered,
   job: WorkflowRun["job"],
   { wait }: Suspension
 ) {
@@ -79,7 +77,7 @@ const load = Effect.fnUntraced(function* (
   if (!isReopened && halt !== undefined && (halt.isInCompensation || !(isInterrupted || journal.has("interrupt"))))
     journal.forget(halt.forget)
   journal.remove("halt", "", "now")
-  const run = new WorkflowRun(shared, workflow, job, journal, stopped, yield* now)
+  const run = new WorkflowRun(shared, workflow, job, journal, yield* WorkerStopping, yield* now)
   run.storage.receive(arrivals, millis)
   return { run, question }
 })

@@ -54,15 +54,11 @@ law("a detached fork starts no step during the undoing", function* ({ does, log,
   assert.deepStrictEqual(log, ["charge", "refund begins", "refund"])
 })
 
-for (const [what, program, cure] of [
-  ["a step inside its namesake", step("pay", step("pay", Effect.void)), /another name/],
-  ["a long loop that waits for one signal", Effect.forever(signal("go")), /add the index/]
-] as const)
-  law(`${what} is refused`, function* () {
-    const it = yield* scenario(() => program, { maxJournalEntries: 20 })
-    yield* Effect.all([it.send("go"), it.work])
-    assert.match(String(yield* Effect.exit(it.result)), cure)
-  })
+law("a long loop that waits for one signal is refused", function* () {
+  const it = yield* scenario(() => Effect.forever(signal("go")), { maxJournalEntries: 20 })
+  yield* Effect.all([it.send("go"), it.work])
+  assert.match(String(yield* Effect.exit(it.result)), /add the index/)
+})
 
 for (const detached of [false, true])
   law(`a stopped child starts anew with { discard: true, detached: ${detached} }`, function* ({ does, log, undone }) {

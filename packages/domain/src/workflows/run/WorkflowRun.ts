@@ -71,7 +71,7 @@ export class WorkflowRun implements RunState {
   readonly instance: WorkflowInstance["Service"]
   readonly journal: Journal
   /** Open once the worker stops. The run then leaves all further steps to another worker. */
-  readonly stopped: Latch.Latch
+  readonly stopped: Pick<Latch.Latch, "await" | "isOpen">
   readonly history: History
   readonly storage: RunStorage = new RunStorage(this)
   readonly debts: Debts = new Debts(this)
@@ -110,7 +110,7 @@ export class WorkflowRun implements RunState {
     workflow: Workflow.Any,
     job: WorkflowRun["job"],
     journal: Journal,
-    stopped: Latch.Latch,
+    stopped: WorkflowRun["stopped"],
     nowMillis: number
   ) {
     this.stopped = stopped
@@ -257,11 +257,9 @@ export class WorkflowRun implements RunState {
   }
 
   /** Counts a request, and says why it can't work, if so. */
-  #refusal(label: string, { path, step }: Branch, hasCompensation: boolean): string | undefined {
+  #refusal(label: string, { step }: Branch, hasCompensation: boolean): string | undefined {
     if (step !== undefined && hasCompensation)
       return `has a compensation inside ${describe(step.label)}. No replay would find it, so its work was not started. Move withCompensation out of that step`
-    if (step !== undefined && path.some((part) => labelIn(part) === label))
-      return `has ${describe(label)} inside itself, so each would wait for the other. Give the inner one another name`
     const count = (this.#requests.get(label) ?? 0) + 1
     this.#requests.set(label, count)
     if (count <= this.shared.maxJournalEntries) return undefined

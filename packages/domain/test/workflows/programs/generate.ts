@@ -42,6 +42,22 @@ class Programs {
     return parts.length === 1 ? parts[0]! : this.#node("sequence", parts)
   }
 
+  /** A child fails for a while, after some work and before more. So its parent is resumed. */
+  family(size: number): Node {
+    const random = this.#random
+    const fails = this.#node("step", [], { flaw: { kind: "error", until: random.pick([1_500, maxFlawMillis]) } })
+    const work = this.#tree(size, {})
+    const first = this.#node(random.chance(0.7) ? "sequence" : "all", [work, fails])
+    const own = this.#node("sequence", [this.#tree(1, {}), first, this.#tree(1, {})])
+    const child = this.#node("child", [random.chance(0.2) ? this.family(size - 2) : own])
+    return random.chance(0.2) ? this.#node("wrap", [child, this.#node("step")]) : child
+  }
+
+  /** Together, these steps take longer than the grace of a worker. */
+  afterSlowSteps(rest: Node): Node {
+    return this.#node("sequence", [...[2_500, 2_500].map((millis) => this.#node("step", [], { millis })), rest])
+  }
+
   #node(kind: Kind, parts: ReadonlyArray<Node> = [], options?: Partial<Node> | false): Node {
     return { kind, id: ++this.#nodes, parts, ...options }
   }
@@ -166,12 +182,14 @@ const chances = [
 
 export const generate = (seed: number): Scenario => {
   const random = new Prng(seed)
-  const program = new Programs(random).program(random.between(2, 8))
+  const [programs, size, isFamily] = [new Programs(random), random.between(2, 8), random.chance(0.25)]
+  const main = isFamily ? programs.family(size - 1) : programs.program(size)
+  const program = !isFamily && random.chance(0.1) ? programs.afterSlowSteps(main) : main
   return {
     seed,
     program,
     incidents: chances.flatMap(([kind, chance]) => (random.chance(chance) ? [incidentOf(random, kind, program)] : [])),
-    ...(random.chance(0.35) && { halts: true }),
+    ...((isFamily || random.chance(0.25)) && { halts: true }),
     ...(random.chance(0.2) && { twoWorkers: true }),
     ...(random.chance(0.6) && { latency: random.pick([3, 15]) }),
     ...(random.chance(0.08) && { expires: true })
