@@ -151,7 +151,7 @@ export class KeyTurns {
   private nextRequest(): { readonly keys: ReadonlyArray<Key>; readonly reads: Reads } {
     let keys = new Set<Key>()
     let reads = noReads
-    for (const waiter of this.waiters.values().take(maxMembers)) {
+    for (const waiter of this.firstWaiters()) {
       const more = new Set([...keys, ...waiter.keys])
       if (more.size > maxTurnKeys) break
       keys = more
@@ -203,9 +203,15 @@ export class KeyTurns {
     )
   }
 
+  private firstWaiters(): ReadonlyArray<Waiter> {
+    const first: Array<Waiter> = []
+    for (const waiter of this.waiters.values()) if (first.push(waiter) === maxMembers) break
+    return first
+  }
+
   /** A slow member would lose to any that commits while it runs. So it comes last, and a turn has only one. */
   private membersOf(held: ReadonlySet<Key>): ReadonlyArray<Waiter> {
-    const covered = [...this.waiters.values().take(maxMembers)].filter(({ keys }) => keys.every((key) => held.has(key)))
+    const covered = this.firstWaiters().filter(({ keys }) => keys.every((key) => held.has(key)))
     const slow = covered.filter(({ bodyMillis }) => bodyMillis !== undefined)
     return [...covered.filter(({ bodyMillis }) => bodyMillis === undefined), ...slow.slice(0, 1)]
   }
