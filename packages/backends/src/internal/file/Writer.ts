@@ -30,9 +30,9 @@ const othersSeenMillis = 250
 
 /**
  * The turn is given up after this many iterations of the event loop without a commit. A retried transaction needs fewer
- * to commit again.
+ * to commit again, also on a slow disk, where `GroupCommit.ts` lets 24 of them pass before each batch.
  */
-const maxIdleIterations = 16
+const maxIdleIterations = 40
 
 /** Maximum number of requests in one transaction. It limits how long the event loop is blocked. */
 const requestsPerTransaction = 2048

@@ -52,6 +52,14 @@ const minHalfLength = 4
 /** If a batch has depended on one in flight, the next so many batches are not halved. */
 const wholeBatches = 256
 
+/**
+ * A file syncs on the event loop, and Node accepts only one connection in each turn. With a sync in each turn, requests on
+ * new connections would never share one. So if batches take longer than `slowSyncMillis`, the queue waits until so many
+ * turns have brought no commit. Idle turns take a few microseconds each.
+ */
+const quietTurns = 24
+const slowSyncMillis = 1
+
 const turnTaken: Restart = { _tag: "Restart", reason: "another process had the turn on one of its keys" }
 
 const hasId = ({ sequence }: PendingCommit): boolean => sequence >= 0
@@ -287,7 +295,7 @@ export class GroupCommit {
   private get isComplete(): boolean {
     if (this.isGathering) return false
     const { company } = this.calls
-    if (company === 1) return this.openCount === 1
+    if (company === 1) return this.openCount === 1 && !this.isSyncSlow
     const { length } = this.queue
     if (length < minHalfLength || length !== Math.ceil(company / 2)) return false
     const { backend, foreignVersion, lastVersion, stats } = this.engine
@@ -311,6 +319,7 @@ export class GroupCommit {
    * transactions share a batch.
    */
   private readonly waitForCommits: Effect.Effect<void> = Effect.suspend(() => {
+    if (this.isDue && this.isSyncSlow) return this.waitWhileAccepting(monotonicMillis(this.engine.clock), quietTurns)
     if (this.isDue) return this.waitWhileGrowing(this.queue.length)
     const woken = Effect.callback<void>((resume) => {
       this.wakeSender = () => resume(Effect.void)
@@ -337,6 +346,21 @@ export class GroupCommit {
     if (wake === undefined || !this.isDue) return
     this.wakeSender = undefined
     wake()
+  }
+
+  private get isSyncSlow(): boolean {
+    const { capabilities, hasTurn } = this.engine.backend
+    return this.batchMillis > slowSyncMillis && capabilities.reach === "host" && hasTurn !== undefined
+  }
+
+  /** Turns are long in a busy process, so this also ends after the time of two batches. */
+  private waitWhileAccepting(startMillis: number, turns: number): Effect.Effect<void> {
+    const before = this.queue.length
+    return Effect.flatMap(Effect.yieldNow, () => {
+      const left = this.queue.length > before ? quietTurns : turns - 1
+      const isLate = monotonicMillis(this.engine.clock) - startMillis > 2 * this.batchMillis
+      return left === 0 || isLate ? Effect.void : this.waitWhileAccepting(startMillis, left)
+    })
   }
 
   private waitWhileGrowing(before: number): Effect.Effect<void> {

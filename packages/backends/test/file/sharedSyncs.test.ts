@@ -1,0 +1,70 @@
+/** Requests on new connections share the syncs of a slow disk, although Node accepts one connection in each turn. */
+import { once } from "node:events"
+import { type AddressInfo, connect, createServer } from "node:net"
+import * as path from "node:path"
+import { assert, it } from "@effect/vitest"
+import { Clock, Effect, Layer, Schema } from "effect"
+import { DMap, Store } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
+import * as FileBackend from "../../src/FileBackend.ts"
+import { memoryDirectory } from "./support.ts"
+
+const notes = DMap.make("notes", { key: Schema.Int, value: Schema.String })
+
+/** A store on a file. By its clock, each batch takes 5 ms, and all else takes no time. */
+const onSlowDisk = Effect.fnUntraced(function* () {
+  const file = yield* FileBackend.make({ path: path.join(yield* memoryDirectory, "desk.weft") })
+  const disk = { millis: 0, syncs: 0 }
+  const clock: Clock.Clock = Object.assign(Object.create(yield* Clock.Clock), {
+    monotonicTimeNanosUnsafe: () => BigInt(disk.millis * 1e6)
+  })
+  const commit: typeof file.commit = (requests) =>
+    Effect.tap(file.commit(requests), () =>
+      Effect.sync(() => {
+        disk.millis += 5
+        disk.syncs++
+      })
+    )
+  const layer = Store.layer(Layer.succeed(Backend, { ...file, commit }))
+  const run = Effect.runPromiseWith(yield* Effect.provideService(Layer.build(layer), Clock.Clock, clock))
+  for (let n = 0; n < 20; n++) yield* Effect.promise(() => run(notes.set(n, "alone")))
+  return { disk, run }
+})
+
+it.live("32 callers with a connection for each request share syncs", () =>
+  Effect.gen(function* () {
+    const { disk, run } = yield* onSlowDisk()
+    let next = 0
+    const server = createServer(async (socket) => {
+      await run(++next % 3 === 0 ? notes.set(next, "note") : Effect.asVoid(notes.has(next)))
+      socket.end()
+    })
+    yield* Effect.addFinalizer(() => Effect.sync(() => server.close()))
+    yield* Effect.promise(() => once(server.listen(0, "127.0.0.1"), "listening"))
+    const caller = Effect.promise(async () => {
+      for (let i = 0; i < 9; i++)
+        await once(connect((server.address() as AddressInfo).port, "127.0.0.1").resume(), "end")
+    })
+    const before = disk.syncs
+    yield* Effect.replicateEffect(caller, 32, { concurrency: "unbounded" })
+    assert.isAtLeast(next / 3 / (disk.syncs - before), 3)
+  })
+)
+
+it.live("in a process whose turns are long, a commit waits for few of them", () =>
+  Effect.gen(function* () {
+    const { disk, run } = yield* onSlowDisk()
+    let turns = 0
+    const work = Effect.forever(
+      Effect.sync(() => {
+        disk.millis += 6
+        turns++
+      })
+    )
+    yield* Effect.raceFirst(
+      Effect.promise(() => run(notes.set(0, "busy"))),
+      work
+    )
+    assert.isBelow(turns, 12)
+  })
+)
