@@ -30,8 +30,9 @@ import type * as StoreError from "@weft/domain/StoreError"
 import { Database, defaultWalPages } from "./internal/file/Database.ts"
 import { FileStore, defaultMaxLogBytes } from "./internal/file/FileStore.ts"
 import { checkedBackup } from "./internal/file/maintenance/checkedBackup.ts"
+import { compactionSteps } from "./internal/file/maintenance/compaction.ts"
 import * as Maintainer from "./internal/file/maintenance/Maintainer.ts"
-import { compactStep, type Integrity } from "./internal/file/maintenance/maintenance.ts"
+import type { Integrity } from "./internal/file/maintenance/maintenance.ts"
 import { Replacement } from "./internal/file/maintenance/Replacement.ts"
 import { FileMode } from "./Settings.ts"
 import { refuseBadPath } from "./internal/file/openFile.ts"
@@ -47,7 +48,7 @@ export type { Integrity } from "./internal/file/maintenance/maintenance.ts"
 export interface Options {
   /**
    * Path of the file. Its directory must exist. The store also creates files beside it: `-wal`, `-shm`, `-wake`,
-   * `-turn`, `-open`, `-rollback` and `-sums`.
+   * `-turn`, `-open` and `-rollback`.
    */
   readonly path: string
   /**
@@ -156,7 +157,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
     changes: (request) => changes(store, writer, request),
     outcome: (id) => outcome(writer.commit, id),
     raiseEpoch: (above) => raiseEpochAbove(writer, above),
-    place: () => ({ name: store.placeName, epochBounds: store.index.epochBounds, checkpoint }),
+    place: () => ({ name: store.placeName, epochBounds: store.log.epochBounds, checkpoint }),
     hasTurn: () => writer.hasTurn,
     readCache: store.readCache(writer)
   })
@@ -236,30 +237,29 @@ export const replace = <A, E, R>(
 }
 
 /**
- * Returns free pages to the file system, a few at a time. The store may be in use.
+ * Makes the file about as small as its contents. The store may be in use.
+ *
+ * The log has the values that were overwritten or deleted, so only its last MiB stays. A change stream that is further
+ * behind gets a `Gap`.
  *
  * - Errors: `InvalidInput` if there is no store at `path`. Otherwise as `layer`.
- * - Cost: short write transactions, between which others commit.
+ * - Cost: writes all data anew, in short transactions between which others commit. The file may grow meanwhile.
  */
-export const compact = (options: Pick<Options, "path" | "journal">): Effect.Effect<void, StoreError.StoreError> =>
-  Effect.suspend(() => {
-    const attempt = <A>(work: () => A) => retryWhileBusy(options.path, "be compacted", work)
-    return Effect.acquireUseRelease(
-      attempt(() => {
-        refuseBadPath(options.path, { mustExist: true })
-        return new Database({ ...databaseOptions(options), version: Version.none })
-      }),
-      (database) =>
-        Effect.repeat(
-          Effect.delay(
-            attempt(() => compactStep(database, compactPages)),
-            1
-          ),
-          { while: (left) => left > 0 }
-        ),
-      (database) => Effect.sync(() => database.close())
-    )
-  })
+export const compact = (options: Pick<Options, "path" | "journal">): Effect.Effect<void, StoreError.StoreError> => {
+  const attempt = <A>(work: () => A) => retryWhileBusy(options.path, "be compacted", work)
+  const repeat = (step: () => boolean) =>
+    Effect.repeat(Effect.delay(attempt(step), compactPauseMillis), { while: Boolean })
+  // The processes that use the store may keep a longer log than the defaults say. Only the steps trim it.
+  const limits = MachineLimits.make({ recentCommits: Number.MAX_SAFE_INTEGER })
+  return Effect.acquireUseRelease(
+    Effect.andThen(
+      attempt(() => refuseBadPath(options.path, { mustExist: true })),
+      open({ ...options, maxLogBytes: Infinity }, limits)
+    ),
+    (store) => Effect.forEach(compactionSteps(store), repeat, { discard: true }),
+    (store) => Effect.sync(() => store.close())
+  )
+}
 
 /** Runs work that needs the file's lock. `doing` completes the sentence "The store could not ...". */
 const retryWhileBusy = <A>(path: string, doing: string, work: () => A): Effect.Effect<A, StoreError.StoreError> =>
@@ -268,8 +268,8 @@ const retryWhileBusy = <A>(path: string, doing: string, work: () => A): Effect.E
     schedule: Schedule.spaced("2 millis").pipe(Schedule.upTo({ times: openRetries }))
   }).pipe(Effect.mapError(({ error }) => SqliteError.toStoreError(path, doing, error)))
 
-/** Pages that one step of `compact` returns. */
-const compactPages = 256
+/** Between two steps of `compact`, processes that wait for the file's lock have time to try it. In milliseconds. */
+const compactPauseMillis = 3 * lockRetryMillis
 
 const databaseOptions = (options: Pick<Options, "path" | "journal" | "mode" | "pageBytes" | "walPages">) => ({
   mode: options.mode,
@@ -392,6 +392,8 @@ const nextChanges = (store: FileStore, request: ChangesRequest, from: Version.Ve
   store.database.begin()
   try {
     store.refresh()
+    // `compact` deletes rows without adding one.
+    store.log.noticeTrim()
     const { version } = store
     if (from === version) return []
     if (from > version || Version.epochOf(from) !== Version.epochOf(version)) {

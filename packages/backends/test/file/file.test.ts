@@ -8,10 +8,8 @@ import { Effect, Exit, Fiber, Stream } from "effect"
 import * as Version from "@weft/domain/core/commits/Version"
 import { Value } from "@weft/domain/core/values/Value"
 import { StoreError } from "@weft/domain/StoreError"
-import { Prng } from "@weft/domain/testing/Prng"
-import { isFullScale } from "@weft/domain/testing/scale"
 import * as FileBackend from "../../src/FileBackend.ts"
-import { rowSum } from "../../src/internal/file/LogRow.ts"
+import { columnsOf, insertLogRow } from "../../src/internal/file/LogRow.ts"
 import * as SyncFailure from "../../src/internal/file/syncFailure.ts"
 import { fill, inDirectory, using } from "./inDirectory.ts"
 import { client, contents } from "./support.ts"
@@ -199,8 +197,8 @@ describe("two handles on one file", () => {
         const later = new DatabaseSync(file)
         const body = Uint8Array.of(2, 0)
         later
-          .prepare("INSERT INTO batches (seq, version, flushedTo, body, sum) VALUES (3, 2, 1, ?, ?)")
-          .run(body, rowSum({ seq: 3, version: 2, flushedTo: 1, body }))
+          .prepare(insertLogRow)
+          .run(...columnsOf({ seq: 3, version: 2, commits: 2, bytesBefore: 0, flushedTo: 1, body }))
         later.close()
         for (let i = 0; i < 2; i++) assert.match(String(yield* Effect.flip(contents(backend))), /Use a newer Weft/)
       })
@@ -260,52 +258,10 @@ describe("two handles on one file", () => {
   )
 })
 
-/** Size of SQLite's file header, in bytes. */
-const headBytes = 100
-
 describe("corruption", () => {
-  const flips = isFullScale ? 1000 : 60
-
-  inDirectory(`a flipped bit in a closed store is reported or harmless, at ${flips} positions`, (file) =>
-    Effect.gen(function* () {
-      yield* fill(file, 400)
-      const sound = yield* using(file, contents)
-      const bytes = fs.readFileSync(file)
-      const sums = fs.readFileSync(`${file}-sums`)
-      let named = 0
-      let harmless = 0
-      const prng = new Prng(Number(process.env["WEFT_SEED"] ?? 12345))
-      for (let i = 0; i < flips; i++) {
-        const place = prng.below(bytes.length * 8)
-        const flipped = Buffer.from(bytes)
-        flipped[place >> 3]! ^= 1 << (place & 7)
-        fs.writeFileSync(file, flipped)
-        fs.writeFileSync(`${file}-sums`, sums)
-        for (const side of ["-wal", "-shm"]) fs.rmSync(file + side, { force: true })
-        const exit = yield* Effect.exit(using(file, contents))
-        if (Exit.isSuccess(exit)) {
-          assert.deepStrictEqual(exit.value, sound, `wrong data after a flip of bit ${place} (WEFT_SEED=${prng.seed})`)
-          // A flip in SQLite's header may change the change counter. The checksums are then ignored as outdated.
-          assert.isBelow(place >> 3, headBytes, `bit ${place} was flipped and not noticed`)
-          harmless++
-        } else {
-          const error = exit.cause.reasons[0]
-          assert.isTrue(
-            error?._tag === "Fail" && error.error instanceof StoreError,
-            `untyped after bit ${place}: ${exit.cause}`
-          )
-          named++
-        }
-      }
-      console.log(`${flips} flips: ${named} named, ${harmless} harmless`)
-      assert.strictEqual(named + harmless, flips)
-    })
-  )
-
   inDirectory("a corrupted block is reported and not returned, and does not stop the store", (file) =>
     Effect.gen(function* () {
       yield* fill(file, 200)
-      fs.rmSync(`${file}-sums`)
       const db = new DatabaseSync(file)
       db.exec("UPDATE blocks SET body = unhex(replace(hex(body), hex('v0v0'), hex('v0v1'))) WHERE start = x''")
       db.close()

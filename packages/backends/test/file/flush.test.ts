@@ -165,7 +165,14 @@ describe("unflushed cells", () => {
       const database = new Database({ path: file, journal: "wal", pageBytes: 4096, version: 0 })
       try {
         // The memory of this array is never touched, so it costs nothing.
-        database.appendLog({ seq: 2, version: 1, flushedTo: 1, body: new Uint8Array(maxRowBytes + 1) })
+        database.appendLog({
+          seq: 2,
+          version: 1,
+          commits: 1,
+          bytesBefore: 0,
+          flushedTo: 1,
+          body: new Uint8Array(maxRowBytes + 1)
+        })
         assert.fail("it was taken")
       } catch (error) {
         assert.match(String(error), /LimitExceeded.*maxRowBytes/)

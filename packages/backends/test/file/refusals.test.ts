@@ -35,16 +35,13 @@ it.live("random commits, of which the file refuses many, have the right results 
       [client({ commit: () => Effect.succeed([]) }).request([{ _tag: "Set", key: "k", value: value("0") }])]
     ])
     const { database } = store
-    const [commit, logAfter] = [database.commit.bind(database), database.logAfter.bind(database)]
+    const commit = database.commit.bind(database)
     let isFull = false
     database.commit = () => {
       if (isFull) throw Object.assign(new Error("database or disk is full"), { errcode: 13 })
       commit()
     }
-    database.logAfter = (seq, limit) => {
-      assert.isAbove(seq, 0, "the whole log was read again")
-      return logAfter(seq, limit)
-    }
+    database.lastLogRow = () => assert.fail("the log was read again")
     const prng = new Prng(Number(process.env["WEFT_SEED"] ?? 4711))
     const expected = new Map<string, string | undefined>([["k", "0"]])
     const sequences = new Map<string, number>()

@@ -66,7 +66,7 @@ for (const quietMillis of [0, 1100]) {
 const addCorruptedCommit = (file: string): void => {
   const other = new DatabaseSync(file)
   other.exec(
-    "INSERT INTO batches (seq, version, flushedTo, body, sum) SELECT seq + 1, version, flushedTo, body, sum + 1 FROM batches ORDER BY seq DESC LIMIT 1"
+    "INSERT INTO batches SELECT seq + 1, version, commits, bytesBefore, flushedTo, endOfStep, sum + 1, body FROM batches ORDER BY seq DESC LIMIT 1"
   )
   other.close()
 }

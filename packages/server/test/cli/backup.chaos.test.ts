@@ -73,7 +73,6 @@ withBackup("a corrupt file is replaced by its backup, or by what can be read of 
     // A large value has a block of its own.
     const texts = DMap.make("texts", { key: Schema.String, value: Schema.String })
     yield* Effect.provide(texts.set("large", "x".repeat(5000)), Store.layer(FileBackend.layer({ path: file })))
-    fs.rmSync(`${file}-sums`)
     const database = new DatabaseSync(file)
     database.exec("UPDATE blocks SET sum = 0 WHERE length(body) > 5000; UPDATE batches SET body = x''")
     database.close()

@@ -99,12 +99,10 @@ it("one collection can be brought back from a backup", async () => {
 it("a store from which much was removed gives back the space", async () => {
   const { file, weft } = await filled("compact.weft")
   const texts = DMap.make("texts", { key: Schema.Int, value: Schema.String })
-  const layer = () => Store.layer(FileBackend.layer({ path: file, maxLogBytes: 100_000 }))
+  const layer = () => Store.layer(FileBackend.layer({ path: file }))
   const fill = texts.setMany(Array.from({ length: 500 }, (_, i) => [i, "x".repeat(4_000)] as const))
   await Effect.runPromise(Effect.provide(fill, layer()))
   await Effect.runPromise(Effect.provide(texts.clear, layer()))
-  // The log has the removed values until later commits push them out.
-  for (const key of [1, 2]) await Effect.runPromise(Effect.provide(texts.set(key, "x"), layer()))
   const before = fs.statSync(file).size
   const { printed } = await weft("compact", "--json")
   const { size } = fs.statSync(file)
@@ -120,7 +118,6 @@ it("copies of a corrupted store say what is corrupted, and that they are not com
   const texts = DMap.make("texts", { key: Schema.String, value: Schema.String })
   const write = texts.set("bob", "x".repeat(5000))
   await Effect.runPromise(Effect.provide(write, Store.layer(FileBackend.layer({ path: file }))))
-  fs.rmSync(`${file}-sums`)
   const database = new DatabaseSync(file)
   const corrupted = database.prepare("UPDATE blocks SET sum = 0 WHERE length(body) > 5000").run()
   database.close()

@@ -1,8 +1,8 @@
 /**
  * A block: all cells (keys with their values) of one range of keys, as one row of the table `blocks`. Pure.
  *
- * Layout, from the parts of `shared/bytes.ts`: start (key), whether there is an end (u8), end (key), and the cells in
- * key order. The first key follows `start`. A cell is its key, twice its value's length (varint), its version (varint) and its value.
+ * Layout, from the parts of `shared/bytes.ts`: format byte 1, start (key), whether there is an end (u8), end (key), and the
+ * cells in key order. The first key follows `start`. A cell is its key, twice its value's length (varint), its version (varint) and its value.
  * If the version is that of the cell before, it is left out, and 1 is added to the doubled length.
  */
 import type { Cell, Entry, Range } from "@weft/domain/core/commits/Commit"
@@ -13,6 +13,8 @@ import { asBuffer, ByteReader, ByteWriter, sharedLength, varintBytes } from "../
 
 /** The end of the last block. It sorts after every key, since keys are latin1. */
 export const afterAllKeys: Key = "\u0100"
+
+const formatByte = 1
 
 /** The cells of [start, end), in key order. */
 export interface Span {
@@ -41,10 +43,11 @@ export class Block {
   /** No cell has this key or a later one. So an ordered load searches a block only once. */
   private emptyFrom: Key = afterAllKeys
 
-  /** Takes a body whose checksum was verified. */
+  /** Takes a body whose checksum was verified. Throws `RangeError` if the format is unknown. */
   constructor(body: Uint8Array) {
     this.body = asBuffer(body)
     const from = new ByteReader(this.body)
+    if (from.u8() !== formatByte) throw new RangeError(`A block has the unknown format ${body[0]}. Use a newer Weft.`)
     this.start = from.key()
     this.end = from.u8() === 1 ? from.key() : afterAllKeys
     this.cellsAt = from.at
@@ -145,7 +148,7 @@ export class Block {
 
   /** Decodes up to `limit` of the cells between two offsets. */
   private decode(first: number, last: number, limit: number): Array<Entry> {
-    const from = new ByteReader(this.body)
+    const from = new ByteReader(this.body, 1)
     // Keys are read in a chain, which `start` begins.
     from.passKey()
     from.at = this.cellsAt
@@ -179,6 +182,7 @@ const writeHead = (size: number, version: number, versionBefore: number): void =
 /** Returns the body of a block. It is valid until the next body is made. */
 export const encodeBlock = ({ end, entries, start }: Span): Buffer => {
   writer.reset()
+  writer.u8(formatByte)
   writer.key(start, "")
   writer.u8(end === afterAllKeys ? 0 : 1)
   if (end !== afterAllKeys) writer.key(end, start)

@@ -14,13 +14,13 @@ import * as KeyDecode from "@weft/domain/core/keys/KeyDecode"
 import { corrupt } from "@weft/domain/internal/errors"
 import { asBuffer } from "../shared/bytes.ts"
 import { afterAllKeys, Block } from "./Block.ts"
-import { type LogRow, rowSum } from "./LogRow.ts"
+import { closedAt, finishIfLast } from "./closeFile.ts"
+import { columnsOf, insertLogRow, type LogPosition, type LogRow, rowSum } from "./LogRow.ts"
 import { LogCheckpoint } from "./LogCheckpoint.ts"
 import { open, type OpenOptions, locate, pragma } from "./openFile.ts"
 import { OpenedFiles } from "./OpenedFiles.ts"
 import { isInUse, type Journal, type Presence } from "./Presence.ts"
 import * as UnsyncedCommits from "./unsyncedCommits.ts"
-import * as FileChecksums from "./fileChecksums.ts"
 import { connect } from "./sqlite.ts"
 import * as SqliteError from "./sqliteError.ts"
 import * as SyncFailure from "./syncFailure.ts"
@@ -34,7 +34,9 @@ type Row = ReadonlyArray<unknown>
 const noBytes = Buffer.alloc(1).subarray(0, 0)
 const keyBytes = (key: Key): Buffer => (key === "" ? noBytes : Buffer.from(key, "latin1"))
 
-const selectLogRows = "SELECT seq, version, flushedTo, body, sum, endOfStep FROM batches WHERE seq > ? ORDER BY seq"
+const selectLog = "SELECT seq, version, commits, bytesBefore, flushedTo, endOfStep, sum, body FROM batches"
+const selectLogRows = `${selectLog} WHERE seq > ? ORDER BY seq`
+const selectLogPosition = "SELECT seq, version, commits, bytesBefore FROM batches WHERE seq >= ? ORDER BY seq LIMIT 1"
 const fromBlockAt = "FROM blocks WHERE start <= ? ORDER BY start DESC LIMIT 1"
 const fromBlockBefore = "FROM blocks WHERE start < ? ORDER BY start DESC LIMIT 1"
 const selectBlockAt = `SELECT sum, body ${fromBlockAt}`
@@ -139,6 +141,18 @@ export class Database {
     this.runSync(() => this.prepare("COMMIT").run())
   }
 
+  /** Runs `work` in a write transaction, and commits that with a sync. */
+  write<A>(work: () => A): A {
+    this.beginImmediate()
+    try {
+      const result = work()
+      this.commit()
+      return result
+    } finally {
+      this.rollback()
+    }
+  }
+
   /** Runs work that syncs the file. If the sync fails, this reports it to all processes that have the file open. */
   runSync<A>(work: () => A): A {
     try {
@@ -155,11 +169,6 @@ export class Database {
     if (this.db.isTransaction) this.db.exec("ROLLBACK")
   }
 
-  /** Sequence number of the oldest batch in the log. */
-  firstSeq(): number {
-    return (this.firstRow("SELECT min(seq) FROM batches")?.[0] as number | null) ?? 0
-  }
-
   /** Sequence number of the last batch. */
   lastSeq(): number {
     return (this.firstRow("SELECT max(seq) FROM batches")?.[0] as number | null) ?? 0
@@ -171,30 +180,34 @@ export class Database {
     return Number(flushedTo)
   }
 
+  logRow(seq: number): LogRow {
+    return this.verifiedLogRow(this.firstRow(`${selectLog} WHERE seq = ?`, seq), seq)
+  }
+
+  lastLogRow(): LogRow {
+    return this.logRow(Math.max(this.lastSeq(), closedAt(this.db)))
+  }
+
+  /** The position of the first row from `seq` on. Does not read the row's body, and so can't verify its checksum. */
+  logPositionFrom(from: number): LogPosition {
+    const [seq, version, commits, bytesBefore] = this.firstRow(selectLogPosition, from) ?? this.refuseLogRow(from)
+    return { seq: Number(seq), version: Number(version), commits: Number(commits), bytesBefore: Number(bytesBefore) }
+  }
+
   /**
-   * Log rows after `seq`, in order. `limit` is part of the statement, so use few different ones. SQLite would compile a
+   * Log rows after `seq`, in order. The oldest of them may have been deleted. `limit` is part of the statement, so use few different ones. SQLite would compile a
    * statement with `LIMIT ?` again for each call.
    */
   logAfter(seq: number, limit: number): ReadonlyArray<LogRow> {
     const sql = `${selectLogRows} LIMIT ${limit}`
-    return this.rows(sql, seq).map((row) => this.verifiedLogRow(row))
+    return this.rows(sql, seq).map((row, i, rows) => this.verifiedLogRow(row, Number(rows[0]![0]) + i))
   }
 
-  /** The same rows, but each is read only when it is needed. */
+  /** All log rows after `seq`. Each is read only when it is needed. */
   *logFrom(seq: number): Generator<LogRow> {
     // As in `rows`.
     for (const row of this.prepare(selectLogRows).iterate(seq) as Iterable<unknown>)
-      yield this.verifiedLogRow(row as Row)
-  }
-
-  /** Returns the last batch before the newest `maxBytes` bytes of the log, or 0 if the whole log fits. */
-  lastSeqBeyond(maxBytes: number): number {
-    let left = maxBytes
-    for (const [seq, bytes] of this.rows("SELECT seq, length(body) FROM batches ORDER BY seq DESC")) {
-      left -= Number(bytes)
-      if (left < 0) return Number(seq)
-    }
-    return 0
+      yield this.verifiedLogRow(row as Row, ++seq)
   }
 
   /** Whether a checkpoint should run now. */
@@ -220,17 +233,9 @@ export class Database {
   }
 
   appendLog(row: LogRow): void {
-    const { body, endOfStep, flushedTo, seq, version } = row
-    if (body.length > SqliteError.maxRowBytes) throw SqliteError.rowTooLarge(this.path, body.length)
+    if (row.body.length > SqliteError.maxRowBytes) throw SqliteError.rowTooLarge(this.path, row.body.length)
     this.countLogRow(row)
-    this.prepare("INSERT INTO batches (seq, version, flushedTo, body, sum, endOfStep) VALUES (?, ?, ?, ?, ?, ?)").run(
-      seq,
-      version,
-      flushedTo,
-      body,
-      rowSum(row),
-      endOfStep === undefined ? null : Buffer.from(endOfStep)
-    )
+    this.prepare(insertLogRow).run(...columnsOf(row))
   }
 
   trimLog(below: number): void {
@@ -338,17 +343,14 @@ export class Database {
     return this.prepare(sql).all(...params) as unknown as ReadonlyArray<Row>
   }
 
-  /**
-   * Closes the file. If no other process has it open, this also writes its checksums. After a failed sync the file is
-   * left as it is.
-   */
+  /** Closes the file. After a failed sync the file is left as it is. */
   close(): void {
     this.statements.clear()
     if (this.isUnsynced && !this.db.isTransaction) this.db.exec("PRAGMA synchronous = FULL")
     this.presence.leave()
     const isThere = this.files.areInPlace()
     try {
-      if (isThere && !this.isFailed) this.runSync(() => FileChecksums.write(this.db, this.path))
+      if (isThere && !this.isFailed) this.runSync(() => finishIfLast(this.db, this.path))
     } catch {
       // `isFailed` is true now.
     }
@@ -356,6 +358,11 @@ export class Database {
     const hasLog = this.journal === "wal" && this.files.isMainInPlace()
     if (hasLog && (!isThere || this.isFailed || isInUse(this.path))) this.leave()
     else this.db.close()
+  }
+
+  /** Throws if a sync of the file has failed in any process. */
+  refuseFailed(): void {
+    if (this.isFailed) throw SqliteError.stoppedError(this.path, "a sync of the file failed")
   }
 
   private get isFailed(): boolean {
@@ -383,17 +390,25 @@ export class Database {
     throw corrupt(message, { key })
   }
 
-  private verifiedLogRow([seq, version, flushedTo, body, sum, end]: Row): LogRow {
-    const isWhole =
-      typeof seq === "number" &&
-      typeof version === "number" &&
-      typeof flushedTo === "number" &&
-      body instanceof Uint8Array
-    const endOfStep = end instanceof Uint8Array ? asBuffer(end).toString() : undefined
-    const row = isWhole ? { seq, version, flushedTo, body, endOfStep } : undefined
-    if (row !== undefined && rowSum(row) === sum) return row
+  /** The checksum covers the row's own number. So a corrupted page cannot hide a row by leading to another one. */
+  private verifiedLogRow(columns: Row | undefined, seq: number): LogRow {
+    const [, version, commits, bytesBefore, flushedTo, end, sum, body] = columns ?? []
+    if (!(body instanceof Uint8Array)) return this.refuseLogRow(seq)
+    const row = {
+      seq,
+      version: Number(version),
+      commits: Number(commits),
+      bytesBefore: Number(bytesBefore),
+      flushedTo: Number(flushedTo),
+      endOfStep: end instanceof Uint8Array ? asBuffer(end).toString() : undefined,
+      body
+    }
+    return rowSum(row) === sum ? row : this.refuseLogRow(seq)
+  }
+
+  refuseLogRow(seq: number): never {
     throw corrupt(
-      `The log row ${String(seq)} in ${this.path} is corrupted: its checksum is wrong. The store cannot be opened. Restore a backup. ${FileChecksums.withoutBackup}`
+      `The log row ${seq} in ${this.path} is corrupted: it is missing, or its checksum is wrong. None of its commits was returned. Restore a backup. Without one, \`weft backup --corrupted\` saves what can still be read.`
     )
   }
 }

@@ -16,9 +16,10 @@ import { Outcomes } from "@weft/domain/core/machine/Outcomes"
 import { RecentCommits } from "@weft/domain/core/machine/RecentCommits"
 import * as Version from "@weft/domain/core/commits/Version"
 import type { Database } from "./Database.ts"
-import type { LogRow } from "./LogRow.ts"
-import { decodeBatch, LogWriter, type DecodeDetail, type LoggedDelta } from "../shared/logCodec.ts"
-import { LogIndex } from "../shared/LogIndex.ts"
+import type { LogPosition, LogRow } from "./LogRow.ts"
+import { decodeBatch, LogWriter, type LoggedDelta } from "../shared/logCodec.ts"
+import { LogEnds } from "./LogEnds.ts"
+import { readOutcomes, recordOutcomes } from "./loggedOutcomes.ts"
 import { needsNoSync, versionAfterLoss } from "./unsyncedCommits.ts"
 import { CellWrite } from "./blockWrites.ts"
 import { CellTable } from "./CellTable.ts"
@@ -30,13 +31,10 @@ import { placeNameOf } from "./openFile.ts"
 /** Log rows that one query reads. */
 const rowsPerQuery = 256
 
-/** Log rows that one query reads when the store is opened. All rows are read then, and some may be large. */
-const rowsPerQueryWhenOpening = 32
-
 /** Memory for the keys of recent commits, in bytes. With more, the keys of a bulk load would reach V8's old generation. */
 const maxRecentKeyBytes = 1024 * 1024
 
-/** How much of the log to read changed keys from when the store is opened, in bytes. */
+/** How much of the log is read when the store is opened, in bytes, unless more of it is unflushed. */
 const recentLogBytes = 512 * 1024
 
 /** A commit that inserts values of so many bytes is a bulk load. */
@@ -69,7 +67,9 @@ export class FileStore implements Apply.View {
   private readonly writer = new LogWriter()
   recent: RecentCommits
   private outcomes: Outcomes
-  readonly index = new LogIndex()
+  /** `outcomes` lacks those of this row and of earlier ones, until a request needs them. */
+  private lastUnread: Pick<LogPosition, "seq" | "version"> | undefined = undefined
+  readonly log: LogEnds
   private hasWritten = false
   /** Whether the read cache may be ahead of the file. */
   private isStale = false
@@ -78,6 +78,7 @@ export class FileStore implements Apply.View {
     this.database = database
     this.placeName = placeNameOf(database.db)
     this.options = options
+    this.log = new LogEnds(database)
     this.limits = options.limits
     this.table = new CellTable(database, options.cacheBytes)
     this.unflushed = new UnflushedCells(options.flushCells)
@@ -94,7 +95,7 @@ export class FileStore implements Apply.View {
 
   /** Version before the oldest commit of this epoch in the log. */
   get lowWatermark(): Version.Version {
-    return Math.max(this.index.first.version, this.index.epochStart)
+    return Math.max(this.log.first.version, this.log.epochBounds.at(-1)!)
   }
 
   /** The cell of a key, if it is in memory whether there is one. */
@@ -184,6 +185,7 @@ export class FileStore implements Apply.View {
     const isUnsynced = batches.every((batch) => batch.every(needsNoSync))
     database.beginImmediate(isUnsynced && database.mayCommitUnsynced)
     this.refresh()
+    this.readOlderOutcomes(batches)
     const { version } = this
     const undo = new ReadCacheUndo(this.unflushed, this.outcomes)
     try {
@@ -218,12 +220,25 @@ export class FileStore implements Apply.View {
     }
   }
 
+  /** A request that began long ago may have its outcome in a row that was not read. This reads the whole log then, once. */
+  private readOlderOutcomes(batches: ReadonlyArray<ReadonlyArray<Commit.CommitRequest>>): void {
+    const { lastUnread, log } = this
+    if (lastUnread === undefined || lastUnread.seq <= log.first.seq) return
+    const mayBeUnread = ({ base, id }: Commit.CommitRequest): boolean =>
+      base <= lastUnread.version && id !== undefined && this.client(id.client)?.known(id.sequence) === undefined
+    if (!batches.some((batch) => batch.some(mayBeUnread))) return
+    log.noticeTrim()
+    if (log.first.seq < lastUnread.seq)
+      this.outcomes = readOutcomes(this.database, log.first.seq, this.limits, this.outcomes)
+    this.lastUnread = undefined
+  }
+
   /** Adds a row to the log. The read cache already has its changes. Call the result after the commit. */
   private appendLogRow(deltas: ReadonlyArray<LoggedDelta>, flushAll = false): () => void {
     const { unflushed } = this
     const body = this.writer.encode(deltas)
-    const seq = this.seq + 1
-    const toKeep = this.index.firstToKeep(this.limits.recentCommits, this.options.maxLogBytes)
+    const { bytesBefore, commits, seq, version } = this.log.next(this.version)
+    const toKeep = this.log.firstToKeep(this.limits.recentCommits, this.options.maxLogBytes)
     const isDue =
       unflushed.isStepDue(body.length) ||
       (toKeep !== undefined && toKeep > this.flushedTo) ||
@@ -238,15 +253,16 @@ export class FileStore implements Apply.View {
       this.table.write(unflushed.entries())
       flushedTo = seq
     }
-    const row = { seq, version: this.version, flushedTo, endOfStep, body }
+    const row = { seq, version, commits, bytesBefore, flushedTo, endOfStep, body }
     this.database.appendLog(row)
     // Cells must be in the table before their log rows are deleted.
     const first = toKeep === undefined ? undefined : Math.min(toKeep, flushedTo)
     if (first !== undefined) this.database.trimLog(first)
+    const oldest = first === undefined ? undefined : this.database.logPositionFrom(first)
     return () => {
       this.noticeFlush(row)
-      this.indexRow(row)
-      if (first !== undefined) this.index.trim(first)
+      this.noticeRow(row)
+      if (oldest !== undefined) this.log.first = oldest
     }
   }
 
@@ -261,8 +277,7 @@ export class FileStore implements Apply.View {
   /** Flushes the cells, so that the next process opens the file faster, and closes it. */
   close(): void {
     try {
-      if (this.hasWritten && this.unflushed.size > 0 && !this.isStale && this.database.files.areInPlace())
-        this.flushNow()
+      if (this.hasWritten && this.unflushed.size > 0 && !this.isStale && this.database.files.areInPlace()) this.flush()
     } catch {
       // Another process is writing, or the disk is full. The cells are safe in the log.
     } finally {
@@ -270,16 +285,13 @@ export class FileStore implements Apply.View {
     }
   }
 
-  private flushNow(): void {
-    this.database.beginImmediate()
-    try {
+  /** Writes all unflushed cells to the table, with a log row that has no commit. */
+  flush(): void {
+    this.database.write(() => {
       this.refresh()
       this.isStale = true
       this.appendLogRow([], true)
-      this.database.commit()
-    } finally {
-      this.database.rollback()
-    }
+    })
   }
 
   /** Applies new commits of other processes. Call it within a transaction, unless the result is only a hint. */
@@ -298,7 +310,7 @@ export class FileStore implements Apply.View {
       if (rows.length < rowsPerQuery) break
     }
     // The other processes may also have deleted old rows.
-    if (this.seq !== seq) this.index.trim(this.database.firstSeq())
+    if (this.seq !== seq) this.log.noticeTrim()
   }
 
   /** Discards the read cache and reads the log again, in one transaction. */
@@ -314,33 +326,29 @@ export class FileStore implements Apply.View {
   }
 
   private readLog(): void {
+    const { database, log } = this
+    this.isStale = true
     this.unflushed.clear()
-    this.table.clear()
-    this.flushedTo = this.database.flushedTo()
-    this.index.clear()
-    const [first] = this.database.logAfter(0, 1)
-    this.version = first === undefined ? Version.none : first.version
-    // Outcomes are known from the first log row on.
-    this.outcomes = new Outcomes(this.limits, this.version)
-    this.recent = this.recentAfter(this.version)
-    this.seq = 0
-    if (first !== undefined) this.indexRow(first)
-    const lastOldSeq = this.database.lastSeqBeyond(recentLogBytes)
-    for (;;) {
-      const rows = this.database.logAfter(this.seq, rowsPerQueryWhenOpening)
-      for (const row of rows) {
-        // The read cache has no older cells that flushed rows could change, so their keys are enough.
-        this.applyLogRow(row, row.seq > this.flushedTo ? "views" : row.seq <= lastOldSeq ? "ids" : "keys")
-        if (row.seq === lastOldSeq) this.recent = this.recentAfter(row.version)
-      }
-      if (rows.length < rowsPerQueryWhenOpening) break
-    }
+    const last = log.load()
+    this.flushedTo = last.flushedTo
+    // A new request has the last version as its base. So all outcomes at that version are read.
+    const isOld = (row: LogPosition): boolean =>
+      row.seq <= last.flushedTo && row.version < last.version && log.bytesFrom(row) > recentLogBytes
+    const { seq, version } = database.logRow(Math.min((log.newest(isOld) ?? log.first).seq, last.flushedTo))
+    this.lastUnread = { seq, version }
+    this.seq = seq
+    this.restartAt(version)
+    this.outcomes = new Outcomes(this.limits, version)
+    // The read cache has no older cells that flushed rows could change, so their keys are enough.
+    for (const row of database.logFrom(seq)) this.applyLogRow(row, row.seq > last.flushedTo ? "views" : "keys")
+    if (this.seq < last.seq) database.refuseLogRow(this.seq + 1)
     this.isStale = false
   }
 
   /** Returns the next commits after `from`, and the version they reach. Call it within a transaction. */
   commitsAfter(from: Version.Version, request: Commit.ChangesRequest): Step {
-    return commitsAfter(this, this.index.lastUpTo(from), from, request)
+    const { seq } = this.log.newest(({ version }) => version <= from) ?? this.log.first
+    return commitsAfter(this, seq, from, request)
   }
 
   /**
@@ -378,25 +386,22 @@ export class FileStore implements Apply.View {
   }
 
   /** Applies a log row to the read cache. */
-  private applyLogRow(row: LogRow, detail: DecodeDetail = "views"): void {
+  private applyLogRow(row: LogRow, detail: "views" | "keys" = "views"): void {
     const isFlush = row.flushedTo === row.seq && row.seq > this.flushedTo
     // Throws if the format is unknown. The read cache must not pass over such a row.
-    const { commits, outcomes } = decodeBatch(row.body, isFlush ? "keys" : detail)
+    const batch = decodeBatch(row.body, isFlush ? "keys" : detail)
     if (isFlush) this.table.noticeWrites(this.unflushed.entries())
-    this.indexRow(row)
+    this.noticeRow(row)
     if (Version.epochOf(row.version) !== Version.epochOf(this.version)) this.restartAt(row.version)
-    for (const { atMillis, changes, id, resolvedBelow, version } of commits) {
+    for (const { atMillis, changes, id, version } of batch.commits) {
       this.version = version
       if (detail === "views") {
         // The table has the new cells of a flush. Its row may not.
         for (const change of changes) if (isFlush || this.unflushed.apply(change, true)) this.table.forget(change.key)
       }
-      if (detail !== "ids") this.recent.pushKeys(id, atMillis, changes)
-      this.outcomes.record(id.client, id.sequence, resolvedBelow, true, version, true)
+      this.recent.pushKeys(id, atMillis, changes)
     }
-    for (const { committed, id, resolvedBelow, version } of outcomes) {
-      this.outcomes.record(id.client, id.sequence, resolvedBelow, committed, version, false)
-    }
+    recordOutcomes(this.outcomes, batch)
     this.recent.trim()
     this.outcomes.trim(this.version)
     if (detail !== "views") return
@@ -440,10 +445,9 @@ export class FileStore implements Apply.View {
     this.recent.trim()
   }
 
-  private indexRow({ body, seq, version }: LogRow): void {
-    if (seq <= this.seq) return
-    this.seq = seq
-    this.index.push({ seq, version, bytes: body.length })
+  private noticeRow(row: LogRow): void {
+    this.seq = row.seq
+    this.log.push(row)
   }
 }
 

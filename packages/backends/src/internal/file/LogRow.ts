@@ -3,9 +3,17 @@ import { crc32 } from "node:zlib"
 import type { Version } from "@weft/domain/core/commits/Version"
 import type { Key } from "@weft/domain/core/keys/Key"
 
-export interface LogRow {
+/** Where a row is in the log. Only the differences between the sums of two rows have a meaning. */
+export interface LogPosition {
   readonly seq: number
   readonly version: Version
+  /** The number of commits in this row and in all earlier ones. */
+  readonly commits: number
+  /** The size of the bodies of all earlier rows, in bytes. */
+  readonly bytesBefore: number
+}
+
+export interface LogRow extends LogPosition {
   /** The batch up to which `blocks` has all changes once this row is written: this one, or an earlier one. */
   readonly flushedTo: number
   /** If this batch takes one of several steps of a flush: the key before which it ends. UTF-8 in the file. */
@@ -13,14 +21,24 @@ export interface LogRow {
   readonly body: Uint8Array
 }
 
-const versionBytes = Buffer.alloc(8)
+const numbers = Buffer.alloc(40)
 
-export const rowSum = ({ body, endOfStep, flushedTo, seq, version }: LogRow): number => {
-  versionBytes.writeDoubleBE(version)
-  let sum = crc32(versionBytes, crc32(body))
-  versionBytes.writeDoubleBE(seq)
-  sum = crc32(versionBytes, sum)
-  versionBytes.writeDoubleBE(flushedTo)
-  sum = crc32(versionBytes, sum)
+export const rowSum = ({ body, commits, endOfStep, flushedTo, bytesBefore, seq, version }: LogRow): number => {
+  numbers.writeDoubleBE(seq, 0)
+  numbers.writeDoubleBE(version, 8)
+  numbers.writeDoubleBE(commits, 16)
+  numbers.writeDoubleBE(bytesBefore, 24)
+  numbers.writeDoubleBE(flushedTo, 32)
+  const sum = crc32(numbers, crc32(body))
   return endOfStep === undefined ? sum : crc32(endOfStep, sum)
+}
+
+export const insertLogRow =
+  "INSERT INTO batches (seq, version, commits, bytesBefore, flushedTo, endOfStep, sum, body) VALUES (?, ?, ?, ?, ?, ?, ?, ?)"
+
+/** The arguments of `insertLogRow`. */
+export const columnsOf = (row: LogRow): ReadonlyArray<number | Uint8Array | null> => {
+  const { body, commits, endOfStep, flushedTo, bytesBefore, seq, version } = row
+  const step = endOfStep === undefined ? null : Buffer.from(endOfStep)
+  return [seq, version, commits, bytesBefore, flushedTo, step, rowSum(row), body]
 }

@@ -60,6 +60,25 @@ const writeBesideCorruption = (database: Database, write: CellWrite): void => {
   put(database, { start: write.key, end: successor(write.key), entries: withWrites([], [write]) })
 }
 
+/**
+ * Writes about `bytes` of blocks anew, from the one that has `key` on. They become full blocks in new rows, which SQLite
+ * puts into full pages. Passes over a corrupted block. Returns the key at which to go on.
+ */
+export const packBlocks = (database: Database, key: Key, bytes: number): Key => {
+  const blocks: Array<Block> = []
+  let end = key
+  for (let block; bytes > 0 && end !== afterAllKeys && (block = database.blockIfSound(end)) !== undefined;) {
+    blocks.push(block)
+    bytes -= Math.max(block.body.length, database.pageBytes / 4)
+    end = block.end
+  }
+  if (blocks.length === 0) return database.startAfter(key) ?? afterAllKeys
+  for (const { start } of blocks) database.deleteBlock(start)
+  const span = { start: blocks[0]!.start, end, entries: blocks.flatMap((block) => block.entries()) }
+  for (const part of split(span, database.pageBytes, true)) put(database, part)
+  return end
+}
+
 const put = (database: Database, span: Span): void => database.putBlock(span.start, encodeBlock(span))
 
 /**

@@ -36,7 +36,7 @@ interface Source {
   readonly cell: (key: Key) => Cell | undefined
 }
 
-/** Returns the next commits after `from`, which are in the rows after `seq`. Call it within a transaction. */
+/** Returns the next commits after `from`, which must exist, and are in the rows after `seq`. Call it within a transaction. */
 export const commitsAfter = (source: Source, seq: number, from: Version, request: ChangesRequest): Step => {
   const { records, to } = readStep(source.database, seq, from, request)
   return { records: withNewValues(source, seq, records), to }
@@ -47,9 +47,12 @@ const readStep = (database: Database, seq: number, from: Version, request: Chang
   let to = from
   let bytes = 0
   let left = maxStepRows
+  let next = from + 1
   for (const row of database.logFrom(seq)) {
     for (const { resolvedBelow: _, ...record } of decodeBatch(row.body, "views").commits) {
       if (record.version <= from) continue
+      // The search for `seq` has compared no checksums.
+      if (record.version !== next++) database.refuseLogRow(seq)
       const selected = select(record, request)
       if (selected !== undefined)
         records.push(request.values ? { ...selected, changes: selected.changes.map(detachedChange) } : selected)
@@ -57,8 +60,10 @@ const readStep = (database: Database, seq: number, from: Version, request: Chang
       if (bytes > maxStepBytes) return { records, to: record.version }
     }
     to = Math.max(to, row.version)
-    if (--left === 0) break
+    if (row.version > from && --left === 0) break
   }
+  // A corrupted page has hidden the rows, and the stream would ask for them for ever.
+  if (to === from) database.refuseLogRow(seq + 1)
   return { records, to }
 }
 

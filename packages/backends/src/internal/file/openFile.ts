@@ -12,11 +12,11 @@ import type { Version } from "@weft/domain/core/commits/Version"
 import { corrupt, invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { afterAllKeys, encodeBlock } from "./Block.ts"
-import { rowSum } from "./LogRow.ts"
+import { recordClosedAt } from "./closeFile.ts"
+import { columnsOf, insertLogRow } from "./LogRow.ts"
 import { createPrivate } from "./permissions.ts"
 import { isInUse, type Journal, Presence } from "./Presence.ts"
 import * as UnsyncedCommits from "./unsyncedCommits.ts"
-import * as FileChecksums from "./fileChecksums.ts"
 import { connect } from "./sqlite.ts"
 import * as SqliteError from "./sqliteError.ts"
 import * as SyncFailure from "./syncFailure.ts"
@@ -81,7 +81,6 @@ export const open = (options: OpenOptions): { readonly db: DatabaseSync; readonl
       throw invalidInput(message)
     }
   }
-  FileChecksums.verify(file)
   let db: DatabaseSync | undefined
   let presence: Presence | undefined
   try {
@@ -168,7 +167,6 @@ export const pragma = (db: DatabaseSync, name: string): unknown =>
 
 const prepareFile = (db: DatabaseSync, options: OpenOptions): void => {
   if (pragma(db, "page_count") !== 0) checkFormat(db, options.path)
-  FileChecksums.remove(options.path)
   db.exec(`PRAGMA page_size = ${options.pageBytes}; PRAGMA auto_vacuum = INCREMENTAL`)
   const mode = String(pragma(db, `journal_mode = ${options.journal === "wal" ? "WAL" : "TRUNCATE"}`))
   if (mode !== (options.journal === "wal" ? "wal" : "truncate")) throw otherJournal(options.path, mode)
@@ -284,20 +282,18 @@ export const namePlace = (db: DatabaseSync, name: string): void =>
 
 export const placeNameOf = (db: DatabaseSync): string => String(db.prepare("SELECT name FROM place").get()!["name"])
 
+/** `body` is the last column, so that SQLite finds the others without reading all pages of a large row. */
 const create = (db: DatabaseSync, version: Version): void => {
   db.exec(`
     CREATE TABLE blocks (start BLOB NOT NULL UNIQUE, sum INTEGER NOT NULL, body BLOB NOT NULL);
-    CREATE TABLE batches (seq INTEGER PRIMARY KEY, version INTEGER NOT NULL, body BLOB NOT NULL, sum INTEGER NOT NULL, flushedTo INTEGER NOT NULL, endOfStep BLOB);
+    CREATE TABLE batches (seq INTEGER PRIMARY KEY, version INTEGER NOT NULL, commits INTEGER NOT NULL, bytesBefore INTEGER NOT NULL, flushedTo INTEGER NOT NULL, endOfStep BLOB, sum INTEGER NOT NULL, body BLOB NOT NULL);
     PRAGMA application_id = ${applicationId};
     PRAGMA user_version = ${fileFormat};
   `)
   namePlace(db, crypto.randomUUID())
+  recordClosedAt(db, 1)
   const block = encodeBlock({ start: "", end: afterAllKeys, entries: [] })
   db.prepare("INSERT INTO blocks (start, sum, body) VALUES (x'', ?, ?)").run(crc32(block), block)
   const empty = Buffer.from([1, 0, 0, 0, 0, 0, 0, 0, 0])
-  db.prepare("INSERT INTO batches (seq, version, flushedTo, body, sum) VALUES (1, ?, 1, ?, ?)").run(
-    version,
-    empty,
-    rowSum({ seq: 1, version, flushedTo: 1, body: empty })
-  )
+  db.prepare(insertLogRow).run(...columnsOf({ seq: 1, version, commits: 0, bytesBefore: 0, flushedTo: 1, body: empty }))
 }

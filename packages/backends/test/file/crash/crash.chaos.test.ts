@@ -74,7 +74,10 @@ describeUnless(withoutStrace(), "power cuts", () => {
           let inFlightKept = 0
           let relaxedLost = 0
           try {
-            for (let count = 1; count <= operations.length; count += stride) {
+            for (let count = 1; count <= operations.length; count++) {
+              // A commit in flight is on the disk only just before its acknowledgement, which the stride may miss.
+              const isBeforeAck = told(operations.slice(count, count + 1), "ack 10").length > 0
+              if ((count - 1) % stride !== 0 && !isBeforeAck) continue
               const acks = told(operations.slice(0, count), "ack")
               const acknowledged = acks.length
               const durable = journal === "wal" ? acks.findLastIndex((_, n) => !isRelaxed(n)) + 1 : acknowledged

@@ -1,6 +1,6 @@
 /**
  * A process whose writes are recorded: `node scenario.ts FILE JOURNAL COMMITS`. It makes a fixed sequence of commits on
- * a new store, and prints each before it begins and after it is acknowledged.
+ * a new store, and prints each before it begins and after it is acknowledged. In between it compacts the file.
  */
 import * as fs from "node:fs"
 import { Effect } from "effect"
@@ -58,6 +58,7 @@ if (process.argv[1] === import.meta.filename) {
           yield* tell(`begin ${n}`)
           const reply = yield* commit(writesOf(n), isRelaxed(n) ? "relaxed" : undefined)
           yield* tell(`ack ${n} ${reply._tag === "Committed" ? reply.version : reply._tag}`)
+          if (n % 40 === 25) yield* FileBackend.compact({ path: file, journal })
         })
     )
   })

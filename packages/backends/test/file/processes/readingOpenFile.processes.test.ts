@@ -105,7 +105,7 @@ describe.each(["wal", "rollback"] as const)("a process with its own store open, 
         const { cells, corruptions } = yield* FileBackend.integrity({ path: file, journal })
         assert.deepStrictEqual([cells, corruptions], [keys.length, []])
         assert.isFalse(fs.existsSync(`${file}-wal`), "the last one to close it leaves the file alone")
-        assert.isTrue(fs.existsSync(`${file}-sums`))
+        assert.strictEqual(fs.readFileSync(file)[18], 1, "and in rollback mode")
       })
     )
   )

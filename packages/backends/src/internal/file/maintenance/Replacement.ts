@@ -60,7 +60,6 @@ export class Replacement {
     syncFile(part)
     refuseInUse(this.#file)
     likeOriginal(part, this.#file)
-    if (fs.existsSync(`${part}-sums`)) likeOriginal(`${part}-sums`, part)
     replaceFile(part, this.#file)
   }
 

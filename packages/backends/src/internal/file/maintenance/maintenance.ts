@@ -1,5 +1,5 @@
 /**
- * Checks, copies and compacts the file of a store. Synchronous.
+ * Checks and copies the file of a store. Synchronous.
  */
 import * as fs from "node:fs"
 import { dirname } from "node:path"
@@ -9,6 +9,7 @@ import * as KeyDecode from "@weft/domain/core/keys/KeyDecode"
 import { invalidInput, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { afterAllKeys } from "../Block.ts"
+import { closedAt } from "../closeFile.ts"
 import { Database } from "../Database.ts"
 import { decodeBatch } from "../../shared/logCodec.ts"
 import { isInUse } from "../Presence.ts"
@@ -59,10 +60,13 @@ export const integrity = (database: Database): Integrity => {
     }
     const unflushed = new UnflushedCells(defaultFlushCells)
     const flushedTo = database.flushedTo()
+    const closed = tryOrAddCorruption(() => closedAt(database.db)) ?? 0
     for (let seq = 0; corruptions.length < maxCorruptions;) {
       const at = tryOrAddCorruption(() => database.firstRow("SELECT min(seq) FROM batches WHERE seq > ?", seq)?.[0])
+      const isMissing = typeof at === "number" ? seq > 0 && at > seq + 1 : seq < closed
+      if (isMissing) tryOrAddCorruption(() => database.refuseLogRow(seq + 1))
       if (typeof at !== "number") break
-      const row = tryOrAddCorruption(() => database.logAfter(at - 1, 1)[0])
+      const row = tryOrAddCorruption(() => database.logRow(at))
       if (row !== undefined) {
         const batch = tryOrAddCorruption(() => decodeBatch(row.body))
         if (row.seq > flushedTo) {
@@ -93,7 +97,6 @@ export const createLike = (file: string, other: string): void =>
 export const replaceFile = (part: string, to: string): void => {
   removeDatabase(to, sideFiles)
   fs.renameSync(part, to)
-  if (fs.existsSync(`${part}-sums`)) fs.renameSync(`${part}-sums`, `${to}-sums`)
   syncFile(to)
 }
 
@@ -113,7 +116,7 @@ export const copyFiles = (from: string, to: string): void => {
 }
 
 /** Ends of the names of the files that belong to a database. SQLite would apply a journal to whatever file is beside it. */
-const sideFiles = ["-journal", "-wal", "-shm", "-sums"]
+const sideFiles = ["-journal", "-wal", "-shm"]
 
 export const removeDatabase = (file: string, ends: ReadonlyArray<string> = ["", ...sideFiles]): void => {
   for (const end of ends) fs.rmSync(file + end, { force: true })
@@ -139,19 +142,6 @@ export const makeCopy = (part: string, copyTo: () => void, change: (copy: Databa
     removeDatabase(part)
     throw error
   }
-}
-
-/**
- * Returns up to `pages` free pages to the file system, and truncates the write-ahead log after the last one. Returns
- * how many free pages are left.
- */
-export const compactStep = (database: Database, pages: number): number => {
-  database.runSync(() => database.db.exec(`PRAGMA incremental_vacuum(${pages})`))
-  const left = Number(database.firstRow("PRAGMA freelist_count")?.[0] ?? 0)
-  if (left === 0 && database.journal === "wal") {
-    database.runSync(() => database.db.exec("PRAGMA wal_checkpoint(TRUNCATE)"))
-  }
-  return left
 }
 
 export const refuseInUse = (file: string): void => {

@@ -66,7 +66,7 @@ const copyReadable = (corrupted: Database, copy: Database): ReadonlyArray<string
   // Later changes may be only in the log. Some of them may also be older than the cells.
   const flushedTo = read(() => corrupted.flushedTo()) ?? 0
   for (const seq of readableRows(first, "batches", flushedTo)) {
-    const commits = read(() => decodeBatch(corrupted.logAfter(seq - 1, 1)[0]!.body).commits) ?? []
+    const commits = read(() => decodeBatch(corrupted.logRow(seq).body).commits) ?? []
     for (const { changes, version: at } of commits) {
       // If the row omits the new value, an older one is deleted. A cell with the version of the row stays.
       const isNewer = ({ key }: KeyChange): boolean => (copy.blockAt(key).find(key)?.version ?? 0) < at
@@ -76,7 +76,8 @@ const copyReadable = (corrupted: Database, copy: Database): ReadonlyArray<string
   version = Math.max(version, Number(first("SELECT max(version) FROM batches") ?? 0))
   // Nobody can tell which commits are lost. So the copy begins a new epoch, and has no history.
   const seq = copy.lastSeq() + 1
-  copy.appendLog({ seq, version: versionAfterLoss(version), flushedTo: seq, body: new LogWriter().encode([]) })
+  const body = new LogWriter().encode([])
+  copy.appendLog({ seq, version: versionAfterLoss(version), commits: 0, bytesBefore: 0, flushedTo: seq, body })
   copy.trimLog(seq)
   read(() => namePlace(copy.db, placeNameOf(corrupted.db)))
   copy.commit()

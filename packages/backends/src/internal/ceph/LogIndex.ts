@@ -25,8 +25,6 @@ export class LogIndex {
   private entries: Array<LogEntry> = []
   private bytes = 0
   private callsSinceTrim = trimPeriodBatches
-  /** The version of the first row that was seen of the newest epoch. */
-  epochStart = Version.none
   /** As in `Place`, as far as the rows show them. */
   epochBounds: ReadonlyArray<Version.Version> = []
 
@@ -40,25 +38,13 @@ export class LogIndex {
     if (last === undefined) this.epochBounds = [entry.seq === 1 ? entry.version : Version.none]
     else if (Version.epochOf(entry.version) !== Version.epochOf(last))
       this.epochBounds = withEpoch(this.epochBounds, last, entry.version)
-    if (Version.epochOf(entry.version) !== Version.epochOf(this.epochStart)) this.epochStart = entry.version
     this.entries.push(entry)
     this.bytes += entry.bytes
   }
 
   clear(): void {
     this.entries = []
-    this.epochStart = Version.none
     this.bytes = 0
-  }
-
-  /** Sequence number of the last row at or before `version`, or of the oldest row if there is none. */
-  lastUpTo(version: Version.Version): number {
-    return this.entries[
-      Math.max(
-        this.entries.findLastIndex((entry) => entry.version <= version),
-        0
-      )
-    ]!.seq
   }
 
   /**

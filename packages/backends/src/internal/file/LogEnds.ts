@@ -1,0 +1,123 @@
+/**
+ * Knows both ends of a file store's log, and finds the rows between them by a search in the file. So a process can open
+ * a store without reading its log, which may be most of the file. Synchronous. Call it within a transaction.
+ *
+ * A search reads a few columns of about 30 rows, without their checksums. So a caller that relies on a row must read it.
+ */
+import * as Version from "@weft/domain/core/commits/Version"
+import { maxPastEpochs, withEpoch } from "@weft/domain/core/StoreIdentity"
+import type { Database } from "./Database.ts"
+import type { LogPosition, LogRow } from "./LogRow.ts"
+
+/**
+ * `firstToKeep` looks for rows to delete once in this many calls. Also in the first one, because there may be only
+ * processes that commit less.
+ */
+const trimPeriodBatches = 256
+
+const nowhere: LogPosition = { seq: 0, version: Version.none, commits: 0, bytesBefore: 0 }
+
+export class LogEnds {
+  private readonly database: Database
+  /** The oldest row. The store knows what has happened after it. */
+  first: LogPosition = nowhere
+  /** The newest row that this process has read or written. */
+  last: LogPosition = nowhere
+  /** The `bytesBefore` of the next row. */
+  private end = 0
+  private callsSinceTrim = trimPeriodBatches
+  /** As in `Place`, as far as the rows show them. */
+  epochBounds: ReadonlyArray<Version.Version> = []
+
+  constructor(database: Database) {
+    this.database = database
+  }
+
+  /** Reads both ends from the file, and returns the newest row. */
+  load(): LogRow {
+    const row = this.database.lastLogRow()
+    this.noticeTrim()
+    this.setLast(row)
+    this.epochBounds = this.findEpochBounds()
+    return row
+  }
+
+  /** Call it when rows may have been deleted. */
+  noticeTrim(): void {
+    this.first = this.database.logPositionFrom(0)
+  }
+
+  /** Call it with each new row. */
+  push(row: LogRow): void {
+    if (row.seq <= this.last.seq) return
+    if (!this.isOfLastEpoch(row.version)) this.epochBounds = withEpoch(this.epochBounds, this.last.version, row.version)
+    this.setLast(row)
+  }
+
+  /** The position of the next row, which reaches `version`. A row that begins an epoch has no commits. */
+  next(version: Version.Version): LogPosition {
+    const { end, last } = this
+    const commits = last.commits + (this.isOfLastEpoch(version) ? version - last.version : 0)
+    return { seq: last.seq + 1, version, commits, bytesBefore: end }
+  }
+
+  /** The size of a row and of all later ones, in bytes. */
+  bytesFrom({ bytesBefore }: LogPosition): number {
+    return this.end - bytesBefore
+  }
+
+  /** Returns the newest row that is old enough, or `undefined` if none is. It is found sooner if it is recent. */
+  newest(isOldEnough: (row: LogPosition) => boolean): LogPosition | undefined {
+    if (!isOldEnough(this.first)) return undefined
+    let [found, low, high] = [this.first, this.first.seq, this.last.seq + 1]
+    for (let step = 1; high - low > 1; step *= 2) {
+      const seq = Math.max(high - step, Math.floor((low + high) / 2))
+      const row = this.database.logPositionFrom(seq)
+      if (isOldEnough(row)) [found, low] = [row, seq]
+      else high = seq
+    }
+    return found
+  }
+
+  /**
+   * Returns the row that should become the oldest one, or `undefined` if nothing is to be deleted. The last `commits`
+   * commits stay, but at most `maxBytes`. The last row always stays. If the log is larger than `maxBytes`, some more rows
+   * go, so that not every commit has to delete some.
+   */
+  firstToKeep(commits: number, maxBytes: number): number | undefined {
+    const isTooLarge = this.bytesFrom(this.first) > maxBytes
+    if (++this.callsSinceTrim < trimPeriodBatches && !isTooLarge) return undefined
+    this.callsSinceTrim = 0
+    const seq = Math.max(
+      this.newest((row) => this.last.commits - row.commits > commits)?.seq ?? 0,
+      isTooLarge ? this.firstWithin(0.9 * maxBytes) : 0
+    )
+    return seq > this.first.seq ? seq : undefined
+  }
+
+  /** The oldest row from which on the log has at most `bytes`, or else the last row. */
+  firstWithin(bytes: number): number {
+    return Math.min((this.newest((row) => this.bytesFrom(row) > bytes)?.seq ?? 0) + 1, this.last.seq)
+  }
+
+  private isOfLastEpoch(version: Version.Version): boolean {
+    return Version.epochOf(version) === Version.epochOf(this.last.version)
+  }
+
+  private setLast({ body, bytesBefore, commits, seq, version }: LogRow): void {
+    this.last = { seq, version, commits, bytesBefore }
+    this.end = bytesBefore + body.length
+  }
+
+  private findEpochBounds(): ReadonlyArray<Version.Version> {
+    const bounds: Array<Version.Version> = []
+    while (bounds.length <= 2 * maxPastEpochs) {
+      const epoch = Version.epochOf(bounds[0] ?? this.last.version)
+      const ending = this.newest(({ version }) => Version.epochOf(version) < epoch)
+      if (ending === undefined) return [this.first.seq === 1 ? this.first.version : Version.none, ...bounds]
+      bounds.unshift(this.database.logRow(ending.seq).version, this.database.logRow(ending.seq + 1).version)
+      if (Version.epochOf(bounds[0]!) >= epoch) this.database.refuseLogRow(ending.seq)
+    }
+    return bounds.slice(1)
+  }
+}

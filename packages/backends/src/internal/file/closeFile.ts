@@ -1,0 +1,49 @@
+/**
+ * What the last process does when it closes a store's file. It leaves one file in rollback mode, which needs no files
+ * beside it. The next process switches it back to a write-ahead log.
+ *
+ * SQLite has no checksums for its pages. A flipped bit in a page can hide the last rows of the log, and the others
+ * would still be sound. So the view `closed` has the last row as of the last close, and the log must reach that row.
+ */
+import type { DatabaseSync } from "node:sqlite"
+import { isInUse } from "./Presence.ts"
+import * as SqliteError from "./sqliteError.ts"
+import * as UnsyncedCommits from "./unsyncedCommits.ts"
+
+/** A view needs no page of its own. */
+export const recordClosedAt = (db: DatabaseSync, seq: number): void =>
+  db.exec(`DROP VIEW IF EXISTS closed; CREATE VIEW closed AS SELECT ${seq} AS seq`)
+
+export const closedAt = (db: DatabaseSync): number => Number(db.prepare("SELECT seq FROM closed").get()!["seq"])
+
+/** Does nothing if another process may have the file open. Throws if a sync fails. */
+export const finishIfLast = (db: DatabaseSync, file: string): void => {
+  if (isInUse(file)) return
+  try {
+    db.exec("PRAGMA busy_timeout = 0; PRAGMA wal_checkpoint(TRUNCATE)")
+    if (!isAlone(db, file)) return
+    const mode = db.prepare("PRAGMA journal_mode = DELETE").get()
+    if (mode === undefined || Object.values(mode)[0] !== "delete") return
+    db.exec("BEGIN EXCLUSIVE")
+    // The checkpoint has synced all commits.
+    UnsyncedCommits.markSynced(db)
+    const seq = Number(db.prepare("SELECT max(seq) AS seq FROM batches").get()!["seq"])
+    if (seq > closedAt(db)) recordClosedAt(db, seq)
+    db.exec("COMMIT")
+  } catch (error) {
+    // Another process has the file open, or the disk is full. The file is sound without these steps.
+    if (db.isTransaction) db.exec("ROLLBACK")
+    if (SqliteError.isSyncFailure(error)) throw error
+  }
+}
+
+/**
+ * Locks the file exclusively. Returns false if another process has it open although it has lost its locks
+ * (`Presence.ts`).
+ */
+const isAlone = (db: DatabaseSync, file: string): boolean => {
+  db.exec("PRAGMA locking_mode = EXCLUSIVE; BEGIN IMMEDIATE; COMMIT")
+  if (!isInUse(file)) return true
+  db.exec("PRAGMA locking_mode = NORMAL; BEGIN IMMEDIATE; COMMIT")
+  return false
+}
