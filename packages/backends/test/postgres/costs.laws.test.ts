@@ -140,17 +140,28 @@ onPostgres("large values on PostgreSQL", ({ fresh, server, url }) => {
     return { client, schema, stored }
   })
 
+  it.live("an ordinary record is in the row of its cell, unless it is appended", () =>
+    Effect.gen(function* () {
+      const { client, schema } = yield* setUp
+      const references = ask(server(), `select from ${schema}.cells where value >= '\\xff' and length(value) = 23`)
+      yield* client.set("a", noise(1, 1500))
+      assert.lengthOf(yield* references, 0)
+      yield* client.commit({ _tag: "Append", prefix: "b", index: 0, suffix: "", value: value(noise(2, 1500)) })
+      assert.lengthOf(yield* references, 1)
+    })
+  )
+
   it.live("stay as long as a cell or the log has them, also when they move", () =>
     Effect.gen(function* () {
       const { client, stored } = yield* setUp
       const from = yield* client.version
-      yield* client.set("a1", noise(1, 1000))
+      yield* client.set("a1", noise(1, 2000))
       yield* client.commit({ _tag: "Take", from: "a", to: "b", suffix: "", limit: 1 })
-      yield* client.set("b1", noise(2, 1000))
+      yield* client.set("b1", noise(2, 2000))
       assert.strictEqual(yield* stored, 2)
       const commits = yield* Stream.runCollect(Stream.take(client.store.changes({ from, values: true }), 3))
       const changes = commits.flatMap((each) => (each._tag === "Commit" ? each.changes : []))
-      const [first, second] = [noise(1, 1000), noise(2, 1000)]
+      const [first, second] = [noise(1, 2000), noise(2, 2000)]
       assert.deepStrictEqual(
         changes.flatMap(({ after, before }) => [textOf(before?.value), textOf(after?.value)]),
         [undefined, first, first, undefined, undefined, first, first, second]
@@ -163,11 +174,11 @@ onPostgres("large values on PostgreSQL", ({ fresh, server, url }) => {
   it.live("go with an epoch, with an emptied log, and with their store", () =>
     Effect.gen(function* () {
       const { client, schema, stored } = yield* setUp
-      const overwrite = Effect.forEach([1, 2], (seed) => client.set("a", noise(seed, 1000)))
+      const overwrite = Effect.forEach([1, 2], (seed) => client.set("a", noise(seed, 2000)))
       yield* Effect.andThen(overwrite, client.store.raiseEpoch!(yield* client.version))
       assert.strictEqual(yield* stored, 1)
       yield* Effect.all([overwrite, ask(server(), `truncate ${schema}.log`), client.version])
-      assert.deepStrictEqual([yield* stored, yield* client.get("a")], [1, noise(2, 1000)])
+      assert.deepStrictEqual([yield* stored, yield* client.get("a")], [1, noise(2, 2000)])
       yield* ask(server(), `select ${schema}.drop_store('default')`)
       assert.strictEqual(yield* stored, 0)
     })
@@ -176,7 +187,7 @@ onPostgres("large values on PostgreSQL", ({ fresh, server, url }) => {
   it.live("a batch with more of them than a response can hold is a gap, but only for a stream that wants them", () =>
     Effect.gen(function* () {
       const { client, schema } = yield* setUp
-      yield* Effect.forEach([1, 2], (i) => client.set(`a${i}`, noise(i, 1000)))
+      yield* Effect.forEach([1, 2], (i) => client.set(`a${i}`, noise(i, 2000)))
       // The last four bytes of a reference are the size of its value. These now claim 256 MiB each.
       const claimed = (column: string) =>
         `update ${schema}.cells set ${column} = overlay(${column} placing '\\x10000000' from 20) where ${column} >= '\\xff'`
@@ -192,7 +203,7 @@ onPostgres("large values on PostgreSQL", ({ fresh, server, url }) => {
   it.live("one whose row is gone is reported as corrupt", () =>
     Effect.gen(function* () {
       const { client, schema } = yield* setUp
-      yield* client.set("a", noise(1, 1000))
+      yield* client.set("a", noise(1, 2000))
       yield* ask(server(), `delete from ${schema}.cells where length(value) > 1000`)
       const other = yield* open(url(), { schema })
       assert.strictEqual((yield* Effect.flip(other.get("a"))).reason._tag, "Corrupt")

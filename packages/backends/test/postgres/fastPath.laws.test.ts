@@ -143,7 +143,7 @@ class Requests {
     const { prng } = this
     if (prng.chance(0.7)) return { _tag: "Set", key, value: fromCounter(this.number()) }
     if (prng.chance(0.1)) return { _tag: "Set", key, value: new Value(Uint8Array.of(255, 0, prng.below(256))) }
-    return { _tag: "Set", key, value: value(`${prng.below(1000)}`.repeat(prng.pick([1, 300]))) }
+    return { _tag: "Set", key, value: value(`${prng.below(1000)}`.repeat(prng.pick([1, 1000]))) }
   }
 
   private take(): Write {

@@ -79,7 +79,7 @@ onPostgres("notifications", ({ fresh, url }) => {
   it.live.each([
     { limits: { recentCommits: 40 }, bytes: 1 },
     // The log counts a large value once, so the 40 commits fill it about once.
-    { recentBytes: 40_000, bytes: 1000 }
+    { recentBytes: 80_000, bytes: 2000 }
   ])("other channels hear nothing, but all listeners hear of each quarter of the log: %o", ({ bytes, ...limits }) =>
     Effect.gen(function* () {
       const options = { ...fresh(), namespace, ...limits }

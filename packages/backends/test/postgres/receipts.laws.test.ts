@@ -51,7 +51,7 @@ onPostgres("a commit without a receipt", ({ fresh, server, url }) => {
   it.live("is in no read and no stream, however short the log is", () =>
     Effect.gen(function* () {
       const { orphan, other, schema } = yield* setUp
-      const large = "b".repeat(1000)
+      const large = "b".repeat(2000)
       yield* other.commit(set("a", "old"), set("b", large), set("d", "old"))
       const version = yield* other.version
       yield* orphan(set("a", "new"), { _tag: "Delete", key: "b" }, set("c", "new"))

@@ -204,7 +204,7 @@ class BatchWriter {
         return [this.slot(write.key), counted, write.delta, 0, 0, 0, 0]
       }
       case "Append":
-        return [this.text(write.prefix), this.value(write.value), write.index, 0, this.text(write.suffix), 0, 0]
+        return [this.text(write.prefix), this.value(write.value, true), write.index, 0, this.text(write.suffix), 0, 0]
       case "DeleteRange":
         return [this.text(write.start), 0, 0, this.text(write.end), 0, 0, 0]
       case "Take": {
@@ -216,8 +216,8 @@ class BatchWriter {
     }
   }
 
-  private value(value: Value): number {
-    return this.blobs.push(this.large.store(value))
+  private value(value: Value, isAppended = false): number {
+    return this.blobs.push(this.large.store(value, isAppended))
   }
 
   private slot(key: Key): number {

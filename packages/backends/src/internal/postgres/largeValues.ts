@@ -8,9 +8,19 @@
  */
 import { randomFillSync } from "node:crypto"
 import type { Value } from "@weft/domain/core/values/Value"
+import { codecBytes } from "@weft/domain/core/values/ValueCodec"
 
-/** A row of its own costs about 330 bytes of WAL. A value without one is written three times, and a job's six times. */
-export const maxInlineBytes = 256
+/**
+ * A second row takes about 250 bytes for as long as its cell stays, and each read must look it up. So most values are in
+ * their cell. PostgreSQL would compress a row of more than 2 kB, or move its value to another table.
+ */
+const maxInlineBytes = 1800
+
+/**
+ * Jobs and appended items soon go again, so only their WAL counts. A row of its own costs about 330 bytes of that. An item
+ * without one is written three times, and a job six times.
+ */
+const maxPassingBytes = 256
 
 /**
  * A reference has the byte `mark`, the time (6 bytes), 8 random bytes of its batch, its index there (4), and the size of its
@@ -25,8 +35,9 @@ export class LargeValues {
   private readonly values: Array<Uint8Array> = []
 
   /** Returns what the cell gets: the bytes of the value, or a new reference. */
-  store({ bytes }: Value): Uint8Array {
-    if (bytes.length <= maxInlineBytes && bytes[0] !== mark) return bytes
+  store({ bytes }: Value, isAppended = false): Uint8Array {
+    const isPassing = isAppended || bytes[0] === codecBytes.job
+    if (bytes.length <= (isPassing ? maxPassingBytes : maxInlineBytes) && bytes[0] !== mark) return bytes
     const reference = Buffer.from(this.references[0] ?? firstReference())
     reference.writeUInt32BE(this.references.length, offsets.index)
     reference.writeUInt32BE(bytes.length, offsets.size)
