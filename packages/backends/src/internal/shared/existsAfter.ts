@@ -1,18 +1,26 @@
 /** Prepares a read that depends on an earlier request, for stores whose server validates the batch. Pure. */
-import type { CommitRequest } from "@weft/domain/core/commits/Commit"
+import type { CommitRequest, Write } from "@weft/domain/core/commits/Commit"
 import * as Writes from "@weft/domain/core/commits/Writes"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { stampLength } from "@weft/domain/core/keys/KeyCodec"
+
+type Append = Extract<Write, { readonly _tag: "Append" }>
+
+/** A later request may read each key that a request writes, so each request is divided only once. */
+const known = new WeakMap<CommitRequest, readonly [appends: ReadonlyArray<Append>, others: CommitRequest]>()
 
 /**
  * Whether a key exists after a request: 1, 0, or -v if it exists only if the request takes effect at version v (an
  * append).
  */
 export const existsAfter = (request: CommitRequest, key: Key): number => {
-  const others = request.writes.filter(({ _tag }) => _tag !== "Append")
-  if (Writes.leavesPresent({ ...request, writes: others }, 0, key)) return 1
-  for (const write of request.writes) {
-    if (write._tag !== "Append") continue
+  if (!known.has(request)) {
+    const writes = request.writes.filter(({ _tag }) => _tag !== "Append")
+    known.set(request, [request.writes.filter((write) => write._tag === "Append"), { ...request, writes }])
+  }
+  const [appends, others] = known.get(request)!
+  if (Writes.leavesPresent(others, 0, key)) return 1
+  for (const write of appends) {
     const at = write.prefix.length
     if (key.length !== at + stampLength + write.suffix.length || !key.startsWith(write.prefix)) continue
     const version = [1, 2, 3, 4, 5, 6, 7, 8].reduce((sum, i) => sum * 256 + key.charCodeAt(at + i), 0)

@@ -13,8 +13,9 @@ import type { Version } from "./Version.ts"
  * Takes don't count, because a transaction can't read what they will move.
  */
 export const leavesPresent = (request: CommitRequest, version: Version, key: Key): boolean => {
-  for (let i = request.writes.length - 1; i >= 0; i--) {
-    const write = request.writes[i]!
+  const writes = request.writes.length > maxScannedWrites ? writesOn(request.writes, version, key) : request.writes
+  for (let i = writes.length - 1; i >= 0; i--) {
+    const write = writes[i]!
     switch (write._tag) {
       case "Set":
       case "Add":
@@ -34,6 +35,36 @@ export const leavesPresent = (request: CommitRequest, version: Version, key: Key
     }
   }
   return false
+}
+
+/** A later request may read each key that a request writes. So a longer list of writes gets an index. */
+const maxScannedWrites = 32
+
+interface WriteIndex {
+  readonly version: Version
+  /** The position of the last write of each key. */
+  readonly last: ReadonlyMap<Key, number>
+  /** The positions of the deletions of ranges. */
+  readonly ranges: ReadonlyArray<number>
+}
+
+const known = new WeakMap<ReadonlyArray<Write>, WriteIndex>()
+
+const indexOf = (writes: ReadonlyArray<Write>, version: Version): WriteIndex => {
+  const [last, ranges] = [new Map<Key, number>(), [] as Array<number>]
+  for (const [i, write] of writes.entries()) {
+    if (write._tag === "DeleteRange") ranges.push(i)
+    else if (write._tag !== "Take") last.set(write._tag === "Append" ? appendKey(write, version) : write.key, i)
+  }
+  return { version, last, ranges }
+}
+
+/** Returns the last write of a key, and then the later deletions of ranges. */
+const writesOn = (writes: ReadonlyArray<Write>, version: Version, key: Key): ReadonlyArray<Write> => {
+  let index = known.get(writes)
+  if (index?.version !== version) known.set(writes, (index = indexOf(writes, version)))
+  const last = index.last.get(key)
+  return last === undefined ? [] : [last, ...index.ranges.filter((i) => i > last)].map((i) => writes[i]!)
 }
 
 /** Bytes of the keys and the value of a write. */

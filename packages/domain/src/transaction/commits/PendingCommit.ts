@@ -124,7 +124,8 @@ export class PendingCommit {
     this.bytes = bytesOf(writes)
     this.takesVersion = writes.some((write) => {
       if (write._tag !== "Delete") return write._tag === "Set" || write._tag === "Add" || write._tag === "Append"
-      return this.reads.some(({ base, key }) => key === write.key && base !== undefined)
+      const entry = journal.find(write.key)
+      return entry?.read === true && entry.base !== undefined
     })
   }
 

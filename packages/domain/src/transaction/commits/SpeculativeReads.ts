@@ -20,6 +20,7 @@ import { appendKey, rangesOf } from "../../core/commits/Writes.ts"
 import { invariant } from "../../core/invariant.ts"
 import { prefixEnd, type Key } from "../../core/keys/Key.ts"
 import { stampBytes } from "../../core/keys/KeyCodec.ts"
+import { overlapFinder } from "../../core/keys/overlapFinder.ts"
 import { KnownRows } from "../../core/machine/KnownRows.ts"
 import { removeFirst } from "../../core/removeFirst.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
@@ -41,6 +42,9 @@ const maxRememberedBytes = 16 * 1024 * 1024
  * is faster.
  */
 const maxComparedCommits = 32
+
+/** The same for the writes of these commits. An operation may fetch a thousand keys, and each is compared by itself. */
+const maxComparedWrites = 256
 
 /** Removing a commit from a longer list would cost more than indexing its writes. */
 const maxUnindexedCommits = 1024
@@ -162,13 +166,17 @@ export class SpeculativeReads {
       const found = this.findOverwrittenByKey(journal, version, position)
       if (found !== "unknown") return found
     }
-    for (const { end, key, start } of this.changesSince(version, position)) {
-      const entry =
-        key === undefined
-          ? journal.entries.find((each) => each.read && start <= each.key && each.key < end)
-          : journal.find(key)
-      if (entry?.read === true) return { key: entry.key }
-      const range = journal.ranges?.find((read) => start < read.end && read.start < end)
+    const changes = this.changesSince(version, position)
+    if (changes.length === 0) return undefined
+    const rangeIn = overlapFinder(journal.ranges ?? [])
+    let keyIn: ((start: Key, end: Key) => Range | undefined) | undefined
+    for (const { end, key, start } of changes) {
+      if (key === undefined) {
+        keyIn ??= overlapFinder(journal.entries.filter(({ read }) => read).map((entry) => rangeOf(entry.key)))
+        const read = keyIn(start, end)
+        if (read !== undefined) return { key: read.start }
+      } else if (journal.find(key)?.read === true) return { key }
+      const range = rangeIn(start, end)
       if (range !== undefined) return range
     }
     return undefined
@@ -201,7 +209,7 @@ export class SpeculativeReads {
   private hasWritten(start: Key, end: Key, version: Version, position: number): boolean | undefined {
     const appends = this.unacknowledged.appendsWithin(start, end, this.version)
     if (appends?.some((pending) => pending.position > position && !pending.isResolved) === true) return true
-    return this.index().hasWritten(start, end, version, position, this.position - position)
+    return this.index().hasWritten(start, end, version, position, Math.max(this.position - position, maxComparedWrites))
   }
 
   private index(): LastWriters {
@@ -213,8 +221,7 @@ export class SpeculativeReads {
   /** Returns the keys of a range that acknowledged commits of this process have written after `version`. */
   private storedSince({ end, start }: Range, version: Version): ReadonlyArray<Key> {
     if (version >= this.version) return []
-    const isFarBehind = (this.recent.at(-maxComparedCommits)?.settledAt ?? version) > version
-    if (isFarBehind) return this.index().storedSince(start, end, version)
+    if (this.isFarBehind(version, this.forgottenUpTo)) return this.index().storedSince(start, end, version)
     return this.changesSince(version, this.forgottenUpTo).flatMap(({ isStored, key }) =>
       isStored && key !== undefined && key >= start && key < end ? [key] : []
     )
@@ -238,14 +245,23 @@ export class SpeculativeReads {
    */
   mayHaveChanged(range: Range, version: Version, position: number): boolean {
     if (position < this.forgottenUpTo) return true
-    const hasChanged =
-      this.position - position > maxComparedCommits
-        ? this.hasWritten(range.start, range.end, version, position)
-        : undefined
+    const isFarBehind = this.position - position > maxComparedCommits || this.isFarBehind(version, position)
+    const hasChanged = isFarBehind ? this.hasWritten(range.start, range.end, version, position) : undefined
     return (
       hasChanged ??
       this.changesSince(version, position).some(({ end, start }) => start < range.end && range.start < end)
     )
+  }
+
+  /** Whether `changesSince` would go through many commits or writes. */
+  private isFarBehind(version: Version, position: number): boolean {
+    const isSince = (pending: PendingCommit | undefined): pending is PendingCommit =>
+      pending !== undefined && pending.position > position && pending.settledAt > version
+    if (isSince(this.recent.at(-maxComparedCommits))) return true
+    let writes = 0
+    for (let back = 1, pending; back < maxComparedCommits && isSince((pending = this.recent.at(-back))); back++)
+      if (pending.status !== "failed") writes += pending.effects.length
+    return writes > maxComparedWrites
   }
 
   /**

@@ -156,3 +156,27 @@ it("rows that were fetched many commits ago are cached unless one of these has w
   }
   assert.isBelow(looks, 10 * count)
 })
+
+it("the same holds for rows that were fetched before one commit with many writes", () => {
+  const reads = new SpeculativeReads()
+  reads.restart(1)
+  let looks = 0
+  const count = 1_000
+  const writes = Array.from({ length: count / 2 }, (_, i): Write => ({
+    _tag: "Set",
+    value,
+    get key() {
+      looks++
+      return `k${i}`
+    }
+  }))
+  const pending = commit(reads, writes)
+  pending.resolve({ _tag: "Committed", version: 2 })
+  reads.committed(pending, 2)
+  for (let i = 0; i < count; i++) {
+    reads.addCell(`k${i}`, { value, version: 1 }, 1, reads.rows.overflows)
+    assert.strictEqual(reads.rows.has(`k${i}`), i >= count / 2, `k${i}`)
+    assert.strictEqual(reads.mayHaveChanged({ start: `k${i}`, end: `k${i}\0` }, 1, -1), i < count / 2, `k${i}`)
+  }
+  assert.isBelow(looks, 10 * count)
+})
