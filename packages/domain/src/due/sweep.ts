@@ -39,7 +39,7 @@ type Sweep = (tx: TxView, base: Collection<unknown>, limit: number) => number | 
 const sweepMap: Sweep = (tx, { index, items, meta, name }, limit) => {
   const hooks: Hooks = {
     beforeChange: (tx, key, before, after) => indexes.update(tx, key, before, after),
-    beforeRemovals: (tx, keys) => indexes.prefetchRemovals(tx, keys)
+    beforeRemovals: (tx, removed) => indexes.prefetchRemovals(tx, removed)
   }
   const base = new Collection<unknown>({ name, kind: "DMap" }, hooks)
   // A removal decodes no key, so any Schema will do.

@@ -56,7 +56,7 @@ type RequeuedBy = "engine" | "caller"
 
 /** Most tuples to index in one transaction. */
 export const maxTuplesPerStep = 512
-/** Largest number of index entries to read at once. */
+/** From this length on, the pages of a search only double. Tickets are read in pages of this length. */
 const maxPage = 256
 /** Index entries that a search of all indexes reads at once. */
 const entriesPerRead = 10_000
@@ -206,7 +206,8 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
       }
       if (entries.length < limit) return
       // A remote store does not return many large tuples at once.
-      if (bytes < limitsOf(tx).requestBytes / 4) limit = Math.min(limit * 4, maxPage)
+      // The operation runs again after each fetch, so pages of one length would make it quadratic.
+      if (bytes < limitsOf(tx).requestBytes / 4) limit *= limit < maxPage ? 4 : 2
       range = { start: successor(entries[entries.length - 1]!.key), end, limit }
     }
   }
@@ -359,11 +360,11 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
 
   /** Returns the first ticket that a tuple matches, without `except`. A predicate that throws matches nothing. */
   firstWaiter(tx: TxView, tuple: T, templates: Templates, except: ReadonlySet<Key>): FoundTicket | undefined {
-    const classes = this.#registry.classesOf(tx, tuple)
-    // A longer page serves the next calls, too.
-    const limit = except.size === 0 ? 1 : maxPage * Math.ceil((except.size + 1) / maxPage)
-    const ranges = classes.map((each) => rangeOf(this.keys.tickets + each, limit))
-    return firstTicketIn(tx, ranges, tuple, templates, except)
+    return firstTicketIn(tx, this.#ticketRanges(tx, tuple, ticketLimit(except)), tuple, templates, except)
+  }
+
+  #ticketRanges(tx: TxView, tuple: T, limit: number): ReadonlyArray<Range> {
+    return this.#registry.classesOf(tx, tuple).map((each) => rangeOf(this.keys.tickets + each, limit))
   }
 
   /** Returns the oldest match, unless a taker already waits for it [9]. */
@@ -418,8 +419,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
   }
 
   /** Returns a test for tuples, oldest first. A claim holds back only one. Otherwise a busy space would seem empty. */
-  #awaitedInOrder(tx: TxView, templates: Templates): (fit: Found<T>) => boolean {
-    const served = new Set<Key>()
+  #awaitedInOrder(tx: TxView, templates: Templates, served = new Set<Key>()): (fit: Found<T>) => boolean {
     return ({ tuple }) => {
       const ticket = this.firstWaiter(tx, tuple, templates, served)
       if (ticket?.record.isClaim === true) served.add(ticket.stamp)
@@ -433,12 +433,21 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
 
   /** Returns all matches for which no taker waits, oldest first. */
   allUnawaited(tx: TxView, template: Compiled, templates: Templates, expired: ForExpired): ReadonlyArray<Found<T>> {
-    const out: Array<Found<T>> = []
-    const isAwaited = this.#awaitedInOrder(tx, templates)
-    for (const found of this.matches(tx, template, expired)) {
-      if (!isAwaited(found)) out.push(found)
-    }
-    return out
+    const all = Array.from(this.matches(tx, template, expired))
+    const served = new Set<Key>()
+    const isAwaited = this.#awaitedInOrder(tx, templates, served)
+    let fetchedLimit = 0
+    return all.filter((found, i) => {
+      // With an index by values, each tuple has tickets of its own. Each would otherwise cost a round trip.
+      if (fetchedLimit !== ticketLimit(served)) {
+        fetchedLimit = ticketLimit(served)
+        tx.prefetch(
+          noKeys,
+          all.slice(i).flatMap(({ tuple }) => this.#ticketRanges(tx, tuple, fetchedLimit))
+        )
+      }
+      return !isAwaited(found)
+    })
   }
 
   /** [14 to 17] Ends a take. `TupleRules.ts` decides what happens to its ticket or tuple. */
@@ -497,6 +506,10 @@ const spaceIsFull = (name: string, max: number): StoreError => {
   const message = `Space "${name}" is at its limit of ${max} tuples, including leased ones and dead letters (maxTuples). The tuple was not added. Take some, or raise maxTuples`
   return limitExceeded(message, { limit: "maxTuples", max, actual: max + 1 })
 }
+
+/** How many tickets of a class to read at first, if these are to be skipped. A longer page serves the next calls, too. */
+const ticketLimit = (except: ReadonlySet<Key>): number =>
+  except.size === 0 ? 1 : maxPage * Math.ceil((except.size + 1) / maxPage)
 
 const noStamps: ReadonlySet<Key> = new Set()
 const noKeys: ReadonlyArray<Key> = []

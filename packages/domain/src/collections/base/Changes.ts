@@ -271,14 +271,15 @@ const stream = <K, V>(
     const writer = { isLocal, ...base.markOf(record) }
     const { expiring } = base
     const committed = sourceAt(base, source, record.version)
+    const changes = [...record.changes.filter(({ key }) => key >= start && key < end).entries()]
     return base[base.beginsGeneration(record) ? "checkedOperation" : "operation"]("changes", (tx) =>
-      record.changes
-        .filter(({ key }) => key >= start && key < end)
-        .flatMap((change, index) => {
+      base.values
+        .convertAll(changes, ([index, change]) => {
           const expiry = change.after === undefined ? undefined : expiryOf(change.after.value)
           if (expiry !== undefined && expiring !== undefined) scheduleEviction(tx, expiring, expiry, "foreignWrite")
           return index <= handledIndex ? [] : changeOf(committed, tx, record, writer, change, index)
         })
+        .flat()
     )
   })
 }

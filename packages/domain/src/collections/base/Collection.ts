@@ -84,7 +84,7 @@ export interface Hooks {
     | ((tx: TxView, at: Key, before: Value | undefined, after: Value | undefined, by?: ChangedBy) => void)
     | undefined
   /** Called before many items of a map are removed, to fetch in one round trip what `beforeChange` will read. */
-  readonly beforeRemovals?: ((tx: TxView, keys: ReadonlyArray<Key>) => void) | undefined
+  readonly beforeRemovals?: ((tx: TxView, items: ReadonlyArray<Item>) => void) | undefined
   /** Makes the error for an item with an expiry time, if the collection refuses such items. */
   readonly refuseExpiry?: ((at: Key) => StoreError) | undefined
   /** For a map that declares indexes. `open` runs once per store, and `catchUp` after `outdatedIndex` was thrown. */

@@ -32,12 +32,16 @@ export const removeAt = (base: Collection<any>, tx: TxView, cellKey: Key): boole
   return !isExpiredNow(tx, stored)
 }
 
+/** Returns the items of those keys that have one. */
+export const itemsAt = (tx: TxView, keys: ReadonlyArray<Key>): ReadonlyArray<Item> =>
+  keys.flatMap((key) => {
+    const value = tx.get(key)
+    return value === undefined ? [] : [{ key, value }]
+  })
+
 /** Removes items of a map or set that the transaction has read. */
 const removeAll = (base: Collection<any>, tx: TxView, items: ReadonlyArray<Item>): void => {
-  base.beforeRemovals?.(
-    tx,
-    items.map(({ key }) => key)
-  )
+  base.beforeRemovals?.(tx, items)
   for (const { key, value } of items) base.remove(tx, key, value)
 }
 
@@ -163,10 +167,7 @@ const removeInSteps = (
         const { end, start } = rangeOf()
         const items = tx.range({ start: from ?? start, end, limit })
         const count = countLive(tx, items)
-        base.beforeRemovals?.(
-          tx,
-          items.map(({ key }) => key)
-        )
+        base.beforeRemovals?.(tx, items)
         for (const item of items) remove(tx, item)
         return { count, next: items.length < limit ? undefined : successor(items[items.length - 1]!.key) }
       })

@@ -55,7 +55,7 @@ export class KeyedCollection<K, V> {
     const removed = forPages(this.base, "removeMany", Array.from(keys), (tx, given) => {
       const list = given.map((key) => this.cellKey(key))
       tx.prefetch(list, [])
-      if (list.some((itemKey) => tx.get(itemKey) !== undefined)) this.base.beforeRemovals?.(tx, list)
+      this.base.beforeRemovals?.(tx, Items.itemsAt(tx, list))
       return list.filter((itemKey) => Items.removeAt(this.base, tx, itemKey))
     })
     return Effect.map(removed, ({ length }) => length)

@@ -18,7 +18,7 @@ import type { Value } from "../../core/values/Value.ts"
 import { eviction } from "../../due/reminders.ts"
 import { scheduleEviction } from "../../due/scheduleEviction.ts"
 import { inSmallSteps } from "../../store/StepLimit.ts"
-import type { TxView } from "../../transaction/kernel/TxView.ts"
+import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import { acknowledgedCell } from "../../transaction/reads/guesses.ts"
 import { Collection, type CollectionOptions, presenceMarker } from "../base/Collection.ts"
 import { evictCounters, periodsOf } from "./evictCounters.ts"
@@ -49,7 +49,11 @@ export class CounterCells<P extends Period = Period> {
     const evict = inSmallSteps(maxEvicted, (limit) =>
       this.base.operation("evict", (tx) => evictCounters(tx, this.base, limit))
     )
-    const beforeRemovals = (tx: TxView, counts: ReadonlyArray<Key>) => this.prefetchPeriods(tx, counts)
+    const beforeRemovals = (tx: TxView, counts: ReadonlyArray<Item>) =>
+      this.prefetchPeriods(
+        tx,
+        counts.map(({ key }) => key)
+      )
     this.base = new Collection({ ...options, kind: "DCounterByKey" }, { evict: eviction(() => evict), beforeRemovals })
     this.periods = periodsOf(this.base)
   }

@@ -290,7 +290,7 @@ const build = <K, V>(name: string, options: MakeOptions<any, any, any>, declared
   const hooks: Hooks = {
     evict: eviction(() => evict, { needsHandle: declared !== undefined }),
     beforeChange: (tx, cellKey, before, after, by) => indexes.update(tx, cellKey, before, after, by),
-    beforeRemovals: (tx, cellKeys) => indexes.prefetchRemovals(tx, cellKeys),
+    beforeRemovals: (tx, items) => indexes.prefetchRemovals(tx, items),
     refuseExpiry: total === undefined ? undefined : refuseExpiry,
     indexes:
       total === undefined && Object.keys(declared?.indexes ?? {}).length === 0

@@ -344,9 +344,9 @@ export class IndexCells<K, V> {
   }
 
   /** Fetches what `update` of a unique index reads to remove the cells of some stored entries. */
-  prefetchOwn(tx: TxView, cellKeys: ReadonlyArray<Key>): void {
-    const own = cellKeys.flatMap((cellKey) => {
-      const cells = Result.getOrElse(this.cellsToRead(tx, cellKey, tx.get(cellKey)), () => noCells)
+  prefetchOwn(tx: TxView, items: ReadonlyArray<Item>): void {
+    const own = items.flatMap(({ key: cellKey, value }) => {
+      const cells = Result.getOrElse(this.cellsToRead(tx, cellKey, value), () => noCells)
       return Array.from(cells, (cell) => ({ cell, asDuplicate: cell + this.suffixOf(cellKey) }))
     })
     if (own.length === 0) return

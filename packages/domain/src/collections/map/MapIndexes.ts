@@ -25,12 +25,13 @@ import { inSmallSteps } from "../../store/StepLimit.ts"
 import { thenPause } from "../../store/thenPause.ts"
 import { engineIn } from "../../transaction/engine/Engine.ts"
 import type { FirstReads } from "../../transaction/kernel/OperationSpec.ts"
-import type { TxView } from "../../transaction/kernel/TxView.ts"
+import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
 import { patiently } from "../../transaction/run/patiently.ts"
 import { attemptOf } from "../../transaction/run/runTransaction.ts"
 import { type ChangedBy, type Collection, isExpiredNow, presenceMarker, outdatedIndex } from "../base/Collection.ts"
+import { itemsAt } from "../base/Items.ts"
 import { buildThenRestart } from "./buildThenRestart.ts"
 import type { EntryCells, IndexCells } from "./IndexCells.ts"
 import * as Entries from "./indexEntries.ts"
@@ -265,11 +266,12 @@ export class MapIndexes<K, V> {
   }
 
   /** Fetches the shares and unique cells of entries that are about to be removed. Each would otherwise cost a round trip. */
-  prefetchRemovals(tx: TxView, cellKeys: ReadonlyArray<Key>): void {
-    if (cellKeys.length === 0) return
+  prefetchRemovals(tx: TxView, items: ReadonlyArray<Item>): void {
+    if (items.length === 0) return
+    const cellKeys = items.map(({ key }) => key)
     const totals = this.#listToWrite(tx).filter(({ isTotal, state }) => isTotal === true && state !== "dropping")
     if (totals.length > 0) tx.prefetch(this.#sharesOf(totals, cellKeys), [])
-    for (const index of this.#uniqueIn(tx)) index.prefetchOwn(tx, cellKeys)
+    for (const index of this.#uniqueIn(tx)) index.prefetchOwn(tx, items)
   }
 
   /** Reads what `update` will for `migrate`. A later fetch would make the step convert all its values again. */
@@ -303,7 +305,7 @@ export class MapIndexes<K, V> {
     tx.prefetch([...this.#keysToWrite(tx, keys), ...cells.flat()], ranges)
     if (writes.length === 1) return
     for (const [i, index] of unique.entries()) {
-      index.prefetchOwn(tx, keys)
+      index.prefetchOwn(tx, itemsAt(tx, keys))
       index.prefetchHolders(tx, cells[i]!)
     }
   }
