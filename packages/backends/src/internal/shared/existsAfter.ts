@@ -7,18 +7,18 @@ import { stampLength } from "@weft/domain/core/keys/KeyCodec"
 type Append = Extract<Write, { readonly _tag: "Append" }>
 
 /** A later request may read each key that a request writes, so each request is divided only once. */
-const divided = new WeakMap<CommitRequest, readonly [appends: ReadonlyArray<Append>, others: CommitRequest]>()
+const known = new WeakMap<CommitRequest, readonly [appends: ReadonlyArray<Append>, others: CommitRequest]>()
 
 /**
  * Whether a key exists after a request: 1, 0, or -v if it exists only if the request takes effect at version v (an
  * append).
  */
 export const existsAfter = (request: CommitRequest, key: Key): number => {
-  if (!divided.has(request)) {
+  if (!known.has(request)) {
     const writes = request.writes.filter(({ _tag }) => _tag !== "Append")
-    divided.set(request, [request.writes.filter((write) => write._tag === "Append"), { ...request, writes }])
+    known.set(request, [request.writes.filter((write) => write._tag === "Append"), { ...request, writes }])
   }
-  const [appends, others] = divided.get(request)!
+  const [appends, others] = known.get(request)!
   if (Writes.leavesPresent(others, 0, key)) return 1
   for (const write of appends) {
     const at = write.prefix.length
