@@ -49,7 +49,7 @@ export const cellsOf = (...parts: ReadonlyArray<Part>) => cellsBelow(encode(part
 export const indexCellsOf = (name: string) =>
   Effect.map(cellsBelow(indexCellsPrefix(encode([name, null]))), ({ length }) => length)
 
-export const logsOf = <A, E, R>(self: Effect.Effect<A, E, R>) =>
+const logsOf = <A, E, R>(self: Effect.Effect<A, E, R>) =>
   Effect.suspend(() => {
     const lines: Array<string> = []
     const logger = Logger.layer([Logger.make(({ message }) => void lines.push(String(message)))])

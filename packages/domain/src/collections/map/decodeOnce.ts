@@ -13,7 +13,7 @@ import type { Collection } from "../base/Collection.ts"
 const maxKeptValues = 4_096
 
 /** What each attempt has decoded of the map that it has indexed last. */
-const kept = new WeakMap<TxView, { readonly base: object; readonly values: Map<Value, unknown> }>()
+const known = new WeakMap<TxView, { readonly base: object; readonly values: Map<Value, unknown> }>()
 
 /** Like `decodeOrError`. Only `of` and `sum` may get the result. */
 export const decodeOnce = <V>(
@@ -24,11 +24,11 @@ export const decodeOnce = <V>(
 ): Result.Result<V, StoreError> => {
   // The casts are right, because the codec of `base` has decoded the value.
   if (value.codec === base.codec) return Result.succeed(value.decoded as V)
-  let own = kept.get(tx)
+  let own = known.get(tx)
   if (own?.base === base && own.values.has(value)) return Result.succeed(own.values.get(value) as V)
   const read = base.values.decodeOrError(tx, value, cellKey)
   if (Result.isFailure(read) || value.codec === base.codec) return read
-  if (own?.base !== base || own.values.size === maxKeptValues) kept.set(tx, (own = { base, values: new Map() }))
+  if (own?.base !== base || own.values.size === maxKeptValues) known.set(tx, (own = { base, values: new Map() }))
   own.values.set(value, read.success)
   return read
 }
