@@ -26,6 +26,8 @@ const note = (id: number) => {
 }
 const noting = SchemaGetter.transform(note)
 const Id = Schema.Int.pipe(Schema.decodeTo(Schema.Int, { decode: noting, encode: noting }))
+/** The transformation of a key does not run when the key is read, but a check does. */
+const Key = Schema.Int.check(Schema.makeFilter((id) => note(id) === id))
 
 /** Returns how many entries a call has converted, and the most of them between two turns of the event loop. */
 const watched = Effect.fnUntraced(function* (call: Call) {
@@ -46,15 +48,15 @@ const watched = Effect.fnUntraced(function* (call: Call) {
   return { all: all.size, most }
 })
 
-const map = DMap.make("map", { key: Id, value: Schema.Int })
+const map = DMap.make("map", { key: Key, value: Schema.Int })
 const indexed = DMap.indexed("indexed", {
-  key: Id,
+  key: Key,
   value: Schema.Int,
   indexes: { all: { key: Schema.Int, of: () => [0] } },
-  totals: { each: { key: Id, of: (value) => [value] } }
+  totals: { each: { key: Key, of: (value) => [value] } }
 })
-const set = DSet.make("set", { value: Id })
-const counters = DCounter.byKey("counters", { key: Id })
+const set = DSet.make("set", { value: Key })
+const counters = DCounter.byKey("counters", { key: Key })
 const [list, otherList] = [DList.make("list", { value: Id }), DList.make("other list", { value: Id })]
 const topic = DTopic.make("topic", { value: Id })
 
