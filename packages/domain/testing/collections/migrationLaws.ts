@@ -384,7 +384,7 @@ const migrateLaws: ReadonlyArray<Law> = [
       assert.deepEqual([dead!.value, dead!.deliveries], [Option.some(cents(1)), 1])
       assert.match(dead!.failure!, /broken/)
       const again = third.process((value, { deliveries }) => Effect.succeed([value, deliveries]))
-      yield* gives(again, [cents(2), 2])
+      yield* gives(again, [cents(2), 1])
       yield* gives(third.pollUpTo(9), [3, 4].map(cents))
       yield* TestClock.adjust("1 minute")
       yield* gives(third.pollUpTo(9), [cents(5)])

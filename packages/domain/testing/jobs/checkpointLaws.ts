@@ -101,6 +101,7 @@ export const checkpointLaws: ReadonlyArray<Law> = [
         yield* older.add(2, { priority: 1 })
         assert.equal(yield* older.process(Effect.succeed), 2)
         yield* expectStates(newer, { [id]: "delayed" })
+        assert.equal(yield* newer.process((_, run) => Effect.succeed(run.id)), id)
       }
     })
   }
