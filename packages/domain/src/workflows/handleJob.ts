@@ -115,9 +115,10 @@ const halt = Effect.fnUntraced(function* (
   run: WorkflowRun,
   { choices, error, forget, isInCompensation, text }: Halted
 ) {
-  const names = forget.length > 0 ? [] : Object.keys(choices).slice(0, maxNamed)
-  const command = `weft workflow resume ${run.ref.join(" ")} --step NAME, with ${names.map((name) => JSON.stringify(name)).join(", ")}`
-  const what = names.length === 0 ? text : `${text} (${command})`
+  const names = Object.keys(choices).filter((name) => !forget.includes(choices[name]![0]!))
+  const listed = names.slice(0, maxNamed).map((name) => JSON.stringify(name))
+  const command = `${forget.length > 0 ? "to repeat an earlier failure instead: " : ""}weft workflow resume ${run.ref.join(" ")} --step NAME`
+  const what = names.length === 0 ? text : `${text} (${command}, with ${listed.join(", ")})`
   const message = isInCompensation
     ? `${run.label} has failed, and waits to be resumed. A compensation is not done. ${what}`
     : `${run.label} has failed, and waits to be resumed or interrupted. ${what}`

@@ -21,7 +21,7 @@ const onlyInSteps: Record<string, Part> = {
   "a lock": Lock.write("/a").withLock(adds),
   "a lock in a scope": all(Lock.write("/a").scoped, adds),
   "a local lock": LocalLock.make("local").write("/a").withLock(adds),
-  "a permit": Coordination.semaphore("permits", { permits: 1 }).permits(1).withLock(adds),
+  "a permit": Coordination.semaphore("permits", { permits: 1 }).take().withLock(adds),
   "an election": Coordination.election("leader").lead(() => adds),
   "a leased take": queue.process(() => adds),
   "a take": all(queue.take, adds),

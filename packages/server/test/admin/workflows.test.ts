@@ -167,6 +167,19 @@ it("through a server, a user with the right interrupts, and resumes all failed e
     })
   ))
 
+it("a resume takes only the name of a step that has failed", () =>
+  run(
+    Effect.gen(function* () {
+      const { backend, json, text } = yield* onFile
+      const { bank, call } = yield* openShop(backend, { declined: "failed" })
+      expect(yield* text("workflow resume Order declined --step reserve")).toMatchObject({ exitCode: 1 })
+      expect(yield* json("workflow list Order")).toMatchObject([0, { state: "failed" }])
+      bank.isMended = true
+      expect(yield* json("workflow resume Order declined --step charge")).toEqual([0, expect.any(String)])
+      yield* call(reaches("declined", "ended"))
+    })
+  ))
+
 it("a refund that fails is a problem until it is resumed, and then the defect that has caused it is one", () =>
   run(
     Effect.gen(function* () {

@@ -41,20 +41,15 @@ export class Failures {
 
   /** `inner` is the repair of what has failed inside a step or a race. */
   add(label: string, branch: Branch, cause: Cause.Cause<unknown>, inner?: Repair): void {
-    const earlier = this.#all.get(choiceOf(label))
-    const choices = inner?.forget.length === 0 ? Object.entries(inner.choices) : []
-    const put = (name: string, labels: Array<string>) => {
-      this.#all.delete(name)
-      this.#all.set(name, {
-        branch,
-        labels,
-        errors: errorsOf(cause),
-        isFollowed: false,
-        needsOperator: choices.length > 0
-      })
-    }
-    for (const [name, labels] of choices) put(name, [...labels, label])
-    put(choiceOf(label), [label, ...(inner?.forget ?? []), ...(earlier?.needsOperator === false ? earlier.labels : [])])
+    const [name, forget] = [choiceOf(label), inner?.forget ?? []]
+    const earlier = this.#all.get(name)
+    const others = Object.entries(inner?.choices ?? {}).filter(([, labels]) => !forget.includes(labels[0]!))
+    for (const [other, labels] of others)
+      this.#all.set(other, { branch, labels: [...labels, label], errors: [], isFollowed: true, needsOperator: true })
+    const labels = [label, ...forget, ...(earlier?.needsOperator === false ? earlier.labels : [])]
+    const needsOperator = forget.length === 0 && others.length > 0
+    this.#all.delete(name)
+    this.#all.set(name, { branch, labels, errors: errorsOf(cause), isFollowed: false, needsOperator })
   }
 
   succeeded(label: string): void {

@@ -18,17 +18,7 @@ import { type AnyFiber, isInterruptible } from "../../interop/fibers.ts"
 import type * as DJobs from "../../jobs/DJobs.ts"
 import { Store } from "../../store/Store.ts"
 import { InWorkflow } from "../../transaction/run/inWorkflow.ts"
-import {
-  type Entry,
-  isFailure,
-  isTimer,
-  isWork,
-  labelIn,
-  labelOf,
-  type Path,
-  prefixes,
-  type Ref
-} from "../stored/entries.ts"
+import { type Entry, isFailure, isTimer, isWork, labelOf, type Path, prefixes, type Ref } from "../stored/entries.ts"
 import { WorkflowFailed } from "../stored/Executions.ts"
 import type { Journal } from "../stored/Journal.ts"
 import { decodeExit, type Schemas, stalls } from "../stored/outcomes.ts"

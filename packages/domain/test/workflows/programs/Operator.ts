@@ -108,7 +108,11 @@ export class Operator {
       }
       if (halts === maxResumes) return yield* this.interrupt(start)
       const names: ReadonlyArray<string> = JSON.parse(`[${/--step NAME, with (".*?")\)/.exec(failure)?.[1] ?? ""}]`)
-      const name = names.includes("none") ? "none" : failure.includes("wrapped planned <") ? names.at(-1) : undefined
+      const name = names.includes("none")
+        ? "none"
+        : /name it.*wrapped planned </.test(failure)
+          ? names.at(-1)
+          : undefined
       if (name !== undefined) {
         this.#ledger.note({ what: "names", life, value: name })
         yield* inspect.choose(found, id, [name])

@@ -98,8 +98,10 @@ const replays: Record<string, Law> = {
     const errors = life.all("halted").flatMap(({ at, value }) => (at < interrupts ? wordsIn(value).slice(0, 1) : []))
     // The operator has named no step, or perhaps a wrong one.
     if (
-      life.hasBelow("names") &&
-      allNodes(life.start.program).some((node) => isChild(node) || isRace(node) || is(node, "catch", "catchCause"))
+      (life.hasBelow("names") || life.all("halted").some(({ value }) => value!.includes("--step"))) &&
+      allNodes(life.start.program).some(
+        (node) => isChild(node) || isRace(node) || is(node, "all", "catch", "catchCause")
+      )
     )
       return
     if (new Set(errors).size < errors.length) yield `it has halted with ${errors.join(", ")}`
