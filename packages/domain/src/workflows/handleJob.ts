@@ -9,6 +9,7 @@ import * as Option from "effect/Option"
 import type * as Workflow from "effect/workflow/Workflow"
 import { WorkflowEngine, WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import { withRounds } from "../interop/idempotencyKeys.ts"
+import { UnreadableWork } from "../jobs/worker/SetAsideJobs.ts"
 import { WorkerStopping } from "../jobs/worker/runWorker.ts"
 import { Store } from "../store/Store.ts"
 import { InWorkflow } from "../transaction/run/inWorkflow.ts"
@@ -206,7 +207,7 @@ const runOnce = Effect.fnUntraced(function* (
   if (start === undefined) return
   const payload = yield* Effect.catch(jsonCodec(workflow.payloadSchema).decode(start.value), ({ message }) => {
     const text = `${run.label} has stalled, because this code can't read its payload. Nothing is lost. Deploy code whose Schema reads it. ${message}`
-    return Effect.die(new Error(text))
+    return Effect.die(new UnreadableWork(text))
   })
   const result = yield* runPhases(run, body(payload, job.id), contextOf(run, registered, yield* Effect.context()))
   if (result._tag === "Halted") return yield* halt(run, result)
