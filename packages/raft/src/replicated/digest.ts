@@ -42,7 +42,8 @@ const mix = (a: number, b: number): number => {
 
 const schemaOf = (ast: SchemaAST.AST) => Schema.make<Codec>(ast)
 const guardOf = memoize((ast: SchemaAST.AST) => Schema.is(schemaOf(ast)))
-const encoderOf = memoize((ast: SchemaAST.AST) => Schema.encodeSync(schemaOf(ast)))
+/** Encodes a value as a field, because a transformation may omit its key, as `OptionFromOptionalKey` does. */
+const encoderOf = memoize((ast: SchemaAST.AST) => Schema.encodeSync(Schema.Struct({ value: schemaOf(ast) })))
 const bytesOf = memoize((ast: SchemaAST.AST) => byteCodec(schemaOf(ast)).encode)
 
 /** A quick test that excludes most members of a union. Their full test would visit all of a large value in one step. */
@@ -62,11 +63,11 @@ const mayHave = (ast: SchemaAST.AST, value: unknown): boolean => {
 
 /** Replaces a value by the form in which a snapshot keeps it, until its guide describes it directly. */
 const resolve = (value: unknown, guide: Guide): readonly [unknown, Guide] => {
-  if (guide === undefined) return [value, guide]
+  if (guide === undefined || (value === undefined && guide.encoding === undefined)) return [value, undefined]
   // The parameter of a `Schema.Class` is its struct.
   if (guide._tag === "Declaration" && guide.annotations?.["~constructor"] !== undefined)
     return resolve(value, guide.typeParameters[0])
-  if (guide.encoding !== undefined) return resolve(encoderOf(guide)(value), SchemaAST.toEncoded(guide))
+  if (guide.encoding !== undefined) return resolve(encoderOf(guide)({ value }).value, SchemaAST.toEncoded(guide))
   if (guide._tag === "Suspend") return resolve(value, guide.thunk())
   if (guide._tag === "Void") return [undefined, undefined]
   if (guide._tag === "Union") {

@@ -30,10 +30,9 @@ describe("nodes with different states", () => {
       assert.isTrue(Exit.hasDies(yield* Effect.exit(read("local"))))
       assert.strictEqual((yield* Effect.flip(Stream.runHead(changes))).reason._tag, "Stopped")
       yield* c!.node.stop
-      for (const { node } of [a!, b!]) {
-        yield* node.compact
-        while (node.driver.raft.snapshotIndex === 0) yield* Effect.sleep(1)
-      }
+      // Only a leader drops a short log, and "c" may have been the leader.
+      for (const { node } of [a!, b!]) yield* node.compact
+      while ([a!, b!].every(({ node }) => node.driver.raft.firstIndex === 1)) yield* Effect.sleep(1)
       // Its function would give another result again, so the state comes from a snapshot.
       const repaired = yield* startNode("c", adding(2), { ...options, disk: new MemoryDisk() })
       assert.strictEqual(yield* repaired.objects.counter.read(), 1)
@@ -91,6 +90,13 @@ describe("a digest", () => {
     ],
     ["a record", Schema.Record(Schema.String, Schema.Int), { b: 1, a: 2 }, { a: 2, b: 1 }, { a: 1, b: 2 }],
     ["a struct", Schema.Array(Key), [{ name: "a" }], [{ name: "a", excess: 1 }], [{ name: "a" }, { name: "a" }]],
+    [
+      "a field whose key is omitted",
+      Schema.Struct({ user: Schema.OptionFromOptionalKey(User) }),
+      { user: Option.none() },
+      { user: Option.none() },
+      { user: Option.some(new User({ name: "a" })) }
+    ],
     ["an array", Schema.Array(Schema.Int), [1, 2], [1, 2], [2, 1]],
     ["a class", User, new User({ name: "a" }), new User({ name: "a" }), new User({ name: "b" })],
     ["a duration", Schema.Duration, Duration.millis(1), Duration.nanos(1_000_000n), Duration.millis(2)],
