@@ -18,7 +18,7 @@ import * as RpcClient from "effect/rpc/RpcClient"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { wholeOption } from "@weft/domain/extension"
 import { isInEffectTx, isInTransaction, NamespaceMismatch, writeInEffectTx } from "@weft/domain/internal"
-import { HolderSessions, IsPatient, Outages, untilCutOff } from "@weft/domain/internal/client"
+import { HolderSessions, IsPatient, Outages, refuseInWorkflow, untilCutOff } from "@weft/domain/internal/client"
 import {
   closedError,
   commitUnknown,
@@ -139,6 +139,8 @@ export const make = (
       const { isUpkeep = false, mode = "read" } = routes.get(tag) ?? {}
       const start = outsideTransaction(tag, (fiber) => {
         if (writes(mode) && !isUpkeep && isInEffectTx(fiber.context)) return Effect.fail(writeInEffectTx())
+        const refused = writes(mode) && !isUpkeep ? refuseInWorkflow(fiber) : undefined
+        if (refused !== undefined) return refused
         const payload = fixedPayload(group, tag, given)
         if (writes(mode)) return write(tag, payload, mode, fiber)
         const cutOff = mode === "wait" ? undefined : cutOffOf(fiber)

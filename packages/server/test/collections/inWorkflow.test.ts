@@ -1,0 +1,46 @@
+/** In the function of a workflow, remote handles refuse writes and locks as local ones do. */
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
+import * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
+import * as Activity from "effect/workflow/Activity"
+import * as Workflow from "effect/workflow/Workflow"
+import { expect, it } from "vitest"
+import { DQueue, Lock, Store } from "@weft/domain"
+import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as Client from "../../src/Client.ts"
+import * as Collections from "../../src/Collections.ts"
+import { serveRecord } from "../support/clients.ts"
+import { run } from "../support/served.ts"
+
+const served = { orders: DQueue.make("orders", { value: Schema.Int }), locks: Lock.make("locks") }
+const { locks, orders } = Collections.remote(served)
+
+const write = Effect.orDie(Effect.asVoid(orders.offer(1)))
+const lock = Effect.orDie(locks.write("/a").withLock(Effect.void))
+const bodies = { write, lock, step: Activity.make({ name: "step", execute: Effect.andThen(lock, write) }) }
+
+const Order = Workflow.make("Order", {
+  payload: { body: Schema.Literals(["write", "lock", "step"]) },
+  idempotencyKey: ({ body }) => body
+})
+const workflows = Order.toLayer(({ body }) => Effect.andThen(Effect.orDie(orders.size), bodies[body])).pipe(
+  Layer.provideMerge(WeftWorkflow.layer()),
+  Layer.provide(Store.layerMemory)
+)
+
+const program = Effect.gen(function* () {
+  for (const body of ["write", "lock", "step"] as const) {
+    const id = yield* Order.execute({ body }, { discard: true })
+    const result = yield* Effect.repeat(Order.poll(id), { until: Option.isSome, schedule: Schedule.spaced(5) })
+    expect(Option.getOrThrow(result)._tag).toBe(body === "step" ? "Complete" : "Suspended")
+  }
+  expect(yield* orders.size).toBe(1)
+})
+
+it("a client can read in the function of a workflow, but write and lock only in a step", () =>
+  Effect.flatMap(serveRecord(served, MemoryBackend.make()), ({ port }) =>
+    Effect.provide(program, Layer.provideMerge(workflows, Client.layer(served, `weft://127.0.0.1:${port}`)))
+  ).pipe(run))
