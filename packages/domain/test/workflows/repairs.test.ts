@@ -3,7 +3,7 @@ import { assert, describe } from "@effect/vitest"
 import { Effect } from "effect"
 import { Activity, Workflow } from "effect/workflow"
 import { scenario, signal, step } from "../../testing/workflows/support.ts"
-import { all, asChild, aWhile, fails, law, type Part, resumeWith } from "./laws.ts"
+import { all, asChild, aWhile, beside, fails, law, type Part, resumeWith } from "./laws.ts"
 
 /** A step that fails so many times, with a new object. */
 const flaky = (log: Array<string>, name: string, failures = 1) =>
@@ -111,6 +111,17 @@ describe("a resume", () => {
       assert.deepStrictEqual(log, ["card", "invoice"])
       yield* Effect.all([resumeWith(asks, "card"), it.result])
       assert.deepStrictEqual(log, ["card", "invoice", "card"])
+    })
+
+  for (const how of ["alone", "in a step", "with a compensation"] as const)
+    law(`repeats all steps that have failed side by side, ${how}`, function* ({ log, undone }) {
+      const parts = [1, 2, 3].map((i) => {
+        const late = step(`${i}`, Effect.delay(flaky(log, `${i}`).execute, 100 * i))
+        return { alone: late, "in a step": step(`outer ${i}`, late), "with a compensation": undone(late, "undo") }[how]
+      })
+      const it = yield* scenario(() => beside(...parts), { halts: true })
+      yield* Effect.all([it.work, it.start, aWhile, it.resume, aWhile])
+      assert.deepStrictEqual([yield* it.state, log.join("")], ["ended", "123123"])
     })
 
   law("is not needed for an error that the function handles", function* ({ does }) {

@@ -402,8 +402,14 @@ export class WorkflowRun implements RunState {
     if (wait.kind === "step") this.used.delete(wait.label)
     if (isNew && wait.kind === "step") this.giveUp(wait)
     if (isNew && wait.work?._tag === "outside") this.owned.release(wait.name, wait.interruption)
-    for (const child of this.journal.get(wait.kind, wait.name)?.children ?? [])
-      if (isNew) this.owned.release(child, wait.interruption)
+    const entry = this.journal.get(wait.kind, wait.name)
+    for (const child of entry?.children ?? []) if (isNew) this.owned.release(child, wait.interruption)
+    // The function never sees the failure of this step. So it is repeated with the one that has ended its branch.
+    if (wait.kind === "step" && entry && isFailure(entry) && wait.interruption !== "lost")
+      this.failures
+        .before(wait.branch)
+        .at(-1)
+        ?.labels.push(wait.label, ...(entry.repair?.forget ?? []))
     if (wait.interruption === undefined) this.branches.interrupt(wait.branch)
     else wait.resume(Effect.interrupt)
   }
