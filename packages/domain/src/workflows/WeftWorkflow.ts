@@ -100,6 +100,10 @@ const guarded = Effect.fnUntraced(function* <A, E>(shared: Shared, self: Effect.
   return yield* run?.guard(self) ?? Effect.orDie(asEngine(self, shared))
 })
 
+/** Changes another execution. A trial (`run/renames.ts`) must not, because it only pretends that its steps have run. */
+const change = <E>(self: Effect.Effect<unknown, E, Store>) =>
+  CurrentRun.use((run) => (run?.names === "onTrial" ? Effect.void : Effect.asVoid(Tx.transact(self))))
+
 const poll = Effect.fnUntraced(function* ({ executions }: Shared, workflow: Workflow.Any, ref: Ref) {
   const { job, result } = yield* executions.find(ref)
   if (result !== undefined) return new Workflow.Complete({ exit: yield* decodeExit(workflow, result.value) })
@@ -128,12 +132,12 @@ const forCallers = (shared: Shared, closed: Effect.Effect<never>): Omit<Workflow
   const wait = <A, E>(self: Effect.Effect<A, E, Store>) =>
     guarded(shared, Effect.raceFirst(closed, asOwnSide(store.engine.outages.retry(self, isOutage))))
   const resume = (interrupt?: "safe" | "unsafe") => (workflow: Workflow.Any, id: string) =>
-    Effect.asVoid(guarded(shared, Tx.transact(executions.resume([workflow._tag, id], interrupt))))
+    guarded(shared, change(executions.resume([workflow._tag, id], interrupt)))
   const execute = Effect.fnUntraced(function* (workflow: Workflow.Any, id: string, given: object, discard: boolean) {
     const ref: Ref = [workflow._tag, id]
     const payload = yield* Effect.orDie(jsonCodec(workflow.payloadSchema).encode(given))
-    const start = Tx.transact(executions.start(ref, payload))
-    if (discard) return yield* Effect.asVoid(guarded(shared, start))
+    const start = change(executions.start(ref, payload))
+    if (discard) return yield* guarded(shared, start)
     yield* wait(start)
     if (workflow.suspendedRetrySchedule === undefined) return yield* wait(awaitResult(shared, workflow, ref))
     // The caller's schedule limits how long it waits for a suspended execution.
@@ -241,7 +245,7 @@ const make = Effect.fnUntraced(function* (options: Options) {
     const item = name.startsWith(prefixes.item) ? takenItems.get(yield* Effect.fiber) : undefined
     const complete = item?.store.engine === store.engine ? item.complete : Effect.void
     const signal = executions.signal([workflowName, executionId], name, outcome, keepMillis)
-    yield* guarded(shared, Tx.transact(Effect.andThen(complete, signal)))
+    yield* guarded(shared, change(Effect.andThen(complete, signal)))
   })
   // Effect would decode each outcome itself, and turn one that it can't read into a defect. So these three methods replace
   // those of `makeUnsafe`, which never calls its own.

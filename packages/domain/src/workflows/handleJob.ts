@@ -202,7 +202,7 @@ const runOnce = Effect.fnUntraced(function* (
   const { question = tried?.question, run } = yield* load(registered, job, last)
   if (question !== undefined && !run.journal.has("interrupt"))
     return yield* halt(run, { ...haltedFor("", false), ...question })
-  run.areNamesChecked = tried !== undefined
+  if (tried !== undefined) run.names = "checked"
   const start = run.journal.get("start")
   if (start === undefined) return
   const payload = yield* Effect.catch(jsonCodec(workflow.payloadSchema).decode(start.value), ({ message }) => {

@@ -1,7 +1,7 @@
 /** An orderly stop and new code repeat no step. */
 import { assert } from "@effect/vitest"
 import { Clock, Effect, Schema } from "effect"
-import { Activity, Workflow } from "effect/workflow"
+import { Activity, DurableDeferred, Workflow } from "effect/workflow"
 import { race, scenario, signal, sleep, step } from "../../testing/workflows/support.ts"
 import { all, aWhile, beside, fails, law, type Part, resumeWith } from "./laws.ts"
 
@@ -52,6 +52,32 @@ for (const success of [Schema.Void, Schema.String] as ReadonlyArray<Schema.Codec
       yield* Effect.all([change === "replaced" ? resumeWith(it, "pay") : it.resume, it.result])
       assert.deepStrictEqual(log, ["first", "charge", ...(change === "renamed" ? [] : ["pay"]), "ship"])
     })
+
+law("a step that was added does not hide a later one that was renamed", function* ({ does, log }) {
+  let code = all(does("first"), does("charge"))
+  const it = yield* scenario(() => all(code, signal("go")))
+  yield* Effect.all([it.work, it.start, aWhile])
+  code = all(does("audit"), does("first"), does("pay"))
+  yield* Effect.all([it.send("go"), aWhile])
+  assert.deepStrictEqual(log, ["first", "charge"])
+  assert.match((yield* it.job)!.failure!, /"pay" instead of the step "charge"/)
+  yield* Effect.all([resumeWith(it, "pay"), it.result])
+  assert.deepStrictEqual(log, ["first", "charge", "audit", "pay"])
+})
+
+law("another execution gets only the real result of a step that was added", function* () {
+  const other = yield* scenario(() => signal("price"), { workflow: "Other" })
+  const price = DurableDeferred.make("price", { success: Schema.String })
+  const token = DurableDeferred.tokenFromExecutionId(price, { workflow: other.workflow, executionId: other.id })
+  let added: Part = Effect.void
+  const it = yield* scenario(() => all(added, step("old", Effect.succeed("old")), signal("go")))
+  yield* Effect.all([other.work, other.start, it.work, it.start, aWhile])
+  added = Effect.flatMap(step("new", Effect.succeed("new")), (value) =>
+    DurableDeferred.succeed(price, { token, value })
+  )
+  yield* it.send("go")
+  assert.strictEqual(yield* other.result, "new")
+})
 
 law("a step that was removed is no old name of a later one", function* ({ does, log }) {
   let removed: Part = does("old")

@@ -85,7 +85,7 @@ export class WorkflowRun implements RunState {
   readonly used = new Set<string>()
   /** The defects of the steps that this run has run. The journal keeps no stack. */
   readonly defects = new Map<string, unknown>()
-  areNamesChecked = false
+  names: "unchecked" | "onTrial" | "checked" = "unchecked"
   /** The store's time at the run's start, and at its latest move. */
   readonly startMillis: number
   nowMillis: number

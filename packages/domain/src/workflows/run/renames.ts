@@ -23,44 +23,47 @@ export class Tried extends Data.TaggedClass("Tried")<{ readonly question?: Quest
 
 const isNewStep = ({ branch, kind, name }: Wait): boolean => kind === "step" && !isTimer(name) && !branch.step
 
-/** Returns the first stored step whose place a wait may have taken. */
-const oldStepAt = (run: WorkflowRun, wait: Wait): readonly [string, Entry] | undefined => {
+/** A new step, and the stored step whose place it may have taken. */
+type Suspect = readonly [Wait, old: string, Entry]
+
+const suspectOf = (run: WorkflowRun, wait: Wait): Suspect | undefined => {
   const { journal } = run
   // The steps of handlers that ran before a resume are on no path any more.
   const repairMillis = journal.get("repair")?.at ?? -1
   const ahead = [...journal.all("step")].flatMap(([name, entry]) => {
     const label = labelOf("step", name)
     const counts = entry.at >= wait.afterMillis && (entry.at > repairMillis || journal.has("debt", label))
-    return counts && !run.hasAsked(label) && !isTimer(name) && !isFailure(entry) ? [[label, entry] as const] : []
+    return counts && !run.hasAsked(label) && !isTimer(name) && !isFailure(entry) ? [[wait, label, entry] as const] : []
   })
   if (ahead.length === 0 || journal.has("begun", wait.name) || journal.hasForgotten(wait.label)) return undefined
   const places = new Map(journal.paths.map((path) => [path.at(-1)!, path.slice(0, -1).join()]))
   const place = wait.path.slice(0, -1).map(labelIn).join()
   if (places.has(wait.label)) return undefined
-  return ahead.filter(([label]) => (places.get(label) ?? place) === place).sort(([, a], [, b]) => a.at - b.at)[0]
+  return ahead.filter(([, label]) => (places.get(label) ?? place) === place).sort((a, b) => a[2].at - b[2].at)[0]
 }
 
-const trial = Effect.fnUntraced(function* (
-  run: WorkflowRun,
-  first: Wait,
-  [old, { at, value }]: readonly [string, Entry],
-  make: (move: Move) => unknown
-) {
+const suspectAmong = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Suspect | undefined =>
+  waits.reduce<Suspect | undefined>((it, wait) => it ?? (isNewStep(wait) ? suspectOf(run, wait) : undefined), undefined)
+
+const trial = Effect.fnUntraced(function* (run: WorkflowRun, make: (move: Move) => unknown) {
   const fiber = yield* Effect.fiber
-  for (
-    let passed = 0;
-    passed < maxSkips && !run.hasAsked(old) && run.state._tag === "running" && !run.stopped.isOpen();
-  ) {
+  let suspect: Suspect | undefined
+  for (let passed = 0; passed < maxSkips && run.state._tag === "running" && !run.stopped.isOpen();) {
     const move = run.branches.isQuiet ? nextMove(run) : undefined
-    const wait = move?._tag === "start" ? move.waits.find((it) => isNewStep(it) && it.afterMillis <= at) : undefined
-    if (wait?.work !== undefined && wait.work._tag !== "outside") {
-      run.give(wait, { at: wait.afterMillis, value: wait.work.isVoid ? { value: null } : value }, false)
+    const waits = move?._tag === "start" ? move.waits : []
+    // The deploy that has added one step may have renamed a later one.
+    if (suspect === undefined || run.hasAsked(suspect[1])) suspect = suspectAmong(run, waits)
+    const stored = suspect?.[2]
+    const wait = stored && waits.find((it) => isNewStep(it) && it.afterMillis <= stored.at)
+    if (stored && wait?.work !== undefined && wait.work._tag !== "outside") {
+      run.give(wait, { at: wait.afterMillis, value: wait.work.isVoid ? { value: null } : stored.value }, false)
       passed++
-    } else if (move?._tag === "readInbox") break
-    else if (move !== undefined && !["start", "wait", "stall", "suspend"].includes(move._tag)) make(move)
-    else if (move !== undefined && run.branches.absent().length === 0) {
-      const text = `This code has ${describe(first.label)} instead of ${describe(old)}, which has run. If that is a new name, it would run twice. Deploy the old name, and resume. If it is other work, name it`
-      return new Tried({ question: { text, choices: { [choiceOf(first.label)]: [first.label] } } })
+    } else if (move && !["start", "wait", "stall", "suspend", "readInbox"].includes(move._tag)) make(move)
+    else if (move && (suspect === undefined || move._tag === "readInbox")) break
+    else if (move && suspect && run.branches.absent().length === 0) {
+      const [{ label }, old] = suspect
+      const text = `This code has ${describe(label)} instead of ${describe(old)}, which has run. If that is a new name, it would run twice. Deploy the old name, and resume. If it is other work, name it`
+      return new Tried({ question: { text, choices: { [choiceOf(label)]: [label] } } })
     } else if (Option.isNone(yield* Effect.timeoutOption(run.nextChange(fiber), patienceMillis))) break
   }
   return new Tried({})
@@ -68,11 +71,7 @@ const trial = Effect.fnUntraced(function* (
 
 /** Returns a trial, if one of the first steps that a run wants to start may be a renamed one. */
 export const checkNames = (run: WorkflowRun, waits: ReadonlyArray<Wait>, make: (move: Move) => unknown) => {
-  if (run.areNamesChecked || run.state._tag !== "running") return undefined
-  run.areNamesChecked = true
-  for (const wait of waits.filter(isNewStep)) {
-    const old = oldStepAt(run, wait)
-    if (old !== undefined) return Effect.flatMap(trial(run, wait, old, make), Effect.fail)
-  }
-  return undefined
+  if (run.names !== "unchecked" || run.state._tag !== "running") return undefined
+  run.names = suspectAmong(run, waits) ? "onTrial" : "checked"
+  return run.names === "onTrial" ? Effect.flatMap(trial(run, make), Effect.fail) : undefined
 }
