@@ -315,7 +315,8 @@ describe("PySyncObj", () => {
         [1, 1, 1]
       )
       yield* node.compact
-      while ((yield* node.status).snapshotIndex === 0) yield* Effect.sleep(1)
+      equal((yield* node.status).codeVersion, 1)
+      while (node.driver.raft.snapshotIndex === 0) yield* Effect.sleep(1)
     }
   )
 

@@ -170,7 +170,8 @@ export interface Replicated<Objects extends Definitions> {
  * - Errors: `LogStorageError` if the log can't be read. `RaftError` with the reason `Stopped` if the node can't start,
  *   for example because its objects do not fit those in its log.
  * - Conflicts: none.
- * - Cost: loads the last snapshot, and applies the commands after it. All states stay in memory.
+ * - Cost: loads the last snapshot, and applies the commands after it. All states stay in memory. With another release
+ *   than at the last start, it waits up to 2 s for the cluster to record that.
  *
  * @example
  * ```ts run

@@ -1,5 +1,5 @@
 /** The entries of the log in which the nodes of replicated objects speak about themselves. They are rare, and JSON. */
-import { MalformedBytes, type Reader, Writer } from "../core/encoding/Bytes.ts"
+import { MalformedBytes, Reader, Writer } from "../core/encoding/Bytes.ts"
 import type { Index, NodeId } from "../core/Types.ts"
 import type { Declaration } from "./Declaration.ts"
 
@@ -48,4 +48,15 @@ export const encodeNotice = (notice: Notice): Uint8Array => {
 export const readNotice = (reader: Reader): Notice => {
   if (reader.text() !== MARK) throw new MalformedBytes("a notice", 1)
   return JSON.parse(reader.text()) as Notice
+}
+
+/** Returns the node that an entry announces, if it is an announcement. */
+export const announcerOf = (bytes: Uint8Array): NodeId | undefined => {
+  const reader = new Reader(bytes)
+  try {
+    const notice = reader.byte() === EntryType.notice ? readNotice(reader) : undefined
+    return notice?._tag === "Announce" ? notice.node : undefined
+  } catch {
+    return undefined
+  }
 }

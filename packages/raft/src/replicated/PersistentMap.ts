@@ -7,6 +7,7 @@
  */
 import * as HashMap from "effect/HashMap"
 import * as Option from "effect/Option"
+import { typeId } from "../core/typeId.ts"
 
 interface Slot<V> {
   readonly position: number
@@ -17,6 +18,7 @@ interface Slot<V> {
 const MAX_GAPS = 32
 
 export class PersistentMap<K, V> implements ReadonlyMap<K, V> {
+  static readonly is = typeId(this, "PersistentMap")
   private readonly slots: HashMap.HashMap<K, Slot<V>>
   /** The keys by position. */
   private readonly order: HashMap.HashMap<number, K>

@@ -1,13 +1,12 @@
 /** Tells a cluster the declaration of this process, and widens that of the cluster. See `Agreement.ts`. */
 import * as Effect from "effect/Effect"
-import * as Fiber from "effect/Fiber"
 import * as Schedule from "effect/Schedule"
 import { membersOf } from "../core/membership/Configurations.ts"
 import { inRealTime } from "../node/NodeRequests.ts"
 import { RaftError, Refused } from "../RaftError.ts"
 import type { RaftNode } from "../RaftNode.ts"
 import type { Agreement } from "./Agreement.ts"
-import { encodeNotice, type Notice } from "./Notice.ts"
+import { announcerOf, encodeNotice, type Notice } from "./Notice.ts"
 
 /** The longest wait for an announcement. */
 const MAX_WAIT_MILLIS = 2000
@@ -55,20 +54,23 @@ export const declare = Effect.fnUntraced(function* (node: RaftNode, agreement: A
   // A corrupted entry can't be applied until a leader has sent it. Then the core has no work.
   while (!driver.ended && driver.replica.applied < commit && driver.raft.hasWork())
     yield* Effect.andThen(node.step, Effect.yieldNow)
-  const announce = publish(node, announcementOf(node, agreement))
+  const uncommitted = driver.raft.entries(driver.raft.commit + 1, driver.raft.durableIndex)
+  const isUnchanged = agreement.isAnnounced(id) && !uncommitted.some(({ data }) => announcerOf(data) === id)
+  // A log with only the first configuration is that of a new cluster, which may have to wait for its other members.
+  let isKnown = isUnchanged || driver.raft.lastIndex <= 1
+  const announce = Effect.map(publish(node, announcementOf(node, agreement)), () => (isKnown = true))
   // The announcement of an earlier process may be committed after that of this one.
   const again = Effect.suspend(() => (agreement.isAnnounced(id) ? Effect.sleep(RECHECK_MILLIS) : announce))
-  const fiber = yield* whileRunning(node, Effect.andThen(announce, Effect.forever(again)))
-  if (agreement.announced.has(id)) {
-    const isDone = Effect.map(node.step, () => driver.ended || agreement.isAnnounced(id))
-    yield* pollUntil(isDone, Math.min(leaderWaitMillis, MAX_WAIT_MILLIS))
-  }
-  if (driver.ended) yield* Effect.ensuring(node.stopped, Effect.andThen(node.stop, Fiber.interrupt(fiber)))
+  yield* whileRunning(node, Effect.andThen(announce, Effect.forever(again)))
+  const isDone = Effect.map(node.step, () => isKnown || driver.ended)
+  if (!isKnown) yield* pollUntil(isDone, Math.min(leaderWaitMillis, MAX_WAIT_MILLIS))
+  if (driver.ended) yield* Effect.ensuring(node.stopped, node.stop)
 })
 
 /** Asks the cluster to adopt a wider declaration, unless `isEnough`. The caller checks afterwards whether it has. */
 export const widen = Effect.fnUntraced(function* (node: RaftNode, agreement: Agreement, isEnough: () => boolean) {
-  yield* agreement.isAnnounced(node.id) ? node.read() : node.propose(encodeNotice(announcementOf(node, agreement)))
+  yield* node.read()
+  if (!agreement.isAnnounced(node.id)) yield* node.propose(encodeNotice(announcementOf(node, agreement)))
   // A member with an older release would have to stop if the first declaration ignored it.
   const haveAllAnnounced = Effect.map(
     node.status,

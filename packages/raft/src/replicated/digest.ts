@@ -132,7 +132,7 @@ class Digester {
     else if (Array.isArray(value) && guide?._tag === "Arrays") {
       const { elements, rest } = guide
       yield* ordered(value, (i) => elements[i] ?? rest[Math.max(0, rest.length - value.length + i)], position)
-    } else if (Array.isArray(value) || value instanceof PersistentMap || first !== undefined)
+    } else if (Array.isArray(value) || PersistentMap.is(value) || first !== undefined)
       yield* ordered(value as Iterable<unknown>, () => first, position)
     else yield* fieldsOf(value as Readonly<Record<PropertyKey, unknown>>, guide, position)
   }
@@ -180,7 +180,7 @@ export const digestOf = (state: unknown, { ast }: Codec): Digesting => new Diges
 /** For a state of `inChunks`. The order counts only where it is known to be the same on all nodes. */
 export const digestOfElements = (state: Iterable<unknown>, { ast }: Codec): Digesting => {
   const digester = new Digester()
-  const isOrdered = Array.isArray(state) || state instanceof PersistentMap
+  const isOrdered = Array.isArray(state) || PersistentMap.is(state)
   return digester.sum(isOrdered ? ordered(state, () => ast, 0) : digester.unordered(state, ast, 0))
 }
 

@@ -86,7 +86,11 @@ describe("a digest", () => {
     ],
     [
       "a hash map in chunks",
-      Replicated.inChunks(Schema.Tuple([Key, Schema.Int]), HashMap.setMany, HashMap.empty()),
+      Replicated.inChunks(
+        Schema.Tuple([Key, Schema.Int]),
+        (map: (typeof maps)[0], more) => HashMap.setMany<any, number>(map, more),
+        HashMap.empty()
+      ),
       ...maps
     ],
     ["a record", Schema.Record(Schema.String, Schema.Int), { b: 1, a: 2 }, { a: 2, b: 1 }, { a: 1, b: 2 }],

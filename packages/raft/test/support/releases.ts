@@ -39,7 +39,7 @@ const places: ReadonlyArray<readonly [(inner: Codec) => Codec, (inner: unknown) 
   ]
 ]
 
-const userOf = (change: Change | undefined): Codec =>
+const userOf = (change: Change | undefined): Schema.Top =>
   Schema.Struct({
     name: change === "nullable" ? Schema.NullOr(Schema.String) : Schema.String,
     age: change === "type" ? Schema.Number : Schema.Int,
@@ -74,9 +74,9 @@ export const generateReleases = (change: Change, pick: (count: number) => number
   const path = picked.map((at) => places[at]!)
 
   const objectsOf = (change: Change | undefined): Replicated.Definitions => {
-    const value = path.reduce((inner, [wrap]) => wrap(inner), userOf(change))
+    const value = path.reduce((inner, [wrap]) => wrap(inner), userOf(change) as Codec)
     const payload = Schema.Struct({ key: Schema.Int, value })
-    const set = (self: { state: any }, entry: typeof payload.Type) => {
+    const set = (self: { state: any }, entry: any) => {
       const sum = self.state.sum + (change === "method" ? 2 : change === "clock" ? performance.now() + 2 : 1)
       self.state = { sum, entries: HashMap.set(self.state.entries, entry.key, entry.value) }
     }
