@@ -30,7 +30,7 @@ interface Round {
 
 const cure =
   "Make sure that all nodes run the same functions, and that these use nothing but their arguments. " +
-  "Then call `node.compact` on a leader with the right state, move away the log of each node with another one, and start it again"
+  "Then stop the node with the wrong state, call `node.compact` on the leader, and start the node with an empty log"
 
 export class DigestChecks {
   /** Whether a state may have changed since the last check. */

@@ -3,6 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Exit, Hash, HashMap, HashSet, Logger, Option, Schema, Stream } from "effect"
 import { LocalNetwork } from "../../src/LocalNetwork.ts"
 import { MemoryDisk } from "../../src/MemoryLogStorage.ts"
+import type { RaftNode } from "../../src/RaftNode.ts"
 import * as Replicated from "../../src/Replicated.ts"
 import { finish } from "../../src/replicated/digest.ts"
 import { ids, startNode } from "../support/objects.ts"
@@ -23,17 +24,20 @@ describe("nodes with different states", () => {
       const [a, b, c] = yield* Effect.forEach(ids, (id) => startNode(id, adding(id === "c" ? 2 : 1), options))
       yield* a!.objects.counter.inc()
       const { message } = yield* Effect.flip(c!.node.stopped)
-      for (const part of ["state of counter differs from that of a, b", "move away the log"])
+      for (const part of ["state of counter differs from that of a, b", "with an empty log"])
         assert.include(message, part)
       const { changes, read } = c!.objects.counter
       assert.strictEqual((yield* Effect.flip(read())).reason._tag, "Stopped")
       assert.isTrue(Exit.hasDies(yield* Effect.exit(read("local"))))
       assert.strictEqual((yield* Effect.flip(Stream.runHead(changes))).reason._tag, "Stopped")
       yield* c!.node.stop
-      for (const { node } of [a!, b!]) {
-        yield* node.compact
-        while (node.driver.raft.snapshotIndex === 0) yield* Effect.sleep(1)
-      }
+      // The leader keeps its log until it takes the node for gone.
+      const isCompacted = (node: RaftNode) =>
+        Effect.map(
+          Effect.andThen(node.compact, node.status),
+          ({ firstIndex, role }) => role === "leader" && firstIndex > 2
+        )
+      while (!(yield* isCompacted(a!.node)) && !(yield* isCompacted(b!.node))) yield* Effect.sleep(20)
       // Its function would give another result again, so the state comes from a snapshot.
       const repaired = yield* startNode("c", adding(2), { ...options, disk: new MemoryDisk() })
       assert.strictEqual(yield* repaired.objects.counter.read(), 1)
