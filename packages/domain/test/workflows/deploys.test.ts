@@ -65,6 +65,19 @@ law("a step that was added does not hide a later one that was renamed", function
   assert.deepStrictEqual(log, ["first", "charge", "audit", "pay"])
 })
 
+law("the deploy that mends a failed step does not repeat a step that it renames", function* ({ does, log }) {
+  const alert = Effect.onError(() => does("alert"))
+  let code = alert(all(does("charge"), step("ship", Effect.delay(Effect.fail("no"), 10))))
+  const it = yield* scenario(() => code, { halts: true })
+  yield* Effect.all([it.work, it.start, aWhile])
+  code = alert(all(does("pay"), does("ship")))
+  yield* Effect.all([it.resume, aWhile])
+  assert.match((yield* it.job)!.failure!, /"pay" instead of the step "charge"/)
+  code = alert(all(does("charge"), does("check"), does("ship")))
+  yield* Effect.all([it.resume, it.result])
+  assert.deepStrictEqual(log, ["charge", "alert", "check", "ship"])
+})
+
 law("another execution gets only the real result of a step that was added", function* () {
   const other = yield* scenario(() => signal("price"), { workflow: "Other" })
   const price = DurableDeferred.make("price", { success: Schema.String })

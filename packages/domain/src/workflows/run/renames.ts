@@ -29,10 +29,11 @@ type Suspect = readonly [Wait, old: string, Entry]
 const suspectOf = (run: WorkflowRun, wait: Wait): Suspect | undefined => {
   const { journal } = run
   // The steps of handlers that ran before a resume are on no path any more.
-  const repairMillis = journal.get("repair")?.at ?? -1
+  const repair = journal.get("repair")
+  const mayBeHandler = ({ at }: Entry) => repair && at <= repair.at && at >= (repair.value.sinceMillis ?? 0)
   const ahead = [...journal.all("step")].flatMap(([name, entry]) => {
     const label = labelOf("step", name)
-    const counts = entry.at >= wait.afterMillis && (entry.at > repairMillis || journal.has("debt", label))
+    const counts = entry.at >= wait.afterMillis && (!mayBeHandler(entry) || journal.has("debt", label))
     return counts && !run.hasAsked(label) && !isTimer(name) && !isFailure(entry) ? [[wait, label, entry] as const] : []
   })
   if (ahead.length === 0 || journal.has("begun", wait.name) || journal.hasForgotten(wait.label)) return undefined
