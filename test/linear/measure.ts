@@ -50,7 +50,7 @@ const counting = (server: Service): Service => {
     cell: (key: string) => readCell(sync.cell(key)),
     range: (range: Range) => readRange(sync.range(range))
   }
-  const get = (_: unknown, name: keyof typeof sync) => {
+  const get = (_: typeof sync, name: keyof typeof sync) => {
     const member = name === "cell" || name === "range" ? reads[name] : sync[name]
     return typeof member === "function" ? member.bind(sync) : member
   }
