@@ -178,17 +178,16 @@ export class Executions {
   readonly startChild = Effect.fnUntraced(
     { self: this },
     function* (ref: Ref, payload: Schema.Json, parent: Ref, isAgain: boolean) {
-      const [{ job, result }, before] = yield* Effect.all([this.find(ref), this.parents(ref)], together)
-      if (result !== undefined) {
-        // The cast is right, because each result is an outcome.
-        if (!isSameRef(before.owner, parent)) return result.value as Outcome
-        // Otherwise the child is that of an earlier execution with the parent's key.
-        if (isAgain) yield* this.#reopen(ref, payload, result)
-        else while (yield* this.deleteSome([ref[0], result.at, ref[1]]));
-      } else if (isAgain && job === undefined && !(yield* this.journal.has([...ref, "start", ""]))) {
+      const [{ result }, before] = yield* Effect.all([this.find(ref), this.parents(ref)], together)
+      // The cast is right, because each result is an outcome.
+      if (result !== undefined && !isSameRef(before.owner, parent)) return result.value as Outcome
+      if (isAgain && !(yield* this.journal.has([...ref, "start", ""]))) {
         const defect = `${ref[0]}.execute: execution "${ref[1]}" has expired, so a new start would repeat its steps. Interrupt its parent. To run all its steps again, give the child another idempotency key`
         return { cause: [{ defect }] } satisfies Outcome
       }
+      if (result !== undefined && isAgain) yield* this.#reopen(ref, payload, result)
+      // This child is that of an earlier execution with the parent's key.
+      else if (result !== undefined) while (yield* this.deleteSome([ref[0], result.at, ref[1]]));
       if (yield* this.start(ref, payload)) return yield* Effect.as(this.#setParents(ref, [parent], parent), undefined)
       if (yield* this.#isAbove(ref, parent)) {
         const defect = `${ref[0]}.execute: execution "${ref[1]}" cannot await itself, also not through a child. Give the child another idempotency key`
@@ -339,8 +338,10 @@ export class Executions {
       if ("item" in owned) yield* this.#itemQueue(owned.item[0]).remove(owned.item[1])
     }
     const isMore = keys.length === maxDeleted || unread.length === maxDeleted
-    // Its owner must recognize a child until that is gone.
-    yield* journal.removeMany(isMore ? keys.filter(([, , kind]) => kind !== "parents") : keys)
+    // Its owner must recognize a child until that is gone, and must not start it again with a part of its journal.
+    yield* journal.removeMany(
+      isMore ? [...keys.filter(([, , kind]) => kind !== "parents"), [...ref, "start", ""]] : keys
+    )
     if (unread.length > 0) yield* inbox.removeMany(unread)
     if (!isMore) yield* Effect.all([results.removeMany([ref]), ended.removeMany([key])])
     return isMore
