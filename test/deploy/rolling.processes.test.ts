@@ -83,9 +83,10 @@ class Application {
   /** Waits until all that was added so far has begun. */
   readonly caughtUp = Effect.suspend(() => {
     const names = this.added.flatMap(runsOf).flat()
-    return untilTrue("all work has begun", () =>
-      new Set(this.started.map(({ name }) => name)).isSupersetOf(new Set(names))
-    )
+    return untilTrue("all work has begun", () => {
+      const begun = new Set(this.started.map(({ name }) => name))
+      return names.every((name) => begun.has(name))
+    })
   })
 
   /** Returns the longest time for which a run has waited beside a worker that could read it, in milliseconds. */

@@ -19,8 +19,9 @@ const exempt = [
   // They expect an error of `add` that depends on the store. The relay refuses such a job instead.
   "a schedule doesn't replace a job that is not done",
   "`migrate` converts kept results",
-  // An export does not relay.
+  // An export does not relay, and neither does the end of a child in another queue.
   "large values that share an id stay apart",
+  "a parent keeps its delay, and joins its group after its children",
   // A worker completes its jobs without a look at the inbox, so the event `Added` may follow `Completed`.
   "events tell the jobs that the store hands to a worker",
   // They have strings that `jsonb` can't hold.

@@ -39,7 +39,10 @@ const jobs = (options?: (task: Task) => DJobs.AddOptions): Subject => ({
   work: (value, handler) => jobsOf(value).worker((task, run) => handler(task, run.attempts), { concurrency: 4, grace })
 })
 
-const items = (make: typeof DQueue.make, options?: { grace: typeof grace }): Subject => ({
+const items = (
+  make: (name: string, options: { value: Schema.Codec<Task>; maxDeliveries?: number }) => DQueue.DQueue<Task>,
+  options?: { grace: typeof grace }
+): Subject => ({
   add: (value, task) => make("tasks", { value }).offer(task),
   work: (value, handler) => {
     const queue = make("tasks", { value, maxDeliveries: 1 })
@@ -205,7 +208,11 @@ test("an item that is always too slow for its caller does not die, and lets the 
   const run = yield* cluster()
   const queue = DQueue.make("slow", { value: Schema.Int, maxDeliveries: 1 })
   const seen: Array<number> = []
-  const handler = (millis: number) => Effect.suspend(() => (seen.push(millis), Effect.sleep(millis)))
+  const handler = (millis: number) =>
+    Effect.andThen(
+      Effect.sync(() => seen.push(millis)),
+      Effect.sleep(millis)
+    )
   yield* run(queue.offerAll([5_000, 1]))
   for (const _ of upTo(5)) yield* run(Effect.timeoutOption(queue.process(handler), 100))
   expect(seen).toEqual([5_000, 5_000, 5_000, 5_000, 1])

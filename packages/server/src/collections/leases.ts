@@ -27,6 +27,7 @@ import {
 } from "@weft/domain/internal/client"
 import { StoreError } from "@weft/domain/StoreError"
 import { hasCode, isStoreFailure } from "@weft/domain/internal/errors"
+import { steadyMillis } from "../client/callTimeouts.ts"
 import type { ClientSession } from "../client/ClientSession.ts"
 import { beginWait, patiently } from "../client/patiently.ts"
 import { Remote, currentRemote } from "../client/Remote.ts"
@@ -224,8 +225,8 @@ const unreadableMillis = { backoff: 1_000, warning: 10_000 }
 const acquireReadable = <A, B>(calls: LeaseCalls<A, B>): ((restore: Restore) => Calling<Lease<A, B>>) => {
   let warnedMillis = Number.NEGATIVE_INFINITY
   const leave = Effect.fnUntraced(function* ({ message }: StoreError) {
-    const now = yield* Clock.currentTimeMillis
-    if (Math.abs(now - warnedMillis) >= unreadableMillis.warning) {
+    const now = steadyMillis(yield* Clock.Clock)
+    if (now - warnedMillis >= unreadableMillis.warning) {
       warnedMillis = now
       yield* Effect.logWarning(
         `This client cannot read its next job or item, and leaves it for one that can. ${message}`

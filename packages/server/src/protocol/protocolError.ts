@@ -65,7 +65,7 @@ const atResult = /\n\s+at \["value"\]/
 export const isUnreadableResult = (defect: unknown): boolean =>
   Schema.isSchemaError(defect) && atResult.test(defect.message)
 
-/** Whether `protocolError` has made an error of such a defect. */
+/** Whether `protocolError` has made an error of such a defect, for which Effect has no code. */
 export const isOfUnreadableResult = ({ reason }: StoreError): boolean =>
   reason._tag === "Denied" && atResult.test(reason.message)
 
