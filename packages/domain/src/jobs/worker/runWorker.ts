@@ -28,10 +28,9 @@ export class Running extends Set<Fiber.Fiber<unknown, unknown>> {
  * Tells a handler that its worker stops. A handler with many steps can then end between two of them, with
  * `Effect.interrupt`. That costs no attempt, and its job keeps its position. Outside a worker, the latch never opens.
  */
-export const WorkerStopping = /* @__PURE__ */ Context.Reference<Pick<Latch.Latch, "await" | "isOpen">>(
-  "@weft/domain/WorkerStopping",
-  { defaultValue: () => Latch.makeUnsafe() }
-)
+export const WorkerStopping = /* @__PURE__ */ Context.Reference<Latch.Latch>("@weft/domain/WorkerStopping", {
+  defaultValue: () => Latch.makeUnsafe()
+})
 
 /** The options of a worker that shares its `concurrency` with those of other stores. */
 export interface SharingOptions extends WorkerOptions {

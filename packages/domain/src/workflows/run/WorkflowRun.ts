@@ -62,7 +62,7 @@ export class WorkflowRun implements RunState {
   readonly instance: WorkflowInstance["Service"]
   readonly journal: Journal
   /** Open once the worker stops. The run then leaves all further steps to another worker. */
-  readonly stopped: Pick<Latch.Latch, "await" | "isOpen">
+  readonly stopped: Latch.Latch
   readonly history: History
   readonly storage: RunStorage = new RunStorage(this)
   readonly debts: Debts = new Debts(this)
@@ -101,7 +101,7 @@ export class WorkflowRun implements RunState {
     workflow: Workflow.Any,
     job: WorkflowRun["job"],
     journal: Journal,
-    stopped: WorkflowRun["stopped"],
+    stopped: Latch.Latch,
     nowMillis: number
   ) {
     this.stopped = stopped
