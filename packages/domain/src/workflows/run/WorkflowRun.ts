@@ -19,17 +19,7 @@ import type * as DJobs from "../../jobs/DJobs.ts"
 import { UnreadableWork } from "../../jobs/worker/SetAsideJobs.ts"
 import { Store } from "../../store/Store.ts"
 import { InWorkflow } from "../../transaction/run/inWorkflow.ts"
-import {
-  type Entry,
-  isFailure,
-  isTimer,
-  isWork,
-  labelIn,
-  labelOf,
-  type Path,
-  prefixes,
-  type Ref
-} from "../stored/entries.ts"
+import { type Entry, isFailure, isTimer, isWork, labelOf, type Path, prefixes, type Ref } from "../stored/entries.ts"
 import { WorkflowFailed } from "../stored/Executions.ts"
 import type { Journal } from "../stored/Journal.ts"
 import { decodeExit, type Schemas, stalls } from "../stored/outcomes.ts"
@@ -72,7 +62,7 @@ export class WorkflowRun implements RunState {
   readonly instance: WorkflowInstance["Service"]
   readonly journal: Journal
   /** Open once the worker stops. The run then leaves all further steps to another worker. */
-  readonly stopped: Pick<Latch.Latch, "await" | "isOpen">
+  readonly stopped: Latch.Latch
   readonly history: History
   readonly storage: RunStorage = new RunStorage(this)
   readonly debts: Debts = new Debts(this)
@@ -95,7 +85,7 @@ export class WorkflowRun implements RunState {
   readonly used = new Set<string>()
   /** The defects of the steps that this run has run. The journal keeps no stack. */
   readonly defects = new Map<string, unknown>()
-  areNamesChecked = false
+  names: "unchecked" | "onTrial" | "checked" = "unchecked"
   /** The store's time at the run's start, and at its latest move. */
   readonly startMillis: number
   nowMillis: number
@@ -111,7 +101,7 @@ export class WorkflowRun implements RunState {
     workflow: Workflow.Any,
     job: WorkflowRun["job"],
     journal: Journal,
-    stopped: WorkflowRun["stopped"],
+    stopped: Latch.Latch,
     nowMillis: number
   ) {
     this.stopped = stopped
@@ -412,8 +402,14 @@ export class WorkflowRun implements RunState {
     if (wait.kind === "step") this.used.delete(wait.label)
     if (isNew && wait.kind === "step") this.giveUp(wait)
     if (isNew && wait.work?._tag === "outside") this.owned.release(wait.name, wait.interruption)
-    for (const child of this.journal.get(wait.kind, wait.name)?.children ?? [])
-      if (isNew) this.owned.release(child, wait.interruption)
+    const entry = this.journal.get(wait.kind, wait.name)
+    for (const child of entry?.children ?? []) if (isNew) this.owned.release(child, wait.interruption)
+    // The function never sees the failure of this step. So it is repeated with the one that has ended its branch.
+    if (wait.kind === "step" && entry && isFailure(entry) && wait.interruption !== "lost")
+      this.failures
+        .before(wait.branch)
+        .at(-1)
+        ?.labels.push(wait.label, ...(entry.repair?.forget ?? []))
     if (wait.interruption === undefined) this.branches.interrupt(wait.branch)
     else wait.resume(Effect.interrupt)
   }
