@@ -1,7 +1,7 @@
 /** A resume repeats what has failed or was undone, and nothing else. An interrupt ends any execution. */
 import { assert, describe } from "@effect/vitest"
-import { Effect } from "effect"
-import { Activity, Workflow } from "effect/workflow"
+import { Effect, Schema } from "effect"
+import { Activity, DurableDeferred, Workflow } from "effect/workflow"
 import { scenario, signal, step } from "../../testing/workflows/support.ts"
 import { all, asChild, aWhile, beside, fails, law, type Part, resumeWith } from "./laws.ts"
 
@@ -20,6 +20,24 @@ const family = Effect.fnUntraced(function* (body: () => Part, options?: { readon
 })
 
 describe("the resume of a parent", () => {
+  law("renews a signal that the child has sent to itself", function* ({ log, undone }) {
+    const booking = DurableDeferred.make("booking", { success: Schema.Any, error: Schema.Any })
+    let bookings = 0
+    const book = step(
+      "book",
+      Effect.sync(() => ++bookings)
+    )
+    const ship = flaky(log, "ship")
+    const { parent } = yield* family(() =>
+      Effect.andThen(
+        DurableDeferred.into(undone(book, "cancel"), booking),
+        Effect.tap(DurableDeferred.await(booking), ship)
+      )
+    )
+    yield* Effect.all([parent.resume, aWhile])
+    assert.strictEqual(yield* parent.result, 2)
+  })
+
   law("repeats only what its child has undone, and keeps all signals", function* ({ does, log, undone }) {
     const ship = flaky(log, "ship", 2)
     const reserve = undone(step("outer", does("reserve")), "release")

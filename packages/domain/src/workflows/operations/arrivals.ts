@@ -90,10 +90,11 @@ export const signalItself = Effect.fnUntraced(function* (
   }
   // Broken code may not come to a compensation inside the race. After a rollback, a replay must still find it.
   const mustReplay =
-    race !== undefined &&
-    (race.mustReplay ||
-      (stored === undefined && run.debts.missing.length > 0) ||
-      countFinalizers(run.instance.scope) > race.finalizersBefore)
+    race === undefined
+      ? branch.race === undefined && branch.step === undefined && run.state._tag === "running"
+      : race.mustReplay ||
+        (stored === undefined && run.debts.missing.length > 0) ||
+        countFinalizers(run.instance.scope) > race.finalizersBefore
   if (stored === undefined)
     run.journal.put("signal", name, { at, value, ...(repair && { repair }), mustReplay }, "beforeWork")
   run.changed()

@@ -127,7 +127,10 @@ export const Entry = Schema.Struct({
   unwinds: Schema.optionalKey(Schema.Boolean),
   /** The debt whose compensation has run this step, or the position of a finalizer without one. */
   pays: Schema.optionalKey(Schema.String),
-  /** Set for a race whose branches each replay must run again, because they add compensations or keep children. */
+  /**
+   * Set for a signal that each replay sends again: one of the function itself, or the winner of a race whose branches add
+   * compensations or keep children.
+   */
   mustReplay: Schema.optionalKey(Schema.Boolean)
 })
 export type Entry<K extends Kind = Kind> = Omit<typeof Entry.Type, "value"> & { readonly value: Values[K] }

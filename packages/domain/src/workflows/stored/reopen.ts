@@ -45,7 +45,7 @@ const beginRound = (journal: Journal, undone: ReadonlySet<string>): void => {
   journal.put("round", "", { at, value: value.round }, "now")
 }
 
-/** The sleeps that the child did not live to see end, the work that it has stopped, and the races that each replay runs. */
+/** The sleeps that the child did not live to see end, the work that it has stopped, and the signals that each replay sends. */
 const unfinished = (journal: Journal): Array<string> => {
   const given = new Set(journal.turns.flatMap(([how, path]) => (how === "given" ? labelIn(path.at(-1)!) : [])))
   const stopped = [...journal.all("owned").keys()].filter((name) => !journal.has("signal", name))
@@ -90,7 +90,7 @@ export const reopen = (journal: Journal, answer: ReadonlyArray<string> | undefin
   const undone = new Set([...named, ...gone, ...undoing.keys()])
   if (undone.size > 0) beginRound(journal, undone)
   const failed = [...repair.forget, ...(answer ?? []), labelOf("interrupt", "")]
-  journal.forget([...new Set([...failed, ...unfinished(journal), ...undone])].filter(isWork))
+  journal.forget([...new Set([...[...failed, ...undone].filter(isWork), ...unfinished(journal)])])
   for (const label of [...paid, ...named]) journal.remove("debt", label, "now")
   for (const label of undoing.keys()) journal.remove("undoing", label, "now")
   journal.remove("undo", "", "now")
