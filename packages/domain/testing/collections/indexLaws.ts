@@ -210,6 +210,17 @@ const laws: ReadonlyArray<Law> = [
     })
   },
   {
+    name: "an expired entry that a program without the index has set leaves no cell if it is set again",
+    run: Effect.gen(function* () {
+      const { withoutIndexes, users } = makeUserMaps("indexed-expired-note")
+      assert.equal(yield* users.by.email.count(), 0)
+      const expiring = withoutIndexes.set(1, { email: "ada", tags: [] }, { timeToLive: 0 })
+      yield* Tx.transact(Effect.andThen(expiring, users.set(1, { email: "bob", tags: [] })))
+      assert.equal(yield* users.by.email.count(), 1)
+      assert.deepEqual(yield* users.by.email.entries({ equals: "ada" }), [])
+    })
+  },
+  {
     name: "a unique index also knows the entries of programs that do not declare it, and works if these are not unique",
     run: Effect.gen(function* () {
       const { withoutIndexes, users } = makeUserMaps("indexed-mixed")

@@ -273,7 +273,9 @@ export class IndexCells<K, V> {
     const after = Result.getOrThrow(this.cellsOf(tx, cellKey, next, true))
     const isKnown = old === undefined || (Result.isSuccess(known) && !this.#isNewer(tx, old))
     if (!isKnown) markStale(tx, this.marks, entrySuffix)
-    const added = [...after].filter((cell) => !isKnown || !before.has(cell))
+    // If the old value has expired, another entry may have taken its unique keys since.
+    const hasCells = isKnown && !(this.isUnique && old !== undefined && next !== undefined && isExpiredNow(tx, old))
+    const added = [...after].filter((cell) => !hasCells || !before.has(cell))
     if (this.isUnique && added.length > 0) {
       catchUp(added)
       for (const cell of added) {
@@ -282,7 +284,7 @@ export class IndexCells<K, V> {
       }
     }
     for (const cell of before) if (!after.has(cell)) this.#remove(tx, cell, entrySuffix)
-    for (const cell of added) this.#add(tx, cell, entrySuffix, !isKnown)
+    for (const cell of added) this.#add(tx, cell, entrySuffix, !hasCells)
   }
 
   /** Deletes a cell with its value, so that an interrupted take can write it back (`TakenItems.ts`). */

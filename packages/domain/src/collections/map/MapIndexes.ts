@@ -30,7 +30,7 @@ import * as Operation from "../../transaction/run/Operation.ts"
 import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
 import { patiently } from "../../transaction/run/patiently.ts"
 import { attemptOf } from "../../transaction/run/runTransaction.ts"
-import { type ChangedBy, type Collection, isExpiredNow, presenceMarker, outdatedIndex } from "../base/Collection.ts"
+import { type ChangedBy, type Collection, presenceMarker, outdatedIndex } from "../base/Collection.ts"
 import { itemsAt } from "../base/Items.ts"
 import { buildThenRestart } from "./buildThenRestart.ts"
 import type { EntryCells, IndexCells } from "./IndexCells.ts"
@@ -218,13 +218,6 @@ export class MapIndexes<K, V> {
     const generations = this.#listToWrite(tx)
     if (after !== undefined && by === undefined) {
       for (const { definition } of this.declared) if (definition.isUnique) this.ready(tx, definition.name)
-    }
-    if (generations.length === 0) return
-    if (before !== undefined && after !== undefined && isExpiredNow(tx, before)) {
-      // The old value has expired, so another entry may have taken its unique keys since. The change counts as a
-      // removal and an insertion, so that all keys of the new value are checked.
-      this.update(tx, cellKey, before, undefined)
-      return this.update(tx, cellKey, undefined, after, by)
     }
     for (const generation of generations) {
       if (generation.state === "dropping") continue
