@@ -2,7 +2,9 @@
 import { Array, Clock, Effect, Exit, Fiber, Option, Schedule, Schema, Scope } from "effect"
 import { describe, expect, it } from "vitest"
 import { maxSentValueBytes } from "../../src/backend/cacheUpdates.ts"
+import { invalidInput } from "../../src/backend/errors.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import type { StoreError } from "../../src/backend/StoreError.ts"
 import { turnLeaseMillis } from "../../src/core/commits/Turns.ts"
 import { DCounter, DMap, DRef, RetryPolicy, type Store, Tx } from "../../src/index.ts"
 import { chooseSeed, Prng } from "../../testing/Prng.ts"
@@ -26,7 +28,10 @@ type Work = Effect.Effect<unknown, unknown, Store>
 const start = Effect.fnUntraced(function* (count: number, work: (random: Prng, process: number) => Work, callers = 1) {
   const random = new Prng(seed)
   const server = MemoryBackend.make()
-  const far = farStore({ ...server, capabilities: { ...server.capabilities, reach: "network" } })
+  /** Each takes the place of one read of the store. */
+  const readFaults: Array<Effect.Effect<never, StoreError>> = []
+  const read: typeof server.read = (request) => Effect.suspend(() => readFaults.pop() ?? server.read(request))
+  const far = farStore({ ...server, read, capabilities: { ...server.capabilities, reach: "network" } })
   const open = (link: Link = {}) => far({ hasCache: true, ...link })
   const loader = yield* open()
   for (const map of [numbers, stock]) yield* loader.run(map.setMany(Array.makeBy(100, (key) => [key, 0])))
@@ -66,7 +71,7 @@ const start = Effect.fnUntraced(function* (count: number, work: (random: Prng, p
     }
   })
   yield* Effect.sleep(1_000)
-  return { measure, open, processes }
+  return { measure, open, processes, readFaults }
 })
 
 const test = (name: string, body: () => Generator<Effect.Effect<any, any, Scope.Scope>, void, never>) =>
@@ -206,6 +211,26 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
       const before = stats.attempts
       yield* run(Tx.transact(Effect.andThen(oneKey(), Effect.sleep(millis))))
       expect(stats.attempts - before).toBeLessThanOrEqual(maxAttempts)
+    })
+
+  test("a member whose body waits for a write outside of it does not wait for its own turn to end", function* () {
+    const withOutside = Tx.transactWith(Effect.andThen(add(stock, 0), Tx.outside(oneKey())), { label: "outer" })
+    const { processes } = yield* start(4, (_, process) => (process < 2 ? Effect.delay(oneKey(), 3) : withOutside), 2)
+    expect(sum(processes.slice(2).map(({ results }) => results.length))).toBeGreaterThan(60)
+  })
+
+  for (const [name, fault] of [
+    ["fails", Effect.fail(invalidInput("A test has refused the read"))],
+    ["dies", Effect.die("a defect")]
+  ] as const)
+    test(`a read that ${name} after it has got a turn stops no writer`, function* () {
+      const { processes, readFaults } = yield* start(4, oneKey)
+      readFaults.push(fault)
+      yield* Effect.sleep(100)
+      const before = processes.map(({ results }) => results.length)
+      yield* Effect.sleep(200)
+      expect(readFaults).toEqual([])
+      processes.forEach(({ results }, i) => expect(results.length - before[i]!).toBeGreaterThan(10))
     })
 
   test("a process that can't take turns commits beside those that do", function* () {

@@ -88,8 +88,12 @@ export class KeyTurns {
     return Math.min(Math.max(slowBatches * this.engine.groupCommit!.batchMillis, minSlowMillis), maxHoldMillis)
   }
 
+  get hasMembers(): boolean {
+    return this.members.size > 0
+  }
+
   has(transaction: RunningTransaction): boolean {
-    return this.members.size > 0 && this.members.has(transaction)
+    return this.hasMembers && this.members.has(transaction)
   }
 
   /** Waits until a transaction is a member of a turn. Returns `false` if it must do without. */
@@ -132,7 +136,8 @@ export class KeyTurns {
     for (let mayHaveTurn = false; mayHaveTurn || this.waiters.size > 0;) {
       const { keys, reads } = this.nextRequest()
       const reply = yield* this.ask(keys, reads)
-      mayHaveTurn = reply?.hasTurn === true && (yield* this.use(keys, reply))
+      // A read may fail after it has got its turn, for example because its response is too large.
+      mayHaveTurn = reply === undefined ? keys.length > 0 : reply.hasTurn === true && (yield* this.use(keys, reply))
       if (reply?.hasTurn !== true && keys.length > 0) this.dismissWaiters()
       yield* this.whileWaitersArrive(-1)
     }
@@ -160,7 +165,7 @@ export class KeyTurns {
     return { keys: [...keys], reads }
   }
 
-  /** Without keys, this only ends the turn. If the store fails, the transactions will learn that from their own calls. */
+  /** Without keys, this only ends the turn. If the store fails or dies, transactions learn that from their own calls. */
   private ask(keys: ReadonlyArray<Key>, reads: Reads): Effect.Effect<ReadReply | undefined> {
     const { backend, clientId } = this.engine
     const turn = { client: clientId, keys }
@@ -168,7 +173,7 @@ export class KeyTurns {
       .read({ keys: [...new Set([...keys, ...reads.keys])], ranges: reads.ranges, turn })
       .pipe(
         Effect.timeoutOption(maxTurnWaitMillis + turnLeaseMillis),
-        Effect.match({ onSuccess: Option.getOrUndefined, onFailure: () => undefined })
+        Effect.matchCause({ onSuccess: Option.getOrUndefined, onFailure: () => undefined })
       )
   }
 

@@ -13,6 +13,7 @@ import * as Effect from "effect/Effect"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { Reads } from "../../core/commits/Reads.ts"
 import type { Key } from "../../core/keys/Key.ts"
+import { IsOutside } from "../../interop/sharedWork.ts"
 import { IsYielding } from "../client/Policy.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
 import type { Loss, Restart } from "../kernel/Ending.ts"
@@ -166,6 +167,8 @@ export class TurnPolicy {
   /** A transaction with priority has others wait for it. The body of an external one may be slow, and hold locks of its own. */
   private mayWait({ contender, context, options }: RunningTransaction): boolean {
     if (contender !== undefined && (contender.isPrioritized || contender.turns >= maxTurns)) return false
+    // A member may be waiting for this transaction in its body, and the next turn waits for that member.
+    if (this.turns.hasMembers && Context.get(context, IsOutside)) return false
     return options.external === undefined && !Context.get(context, IsYielding)
   }
 
