@@ -456,11 +456,12 @@ export interface DMap<in out K, in out V, out R = Store> {
    */
   readonly clear: Effect.Effect<void, StoreError, R>
   /**
-   * Removes the entries within bounds, such as `{ prefix: "user:7:" }`, and returns how many. It decodes no value.
+   * Removes the entries within bounds, such as `{ prefix: "user:7:" }`, and returns how many. It decodes a value only to
+   * find its index cells.
    *
    * Inside a transaction this is one step. Outside, and over RPC, it removes up to 1,024 entries at a time, in key order.
-   * Others may see the range partly removed. Entries that they add behind the current position remain, and so does the
-   * rest if you interrupt the call.
+   * Others may see the range partly removed. Entries that they add meanwhile may remain, and so does the rest if you
+   * interrupt the call.
    *
    * - Errors: `InvalidInput` without a bound, or with one that is `undefined`. `LimitExceeded` inside a transaction, if the
    *   range has more than `deleteRangeKeys` entries.
@@ -548,7 +549,9 @@ export interface IndexOptions<D, K, V> {
    * cause is a corrected migration, or a new optional field that `of` now uses. Then the index is built anew.
    *
    * If you forget it, reads fail with `SchemaMismatch`: a process whose `of` or migrations have a new text compares the
-   * index with all entries first. The text does not show the functions that `of` calls. `Migrations.check` covers these.
+   * index with 500 entries at once, and with the rest in the background. Until it finds the difference, reads may be wrong,
+   * and a unique index may admit duplicates. The text does not show the functions that `of` calls, nor the transformations
+   * of the values' Schema. `Migrations.check` covers these.
    */
   readonly version?: number | undefined
   /**
