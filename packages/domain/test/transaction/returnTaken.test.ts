@@ -93,6 +93,27 @@ describe("items of a caller that was interrupted before its result arrived", () 
       }
     }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise))
 
+  it("are in indexes again, whichever process has written and taken them", () =>
+    Effect.gen(function* () {
+      const options = { key: Schema.Int, value: Schema.Struct({ n: Schema.Int }) }
+      const plain = DMap.make("noted", options)
+      const indexes = { any: { fields: ["n"] }, one: { fields: ["n"], unique: true } } as const
+      const map = DMap.indexed("noted", { ...options, indexes })
+      const keys = Effect.all([map.by.any.keys(), map.by.one.keys()])
+      let n = 0
+      for (const writer of [map, plain]) {
+        for (const taker of [map, plain]) {
+          for (const between of [Effect.void, keys]) {
+            yield* writer.set(1, { n: ++n })
+            const untold = (yield* Tx.transact(Effect.andThen(taker.remove(1), taken)))!
+            yield* between
+            yield* Operation.make(Store, "requeue", (tx) => requeueTaken(tx, untold))
+            assert.deepStrictEqual(yield* keys, [[1], [1]], `case ${n}`)
+          }
+        }
+      }
+    }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise))
+
   it("return to the indexes that were built, or have caught up, while they were gone", () =>
     Effect.gen(function* () {
       const options = { key: Schema.Int, value: Schema.Int }

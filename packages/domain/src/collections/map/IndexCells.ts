@@ -283,16 +283,17 @@ export class IndexCells<K, V> {
         if (other !== undefined) throw this.#notUnique(entrySuffix, other)
       }
     }
-    for (const cell of before) if (!after.has(cell)) this.#remove(tx, cell, entrySuffix)
+    for (const cell of before) if (!after.has(cell)) this.#remove(tx, cell, entrySuffix, next === undefined)
     for (const cell of added) this.#add(tx, cell, entrySuffix, !hasCells)
   }
 
   /** Deletes a cell with its value, so that an interrupted take can write it back (`TakenItems.ts`). */
-  #remove(tx: TxView, cell: Key, entrySuffix: Key): void {
+  #remove(tx: TxView, cell: Key, entrySuffix: Key, isEntryRemoved: boolean): void {
     if (!this.isUnique) return tx.delete(cell + entrySuffix, presenceMarker)
     const owner = tx.get(cell)
     if (owner !== undefined && ownerIn(owner) === entrySuffix) return tx.delete(cell, owner)
-    // The entry is a duplicate, or has only a note, or has lost the key when it expired.
+    // The entry is a duplicate, or has only a note, or has lost the key when it expired. If it comes back, it needs a note.
+    if (isEntryRemoved) tx.delete(this.changedEntries + entrySuffix, presenceMarker)
     if (this.#hasDuplicates(tx) && tx.get(cell + entrySuffix) !== undefined)
       tx.delete(cell + entrySuffix, presenceMarker)
   }
