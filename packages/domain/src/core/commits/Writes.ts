@@ -48,7 +48,7 @@ interface WriteIndex {
   readonly ranges: ReadonlyArray<number>
 }
 
-const indexes = new WeakMap<ReadonlyArray<Write>, WriteIndex>()
+const known = new WeakMap<ReadonlyArray<Write>, WriteIndex>()
 
 const indexOf = (writes: ReadonlyArray<Write>, version: Version): WriteIndex => {
   const [last, ranges] = [new Map<Key, number>(), [] as Array<number>]
@@ -61,8 +61,8 @@ const indexOf = (writes: ReadonlyArray<Write>, version: Version): WriteIndex => 
 
 /** Returns the last write of a key, and then the later deletions of ranges. */
 const writesOn = (writes: ReadonlyArray<Write>, version: Version, key: Key): ReadonlyArray<Write> => {
-  let index = indexes.get(writes)
-  if (index?.version !== version) indexes.set(writes, (index = indexOf(writes, version)))
+  let index = known.get(writes)
+  if (index?.version !== version) known.set(writes, (index = indexOf(writes, version)))
   const last = index.last.get(key)
   return last === undefined ? [] : [last, ...index.ranges.filter((i) => i > last)].map((i) => writes[i]!)
 }
