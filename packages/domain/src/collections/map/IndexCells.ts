@@ -273,7 +273,9 @@ export class IndexCells<K, V> {
     const after = Result.getOrThrow(this.cellsOf(tx, cellKey, next, true))
     const isKnown = old === undefined || (Result.isSuccess(known) && !this.#isNewer(tx, old))
     if (!isKnown) markStale(tx, this.marks, entrySuffix)
-    const added = [...after].filter((cell) => !isKnown || !before.has(cell))
+    // If the old value has expired, another entry may have taken its unique keys since.
+    const hasCells = isKnown && !(this.isUnique && old !== undefined && next !== undefined && isExpiredNow(tx, old))
+    const added = [...after].filter((cell) => !hasCells || !before.has(cell))
     if (this.isUnique && added.length > 0) {
       catchUp(added)
       for (const cell of added) {
@@ -281,16 +283,17 @@ export class IndexCells<K, V> {
         if (other !== undefined) throw this.#notUnique(entrySuffix, other)
       }
     }
-    for (const cell of before) if (!after.has(cell)) this.#remove(tx, cell, entrySuffix)
-    for (const cell of added) this.#add(tx, cell, entrySuffix, !isKnown)
+    for (const cell of before) if (!after.has(cell)) this.#remove(tx, cell, entrySuffix, next === undefined)
+    for (const cell of added) this.#add(tx, cell, entrySuffix, !hasCells)
   }
 
   /** Deletes a cell with its value, so that an interrupted take can write it back (`TakenItems.ts`). */
-  #remove(tx: TxView, cell: Key, entrySuffix: Key): void {
+  #remove(tx: TxView, cell: Key, entrySuffix: Key, isEntryRemoved: boolean): void {
     if (!this.isUnique) return tx.delete(cell + entrySuffix, presenceMarker)
     const owner = tx.get(cell)
     if (owner !== undefined && ownerIn(owner) === entrySuffix) return tx.delete(cell, owner)
-    // The entry is a duplicate, or has only a note, or has lost the key when it expired.
+    // The entry is a duplicate, or has only a note, or has lost the key when it expired. If it comes back, it needs a note.
+    if (isEntryRemoved) tx.delete(this.changedEntries + entrySuffix, presenceMarker)
     if (this.#hasDuplicates(tx) && tx.get(cell + entrySuffix) !== undefined)
       tx.delete(cell + entrySuffix, presenceMarker)
   }
