@@ -1,4 +1,4 @@
-/** Runs `releasesProgram.ts`. `WEFT_SEED` and `WEFT_HISTORIES` choose the runs. */
+/** Runs `releasesWorker.ts`. `WEFT_SEED` and `WEFT_HISTORIES` choose the runs. */
 import { execFile } from "node:child_process"
 import { join } from "node:path"
 import { assert, it } from "@effect/vitest"
@@ -8,7 +8,7 @@ import { seed } from "../support/seed.ts"
 const runs = process.env["WEFT_HISTORIES"] ?? (isFullScale ? "5000" : "300")
 
 it("nodes with two releases agree, or stop and say why", { timeout: 3_600_000 }, async ({ signal }) => {
-  const program = join(import.meta.dirname, "releasesProgram.ts")
+  const program = join(import.meta.dirname, "releasesWorker.ts")
   const failures = await new Promise<string>((resolve) => {
     execFile(process.execPath, [program, `${seed}`, runs], { signal }, (error, output) =>
       resolve(error === null ? "" : `${output}${error.message}`)
