@@ -101,7 +101,7 @@ const guarded = Effect.fnUntraced(function* <A, E>(shared: Shared, self: Effect.
 })
 
 /** Changes another execution. A trial (`run/renames.ts`) must not, because it only pretends that its steps have run. */
-const change = <E>(self: Effect.Effect<unknown, E, Store>) =>
+const change = <E, R>(self: Effect.Effect<unknown, E, R>) =>
   CurrentRun.use((run) => (run?.names === "onTrial" ? Effect.void : Effect.asVoid(Tx.transact(self))))
 
 const poll = Effect.fnUntraced(function* ({ executions }: Shared, workflow: Workflow.Any, ref: Ref) {
