@@ -475,10 +475,8 @@ const isSuccessor = (own: Description, stored: Description): boolean =>
 const newerValue = (key: Key, number: number, why: ReadonlyArray<string>, part: string | undefined): StoreError =>
   undecodable(
     `The value of ${format(key)} was written under another schema (number ${number}), and this process cannot read it:\n${listOf(why)}` +
-      "It is unchanged. Read it with the application that wrote it, or add a Migrations.migrationBack from its Schema" +
-      (part === undefined
-        ? ". You can still overwrite it, or delete it with removeMany or Migrations.removeUnreadable"
-        : ` to \`${part}Migrations\``),
+      "It is unchanged, and during a deploy it only waits for the new release. Read it with the application that wrote it, or add a Migrations.migrationBack from its Schema" +
+      (part === undefined ? "" : ` to \`${part}Migrations\``),
     { key: format(key), newerSchema: number }
   )
 

@@ -1,6 +1,6 @@
 /** A resume repeats what has failed or was undone, and nothing else. An interrupt ends any execution. */
 import { assert, describe } from "@effect/vitest"
-import { Effect, Schema } from "effect"
+import { Cause, Effect, Schema } from "effect"
 import { Activity, DurableDeferred, Workflow } from "effect/workflow"
 import { scenario, signal, step } from "../../testing/workflows/support.ts"
 import { all, asChild, aWhile, beside, fails, law, type Part, resumeWith } from "./laws.ts"
@@ -99,7 +99,7 @@ describe("a resume", () => {
     "is the cause of another": (charge, other) =>
       Effect.mapError(
         Effect.tapError(charge, () => other),
-        (cause) => new Error("no", { cause })
+        (cause) => new Cause.UnknownError(cause)
       ),
     "is collected": (charge, other) => Effect.validate([charge, other], (each) => each),
     "is replaced after onError": (charge, other) =>
