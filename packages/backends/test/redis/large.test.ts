@@ -55,7 +55,9 @@ onRedis("large calls", ({ fresh }) => {
         const connection = yield* Effect.promise(() => connect(topology, keysOf(options.namespace!)))
         const requests = [client.request(version, [{ _tag: "DeleteRange", start: "a", end: "d" }])]
         // The test does not know the name of the history, so this call opens the store.
-        const message = new Writer().number(0).text("").text("").number(-1).text("").boolean(false).number(-1).number(0)
+        const message = new Writer().number(0).text("").text("").number(-1).text("").boolean(false).number(-1)
+        // No channels, and none with values.
+        message.number(0).number(0)
         writeBatch(message, requests, [])
         const error = yield* Effect.flip(Effect.tryPromise(() => connection.load(script, message.finish())))
         assert.match(String(error.cause), /WEFTLARGE/)

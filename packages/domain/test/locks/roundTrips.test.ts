@@ -38,7 +38,7 @@ const twoProcesses = Effect.gen(function* () {
 const simulated = <A, E>(self: Effect.Effect<A, E, Scope.Scope>) =>
   new Sim({ taskMillis: 0.001 }).run(Effect.scoped(self))
 
-it("a free lock around a get and a set takes three round trips, also after another process has had it", () =>
+it("a free lock around a get and a set takes three round trips, or two if a response has brought the value", () =>
   simulated(
     Effect.gen(function* () {
       const [one, other] = yield* twoProcesses
@@ -46,7 +46,7 @@ it("a free lock around a get and a set takes three round trips, also after anoth
       yield* Effect.sleep(10)
       yield* other(deposit(2))
       yield* Effect.sleep(10)
-      expect(yield* one(roundTripsOf(deposit(2)))).toBe(3)
+      expect(yield* one(roundTripsOf(deposit(2)))).toBe(2)
       yield* Effect.sleep(10)
       expect(yield* one(roundTripsOf(lockOf(3).withLockIfFree(Effect.void)))).toBe(1)
     })

@@ -239,7 +239,10 @@ describe("changes", () => {
       const pull = yield* Stream.toPull(c!.objects.counter.changes)
       yield* Effect.andThen(pull, Effect.replicateEffect(a!.objects.counter.inc(), 200))
       transport.isolated.clear()
-      assert.isAbove((yield* pull)[0], 1)
+      // The leader may have had some of the first entries ready to send.
+      const states: Array<number> = []
+      while (states.at(-1) !== 200) states.push(...(yield* pull))
+      assert.isBelow(states.length, 200)
     })
   )
 })
