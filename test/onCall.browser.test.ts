@@ -139,7 +139,9 @@ describeUnless(whyNot, "the person on call, with four processes on PostgreSQL", 
 
     await task("compares the transactions", async () => {
       await follow("Transactions")
-      await Promise.all([row(/^sell /).waitFor(), row(/^restock /).waitFor()])
+      // The table of waits for a turn may have rows with these names, too.
+      const withLink = { has: tab.getByRole("link") }
+      await Promise.all([/^sell /, /^restock /].map((name) => row(name).filter(withLink).waitFor()))
       await look(tab, "transactions")
       await follow("sell")
       await see("Round trips / call")
