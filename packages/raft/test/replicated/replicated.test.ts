@@ -235,9 +235,11 @@ describe("changes", () => {
       const transport = new LocalNetwork()
       const limits = { snapshotEntries: 5, keepEntries: 0 }
       transport.isolated.add("c")
-      const [a, , c] = yield* startThree({ counter: Objects.counter }, { transport, limits, founding: "majority" })
+      const [a, b, c] = yield* startThree({ counter: Objects.counter }, { transport, limits, founding: "majority" })
       const pull = yield* Stream.toPull(c!.objects.counter.changes)
       yield* Effect.andThen(pull, Effect.replicateEffect(a!.objects.counter.inc(), 200))
+      // Snapshots are made in the background, and either node may lead.
+      for (const { node } of [a!, b!]) while ((yield* node.status).firstIndex <= 100) yield* Effect.sleep(5)
       transport.isolated.clear()
       // The leader may have had some of the first entries ready to send.
       const states: Array<number> = []
