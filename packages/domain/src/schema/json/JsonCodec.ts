@@ -46,7 +46,7 @@ export const fromSql = <S extends Schema.Constraint>(schema: S): JsonCodec<S> =>
 
 /**
  * Returns a Schema that no serialization can get wrong, for RPCs, whose serialization the user chooses. It encodes to JSON
- * also in a binary one. `SchemaBinary` of Effect 4.2.1 sends no types, so a side with another Schema would misread the bytes without an error.
+ * also in a binary one. `SchemaBinary` of Effect 4.2.2 sends no types, so a side with another Schema would misread the bytes without an error.
  */
 export const unambiguous = <S extends Schema.Constraint>(
   schema: S
