@@ -67,7 +67,7 @@ export const rows: ReadonlyArray<Row> = [
   row(["timelines, read by an index", "Redis", "ioredis"], "retwis", "Redis, by an index"),
   row(["timelines, read by an index", "a file", "SQLite"], "retwis", "file, by an index"),
   row(
-    ["a [new process](deployment.md#a-cold-start) adds a job: plain; bundled", "Redis", "BullMQ"],
+    ["a [new process](../operations/deployment.md#a-cold-start) adds a job: plain; bundled", "Redis", "BullMQ"],
     "cold-start",
     ...["plain", "bundled"].map((form) => `Redis, the guide's imports, ${form}`)
   )

@@ -9,7 +9,7 @@ import { root, sources } from "./files.ts"
 
 const files = sources()
 const guide = files.flatMap(({ path, text }) =>
-  /^(docs\/guide\/.*|(packages\/\w+\/)?README)\.md$/.test(path) ? text : []
+  /^(docs\/(guide|operations)\/.*|(packages\/\w+\/)?README)\.md$/.test(path) ? text : []
 )
 const problems: Array<string> = []
 const totals = { modules: 0, names: 0 }

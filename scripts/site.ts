@@ -1,6 +1,6 @@
 /**
  * `npm run site`: builds the documentation site in `dist/site`, from the Markdown and the docstrings. Fails if a link
- * is broken, or if the navigation lacks a page of the guide. `--serve` then serves it.
+ * is broken, or if the navigation lacks a page. `--serve` then serves it.
  *
  * `npm run check:site` does the same with `--check`: it leaves out the API reference, which takes most of the time,
  * and keeps nothing.
@@ -10,7 +10,7 @@ import { dirname, join } from "node:path"
 import { root, type Source } from "./files.ts"
 import { installPackagesOf } from "./programs.ts"
 import { brokenLinks } from "./site/brokenLinks.ts"
-import { guideOf, llmsTxt, sidebarOf, unlistedPages } from "./site/navigation.ts"
+import { contentsOf, llmsTxt, sidebarOf, unlistedPages } from "./site/navigation.ts"
 import { pagesOfRepository } from "./site/pages.ts"
 import { referencePages } from "./site/reference.ts"
 import { runTool, tools } from "./site/runTool.ts"
@@ -32,23 +32,23 @@ const reference = isCheck
   ? [{ path: "reference/index.md", text: "# API reference" }]
   : referencePages(join(work, "api"))
 const pages = [...pagesOfRepository(), ...reference]
-const guide = guideOf(pages)
+const contents = contentsOf(pages)
 
 for (const page of pages) write(staged, page)
 cpSync(join(root, "docs", "images"), join(staged, "images"), { recursive: true })
 cpSync(join(tools, "vitepress"), join(staged, ".vitepress"), { recursive: true })
-write(staged, { path: ".vitepress/sidebar.json", text: JSON.stringify(sidebarOf(guide, pages)) })
+write(staged, { path: ".vitepress/sidebar.json", text: JSON.stringify(sidebarOf(contents, pages)) })
 runTool("vitepress/bin/vitepress.js", ["build", staged, "--outDir", out])
 
 // Agents read each page as Markdown, beside its HTML.
-for (const page of [...pages, { path: "llms.txt", text: llmsTxt(guide, pages) }]) write(out, page)
+for (const page of [...pages, { path: "llms.txt", text: llmsTxt(contents, pages) }]) write(out, page)
 cpSync(join(tools, "node_modules", "@mermaid-js", "tiny", "dist", "mermaid.tiny.js"), join(out, "mermaid.js"))
 
 const built = globSync("**/*.*", { cwd: out }).map((path) => ({
   path: path.replaceAll("\\", "/"),
   text: /\.(html|txt)$/.test(path) ? readFileSync(join(out, path), "utf8") : ""
 }))
-const problems = [...unlistedPages(guide, pages), ...brokenLinks(built)]
+const problems = [...unlistedPages(contents, pages), ...brokenLinks(built)]
 console.log([...problems, `${pages.length} pages, ${problems.length} problems`].join("\n"))
 process.exitCode = problems.length === 0 ? 0 : 1
 

@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs"
 import { expect, it } from "vitest"
 
-const guide = new URL("../docs/guide/security.md", import.meta.url)
+const guide = new URL("../docs/operations/security.md", import.meta.url)
 const [, section = ""] = readFileSync(guide, "utf8").split(/^## Promises\n/m)
 const rows = section.split("\n").filter((line) => line.startsWith("|") && !/^\| (promise|---) \|/.test(line))
 

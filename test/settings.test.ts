@@ -19,7 +19,7 @@ import { Workload } from "../packages/server/src/serve/limits/Workload.ts"
 import * as StoreServer from "../packages/server/src/StoreServer.ts"
 import { ada, authority, server } from "../packages/server/test/support/certificates.ts"
 
-const guide = readFileSync(new URL("../docs/guide/settings.md", import.meta.url), "utf8")
+const guide = readFileSync(new URL("../docs/operations/settings.md", import.meta.url), "utf8")
 const schemas = {
   file: FileSettings,
   postgres: PostgresSettings,

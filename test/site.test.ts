@@ -1,8 +1,10 @@
 /** The parts of `npm run site` that decide whether it fails. `npm run check:site` builds the real site. */
+import { readFileSync } from "node:fs"
 import { expect, it } from "vitest"
 import { brokenLinks } from "../scripts/site/brokenLinks.ts"
-import { guideOf, llmsTxt, unlistedPages } from "../scripts/site/navigation.ts"
+import { contentsOf, llmsTxt, unlistedPages } from "../scripts/site/navigation.ts"
 import { pagesOfRepository } from "../scripts/site/pages.ts"
+import { sectionsOf } from "../scripts/site/sections.ts"
 
 it("a link to a missing page, section or image is broken, and no other", () => {
   const good = ["./b.html#there", "#here", "/", "../llms.txt", "https://example.org/gone"]
@@ -23,16 +25,33 @@ it("a link to a missing page, section or image is broken, and no other", () => {
 })
 
 const pages = pagesOfRepository()
-const guide = guideOf(pages)
+const contents = contentsOf(pages)
 
-it("the navigation has every page of the guide, and a new one is missed", () => {
-  expect(unlistedPages(guide, [...pages, { path: "guide/new.md", text: "# New" }])).toEqual([
-    `docs/guide/new.md is in no group of the section "Guide" in README.md`
+it("the navigation has every page of the guide and the manual, and a new one is missed", () => {
+  const added = ["guide/new.md", "operations/new.md"].map((path) => ({ path, text: "# New" }))
+  expect(unlistedPages(contents, [...pages, ...added])).toEqual([
+    "docs/guide/new.md is in no list of docs/guide/README.md",
+    "docs/operations/new.md is in no list of docs/operations/README.md"
   ])
 })
 
-it("llms.txt has the ten rules, and the groups of the guide", () => {
-  const text = llmsTxt(guide, pages)
+it("the short path has at most ten pages and 15,000 words, and each page leads to the next", () => {
+  const path = contents.guide[0]!.items.map(({ link }) => pages.find((page) => `/${page.path}` === link)!)
+  expect(path.length).toBeLessThanOrEqual(10)
+  expect(path.flatMap(({ text }) => text.split(/\s+/)).length).toBeLessThanOrEqual(15_000)
+  const next = path.map(({ text }) => `guide/${/\nNext: \[.+?\]\((.+?)\).*\n$/.exec(text)?.[1]}`)
+  expect(next.slice(0, -1)).toEqual(path.slice(1).map((page) => page.path))
+})
+
+it("llms.txt has the ten rules, and the pages of the guide and the manual", () => {
+  const text = llmsTxt(contents, pages)
   expect(text.match(/^\d+\. \*\*/gm)).toHaveLength(10)
-  expect(text.match(/(?<=^## ).*/gm)).toEqual(["Start", "Build", "Jobs", "Run", "Reference", "Optional"])
+  expect(text).toContain("## The short path\n\n- [Install](guide/install.md)\n")
+  expect(text).toContain("- [Deployment](operations/deployment.md)\n")
+})
+
+it("each alias of the search belongs to a section that exists", () => {
+  const aliases = readFileSync(new URL("../scripts/site/tools/vitepress/aliases.json", import.meta.url), "utf8")
+  const sections = new Set(pages.flatMap(sectionsOf).map(({ id }) => id.slice(1).replace(".html", "")))
+  expect(Object.keys(JSON.parse(aliases)).filter((section) => !sections.has(section))).toEqual([])
 })

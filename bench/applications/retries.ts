@@ -1,6 +1,6 @@
 /**
  * Three retry schedules against the default policy: 16 fibers transfer money between 10 accounts, in simulated time. The
- * store is 1 ms away, so the figures don't depend on the machine. docs/guide/transactions.md quotes them.
+ * store is 1 ms away, so the figures don't depend on the machine.
  */
 import { strict as assert } from "node:assert"
 import * as Effect from "effect/Effect"

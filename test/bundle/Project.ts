@@ -10,7 +10,7 @@ const root = join(import.meta.dirname, "..", "..")
 /** What a check runs, and the line that it must print. */
 export type Expected = ReadonlyArray<readonly [argument: string, line: RegExp]>
 
-/** Gives `require` to the CommonJS packages in an ES module. docs/guide/deployment.md has the same line. */
+/** Gives `require` to the CommonJS packages in an ES module. docs/operations/deployment.md has the same line. */
 export const banner = {
   js: "import { createRequire as requireFrom } from 'node:module'; const require = requireFrom(import.meta.url);"
 }

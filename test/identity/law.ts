@@ -1,5 +1,5 @@
 /**
- * The law of the table in docs/guide/stores.md: whatever takes the place of a store, no process or client goes on
+ * The law of the table in docs/operations/backups.md: whatever takes the place of a store, no process or client goes on
  * without a sign, unless it finds all that it has seen.
  */
 import { it } from "@effect/vitest"

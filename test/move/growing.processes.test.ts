@@ -1,4 +1,4 @@
-/** Follows docs/guide/growing.md, with its programs and commands. */
+/** Follows docs/operations/growing.md, with its programs and commands. */
 import { readFileSync, symlinkSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { it } from "@effect/vitest"
@@ -10,7 +10,7 @@ import { followSteps } from "../../packages/server/test/support/runBook.ts"
 import { root } from "../../scripts/files.ts"
 import { redisCluster, timeout } from "./bank.ts"
 
-const page = readFileSync(join(root, "docs/guide/growing.md"), "utf8")
+const page = readFileSync(join(root, "docs/operations/growing.md"), "utf8")
 
 withRedis("the path of growth", () =>
   onPostgres("on PostgreSQL and a Redis Cluster", ({ url }) =>

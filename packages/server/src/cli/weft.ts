@@ -1,6 +1,6 @@
 /**
- * Collects all commands of the program `weft`, in the groups that its help shows. docs/guide/command-line.md explains
- * them.
+ * Collects all commands of the program `weft`, in the groups that its help shows.
+ * docs/operations/command-line.md explains them.
  */
 import * as Console from "effect/Console"
 import * as Command from "effect/cli/Command"

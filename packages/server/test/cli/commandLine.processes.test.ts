@@ -1,4 +1,4 @@
-/** Runs the commands that docs/guide/command-line.md shows, and compares what they print. Also what it says of failures. */
+/** Runs the commands of docs/operations/command-line.md, and compares what they print, also for failures. */
 import { spawnSync } from "node:child_process"
 import * as fs from "node:fs"
 import * as os from "node:os"
@@ -47,7 +47,7 @@ const words = (line: string): ReadonlyArray<string> =>
 
 /** Each command of the guide with the lines below it. */
 const examples = (): ReadonlyArray<{ readonly command: string; readonly printed: string }> => {
-  const guide = fs.readFileSync(path.join(import.meta.dirname, "../../../../docs/guide/command-line.md"), "utf8")
+  const guide = fs.readFileSync(path.join(import.meta.dirname, "../../../../docs/operations/command-line.md"), "utf8")
   return Array.from(guide.matchAll(/^```console\n(.*?)^```/gms), ([, block]) => block!)
     .flatMap((block) => block.split(/^\$ /m).slice(1))
     .map((example) => {

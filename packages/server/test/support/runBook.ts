@@ -1,6 +1,6 @@
 /**
- * Follows the sections of docs/guide/run-books.md. A line `a$ COMMAND` of a `console` block runs on the machine `a`. It must
- * succeed, and print the lines below it, among others. `…` stands for any text.
+ * Follows the sections of docs/operations/run-books.md. A line `a$ COMMAND` of a `console` block runs on
+ * the machine `a`. It must succeed, and print the lines below it, among others. `…` stands for any text.
  */
 import { randomInt } from "node:crypto"
 import * as fs from "node:fs"
@@ -10,7 +10,7 @@ import * as Scope from "effect/Scope"
 import { assert } from "vitest"
 import { type Machine, machine } from "./machine.ts"
 
-const page = fs.readFileSync(path.join(import.meta.dirname, "../../../../docs/guide/run-books.md"), "utf8")
+const page = fs.readFileSync(path.join(import.meta.dirname, "../../../../docs/operations/run-books.md"), "utf8")
 
 /** An operator repeats these commands until they show what the page does. */
 const onlyLooks = /^weft (status|member list)\b/

@@ -37,7 +37,8 @@ export default {
   markdown: { anchor: { slugify }, attrs: { disable: true }, config },
   themeConfig: {
     nav: [
-      { text: "Guide", link: "/guide/first-service", activeMatch: "^/guide/" },
+      { text: "Guide", link: "/guide/", activeMatch: "^/guide/" },
+      { text: "Operations", link: "/operations/", activeMatch: "^/operations/" },
       { text: "API reference", link: "/reference/", activeMatch: "^/reference/" },
       { text: "Internals", link: "/internals/ARCHITECTURE", activeMatch: "^/internals/" },
       { text: "Contribute", link: "/CONTRIBUTING" }

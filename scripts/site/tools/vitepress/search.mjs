@@ -1,7 +1,15 @@
 /**
  * The search runs in the browser, on an index that is part of the site. VitePress sends these functions there as text,
- * so they can use nothing outside themselves.
+ * so they can use nothing outside themselves. `npm run search` asks it from a terminal.
  */
+import { readFileSync } from "node:fs"
+
+/** What people call the subject of a section, if its heading does not: the words of the field, SQL, Redis and BullMQ. */
+const aliases = JSON.parse(readFileSync(new URL("aliases.json", import.meta.url), "utf8"))
+
+/** Only the build of the index calls this, so it may use `aliases`. */
+const extractField = (section, field) =>
+  field === "aliases" ? aliases[section.id.slice(1).replace(".html", "")] : section[field]
 
 /**
  * People type questions, so this drops filler words. MiniSearch measures a heading before `processTerm`. If they were
@@ -12,13 +20,17 @@ const tokenize = (text) => {
     /^(an?|and|are|as|at|be|by|can|did|do|does|for|from|how|i|if|in|into|is|it|its|me|my|of|on|or|s|should|so|t|that|the|their|them|to|was|what|when|where|which|why|with|you|your)?$/
   // Headings have these words, too, and would outweigh the rare word that the question is about.
   const vague =
-    /^(about|any|being|gets?|getting|happens?|has|have|inside|instead|let|make|much|need|possible|some|something|supports?|sure|there|this|through|up|use|using|want|way|we|weft|will|works?)$/
+    /^(about|actually|also|am|any|anything|been|being|best|but|could|else|equivalent|gets?|getting|give|go|goes|happens?|has|have|having|help|inside|instead|just|know|let|like|makes?|means?|might|much|must|need|ok|okay|our|please|possible|put|really|right|some|someone|something|still|supports?|sure|tell|than|then|there|these|they|things?|this|through|up|us|use|using|want|way|we|weft|were|whether|will|works?|would)$/
   return text
     .toLowerCase()
     .replace(/\b(back|look|roll|clean)s? (up|back)\b/g, "$1$2")
     .replace(/\b(shut|time|real)s?[ -](down|out|time)\b/g, "$1$2")
+    .replace(/\b(can|do|does|did|is|are|wo)n['’]?t\b/g, "not")
+    .replace(/\b(log|sign)(?:s|ged|ed)?[ -]in\b/g, "login")
+    .replace(/\bpub\W?sub\b/g, "pubsub")
+    .replace(/\bat the same time\b/g, "concurrent")
     .split(/[^\p{L}\p{N}]+/u)
-    .filter((word) => !filler.test(word) && !vague.test(word))
+    .filter((word) => !filler.test(word) && !vague.test(word) && !/^\d\d?$/.test(word))
 }
 
 /** Cuts endings, so that "retries" finds "retry", and gives words of one meaning the same term. */
@@ -30,32 +42,57 @@ const processTerm = (word, field) => {
     .replace(/(?<=...)(ing|ed|e)$/, "")
     .replace(/(?<=..)([glnpt])\1$/, "$1")
   const synonyms = {
-    atomic: /^atomical$/,
+    application: /^app$/,
+    atomic: /^(atomical|atomicity)$/,
     auth: /^authenticat/,
+    automatic: /^(auto|automatical)$/,
     cancel: /^(abort|cancellation)$/,
+    chang: /^(modify|alter|edit)$/,
+    choos: /^(pick|choic|recommend)$/,
     concurrent: /^(concurrency|parallel|simultaneou)$/,
     config: /^configur(ation)?$/,
-    crash: /^(die|died|dying)$/,
-    cron: /^(recurr|periodic|periodical)$/,
+    conflict: /^(contention|contend|collid|collision|clash)$/,
+    consistent: /^consistency$/,
+    crash: /^(die|died|dying|kil|oom)$/,
+    cron: /^(recurr|periodic|periodical|crontab|cronjob|repeatabl|night|daily|hourly|weekly)$/,
+    customer: /^(buyer|shopper)$/,
     databas: /^db$/,
+    delay: /^defer(r)?$/,
+    deploy: /^(deployment|rollout)$/,
     duplicat: /^dedup/,
     encrypt: /^encryption$/,
+    entry: /^(row|record)$/,
+    error: /^exception$/,
     expir: /^(expiry|expiration|ttl)$/,
     fail: /^failur$/,
-    find: /^lookup$/,
+    fast: /^(faster|quick|speed|performanc)$/,
+    field: /^(column|property|attribut)$/,
+    find: /^(lookup|search)$/,
+    finish: /^(complet|completion)$/,
     idempotent: /^idempotency$/,
+    increment: /^(incr|incrby|decrement|decr|bump)$/,
+    index: /^indic$/,
     job: /^task$/,
-    larg: /^(big|hug)$/,
+    kubernet: /^k8$/,
+    larg: /^(big|hug|massiv|giant)$/,
+    los: /^(lost|loss)$/,
     mail: /^email$/,
-    many: /^(multipl|several|lot)$/,
+    many: /^(multipl|several|lot|thousand|million)$/,
     max: /^maximum$/,
     migrat: /^migration$/,
     notify: /^notification$/,
-    paginat: /^pagination$/,
+    old: /^(older|outdat|legacy)$/,
+    paginat: /^(pagination|pager)$/,
+    permission: /^(authoriz|authoris|acl|rbac|privileg)/,
     postgr: /^postgresql$/,
     prevent: /^avoid$/,
-    remov: /^(delet|deletion|eras|purg)$/,
-    tls: /^ssl$/
+    process: /^(instanc|pod)$/,
+    remov: /^(delet|deletion|eras|purg|del)$/,
+    singl: /^singleton$/,
+    slow: /^(slower|sluggish|latency)$/,
+    tls: /^ssl$/,
+    transaction: /^(txn|transactional)$/,
+    wait: /^await$/
   }
   const common = Object.keys(synonyms).find((term) => synonyms[term].test(stem))
   if (common === undefined) return stem
@@ -65,15 +102,16 @@ const processTerm = (word, field) => {
 
 /** The guide answers most questions. The reference still comes first for a name that only it has. */
 const boostDocument = (id) => {
-  if (id.includes("/guide/questions.")) return 1.6
-  // Its tables name nearly everything, but only to translate it.
-  if (id.includes("/guide/from-python.")) return 0.5
-  return id.includes("/guide/") ? 1 : 0.35
+  // These pages name nearly everything, but only to translate or to list it.
+  if (/\/(from-python|from-bullmq|comparison|first-service)\.|\/#|#promises/.test(id)) return 0.6
+  // The short path has the common cases.
+  if (/\/guide\/(transactions|modelling|hot-keys|migrations|stores|rpc|locks|jobs)\./.test(id)) return 1.3
+  return /\/(guide|operations)\//.test(id) ? 1 : 0.35
 }
 
-/** MiniSearch judges how rare a term is for each field apart. These stems are rare in headings, but say little. */
+/** MiniSearch judges how rare a term is for each field apart. These stems say little, or only tell a story. */
 const boostTerm = (term) =>
-  /^(add|after|all|another|call|chang|data|keep|key|many|never|new|not|one|only|other|own|process|run|sam|see|set|stor|tim|two|valu|without)$/.test(
+  /^(add|after|all|another|befor|call|chang|customer|data|dur|each|every|keep|key|mail|many|never|new|not|one|only|order|other|own|process|run|sam|see|set|shop|show|stop|stor|tak|tim|two|user|valu|without)$/.test(
     term
   )
     ? 0.4
@@ -90,11 +128,11 @@ export const search = {
   options: {
     detailedView: true,
     miniSearch: {
-      options: { tokenize, processTerm },
+      options: { fields: ["title", "titles", "text", "aliases"], extractField, tokenize, processTerm },
       searchOptions: {
-        boost: { title: 1.6, titles: 0.5, text: 1 },
+        boost: { title: 1.2, titles: 0.5, text: 0.8, aliases: 2 },
         // `d` rewards any match, which favours a long section that mentions each word in passing.
-        bm25: { k: 1.2, b: 0.4, d: 0 },
+        bm25: { k: 1.2, b: 0.5, d: 0 },
         weights: { prefix: 0.2, fuzzy: 0.15 },
         boostDocument,
         boostTerm,

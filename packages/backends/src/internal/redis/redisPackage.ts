@@ -27,7 +27,7 @@ export const classNameOf = (error: Error): string => classNames.get(error.constr
 const explained = (error: unknown): unknown =>
   error instanceof Error && error.message.startsWith("Dynamic require")
     ? new Error(
-        "The package @redis/client needs `require`, which this bundle lacks. See Bundling in @weft/backends/docs/guide/deployment.md",
+        "The package @redis/client needs `require`, which this bundle lacks. See Bundling in @weft/backends/docs/operations/deployment.md",
         { cause: error }
       )
     : error

@@ -314,7 +314,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
   /**
    * Returns a SQL statement that adds a job, for a transaction of any PostgreSQL client in the store's database. The job
    * exists if, and only if, that transaction commits. From then on, the calls of this queue treat it like a job of
-   * `add`. Each run of the statement adds a job. See docs/guide/inbox.md.
+   * `add`. Each run of the statement adds a job. See docs/guide/sql.md.
    *
    * - Errors: `InvalidInput` for a bad value or option, for `children`, or unless the store is one of `PostgresBackend`.
    * - Conflicts: none, also for the statement.
