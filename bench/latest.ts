@@ -13,11 +13,20 @@ const data = join(import.meta.dirname, "results", "latest.jsonl")
 
 export const readLines = (): ReadonlyArray<Line> =>
   readFileSync(data, "utf8")
-    .trim()
     .split("\n")
+    .filter((line) => line !== "")
     .map((line) => JSON.parse(line) as Line)
 
-const ratio = (figure: Figure | null | undefined): string => (figure ? `${number(figure.median)}x` : "")
+/** If the best run is this many times the worst, the median alone would mislead. */
+const WIDE = 1.2
+
+/** The median of a ratio, or its range if the runs differ much. */
+const ratio = (figure: Figure | null | undefined): string => {
+  if (!figure) return ""
+  const { max, median, min } = figure
+  const shown = max > WIDE * min ? [min, max] : [median]
+  return shown.map((each) => `${each >= 10 ? number(each) : each.toPrecision(2)}x`).join(" to ")
+}
 
 /** The details that the table shows. `latest.jsonl` has all. */
 const shown = ["attempts", "roundTrips", "messages", "wireBytes", "peakMegabytes", "fileBytesPerEntry"]
@@ -49,7 +58,7 @@ export const withSummary = (document: string, rows: ReadonlyArray<Row>, lines: R
     const found = workloads.flatMap((workload) => find(lines, benchmark, workload) ?? [])
     return found.length === workloads.length ? [{ text, found }] : []
   })
-  const speeds = (found: ReadonlyArray<Line>) => found.map(({ ratioPeer }) => `${ratioPeer!.median.toPrecision(2)}x`)
+  const speeds = (found: ReadonlyArray<Line>) => found.map(({ ratioPeer }) => ratio(ratioPeer))
   const days = filled.flatMap(({ found }) => found.map(({ measured }) => measured)).sort()
   const table = `| work | Weft on | beside | Weft's speed |
 | --- | --- | --- | --- |
@@ -72,7 +81,7 @@ export const keep = (name: string, workloads: ReadonlyArray<string>, results: Re
   writeFileSync(data, lines.map((line) => `${JSON.stringify(line)}\n`).join(""))
   const text = `# Latest results
 
-\`npm run bench\` writes this table. The [README](../README.md) says what each benchmark measures. Above 1x, Weft is faster. \`latest.jsonl\` has ranges, the names of peers, and versions.
+\`npm run bench\` writes this table. The [README](../README.md) says what each benchmark measures. Above 1x, Weft is faster. A speed is the median of three runs, or their range if they differ by over a fifth. Benchmarks without a row have not been measured with today's engine. \`latest.jsonl\` has the names of peers, and versions.
 
 | benchmark | workload | Weft | speed over the peer | speed over the limit | goal | counts (the peer's) | measured |
 | --- | --- | --- | --- | --- | --- | --- | --- |

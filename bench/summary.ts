@@ -58,7 +58,14 @@ export const rows: ReadonlyArray<Row> = [
     "a backlog of 90,000, 4 workers, beside pg-boss"
   ),
   inReadme(row(["16 callers add jobs", "Redis", "BullMQ"], "jobs", "Redis, 16 callers add jobs")),
-  inReadme(row(["4 workers run jobs", "Redis", "BullMQ"], "jobs", "Redis, a backlog, 4 workers")),
+  inReadme(
+    row(
+      ["4 workers run jobs: their first 20,000; after 60,000", "Redis", "BullMQ"],
+      "jobs",
+      "Redis, the first 20,000 jobs of 4 workers",
+      "Redis, a backlog, 4 workers"
+    )
+  ),
   row(
     ["one request at a time: a session; a counter; a job; a rate limit; a lock", "Redis", "ioredis, BullMQ"],
     "requests",

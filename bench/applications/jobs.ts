@@ -61,14 +61,14 @@ const finish = async ({ producer, workers }: Processes) => {
   return started.toSorted((a, b) => a.id - b.id)
 }
 
-/** Jobs per second. The first two thirds of the backlog are the warm-up. */
+/** Jobs per second. `warmUp` is the share of the backlog that is not measured. */
 const backlogOf =
-  (kind: Backlog, size?: number, batchSize?: number): Scenario =>
+  (kind: Backlog, size?: number, batchSize?: number, warmUp = 2 / 3): Scenario =>
   async (processes, _seconds, scale) => {
     const count = Math.ceil((size ?? 1.5 * WARM_UP_JOBS * processes.workers.length) * scale)
     await processes.producer.call("fill", count, kind)
     await startWork(processes, batchSize)
-    const first = await untilStarted(processes, (count * 2) / 3)
+    const first = await untilStarted(processes, count * warmUp)
     const before = await countsOf(processes)
     const last = await untilStarted(processes, count * 0.98)
     const jobs = last.jobs - first.jobs
@@ -173,6 +173,11 @@ const subjects = (scenario: Scenario, workers: number, system: "Redis" | "file" 
 export const workloads: ReadonlyArray<Workload> = [
   { name: "Redis, a backlog, 1 worker", unit: "perSecond", ...subjects(backlog, 1) },
   { name: "Redis, a backlog, 4 workers", unit: "perSecond", ...subjects(backlog, 4), goal: 1.3 },
+  {
+    name: "Redis, the first 20,000 jobs of 4 workers",
+    unit: "perSecond",
+    ...subjects(backlogOf("plain", 20_000, undefined, 0), 4)
+  },
   {
     name: "Redis, batches of 100 beside plain jobs, 1 worker",
     unit: "perSecond",

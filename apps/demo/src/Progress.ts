@@ -42,9 +42,6 @@ export const bar = (share: number, width: number): string => {
   return full.padEnd(width, "░")
 }
 
-/** Words per second. Empty if no time has passed yet. */
-const rate = ({ seconds, words }: Progress): string => (seconds > 0 ? `${integer(words / seconds)} words/s` : "")
-
 /** Kills and renames, if there were any. */
 const events = ({ kills, renames, takenOver }: Progress): ReadonlyArray<string> => [
   kills > 0 ? plural(kills, "kill") : "",
@@ -60,7 +57,6 @@ export const line = (progress: Progress): string => {
     `${integer(words)} words`,
     plural(commits, "commit"),
     plural(conflicts, "conflict"),
-    rate(progress),
     ...events(progress)
   ]
     .filter((part) => part !== "")

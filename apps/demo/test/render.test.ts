@@ -25,15 +25,12 @@ describe("progress", () => {
     )
   })
 
-  it("shows files, words, commits, conflicts and rate", () => {
-    const text = line({ ...none, filesDone: 1, filesTotal: 4, words: 12_345, commits: 7, conflicts: 2, seconds: 0.5 })
-    assert.strictEqual(
-      text,
-      `${"█".repeat(6)}${"░".repeat(18)} 1/4 files  12,345 words  7 commits  2 conflicts  24,690 words/s`
-    )
+  it("shows files, words, commits and conflicts", () => {
+    const text = line({ ...none, filesDone: 1, filesTotal: 4, words: 12_345, commits: 7, conflicts: 2 })
+    assert.strictEqual(text, `${"█".repeat(6)}${"░".repeat(18)} 1/4 files  12,345 words  7 commits  2 conflicts`)
   })
 
-  it("shows no rate at the start, and a full bar if there is nothing to do", () => {
+  it("shows a full bar if there is nothing to do", () => {
     const text = line(none)
     assert.strictEqual(text, `${"█".repeat(24)} 0/0 files  0 words  0 commits  0 conflicts`)
   })
