@@ -400,6 +400,25 @@ describe("the limits of end users", () => {
       })
     ))
 
+  it("a visitor can't fill the log with lines that are no JSON", () =>
+    run(
+      Effect.gen(function* () {
+        const logged: Array<unknown> = []
+        const { port } = yield* start({}).pipe(
+          Effect.provide(Logger.layer([Logger.make(({ message }) => void logged.push(message))])),
+          Effect.provideService(References.MinimumLogLevel, "Error")
+        )
+        const link = new WebSocketLink(new WebSocket(`ws://127.0.0.1:${port}`))
+        yield* link.opened
+        const read = Effect.orDie(Effect.map(link.pull, (lines) => Buffer.concat(lines).toString()))
+        yield* introduceOver({ write: (text) => link.write(text), read }, undefined)
+        link.write("no JSON\n")
+        yield* Effect.repeat(read, { until: (lines) => lines.includes("Defect") })
+        link.destroy()
+        expect(logged).toEqual([])
+      })
+    ))
+
   it("the limit of a user holds while 100,000 others come and go", () =>
     run(
       Effect.gen(function* () {

@@ -5,9 +5,10 @@ import * as Effect from "effect/Effect"
 import type * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Layer from "effect/Layer"
+import * as Predicate from "effect/Predicate"
 import type * as Rpc from "effect/rpc/Rpc"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
-import type { RpcSerialization } from "effect/rpc/RpcSerialization"
+import { RpcSerialization } from "effect/rpc/RpcSerialization"
 import * as RpcSchema from "effect/rpc/RpcSchema"
 import * as RpcServer from "effect/rpc/RpcServer"
 import * as Scope from "effect/Scope"
@@ -50,6 +51,26 @@ const closeInTime = (calls: Scope.Closeable, exit: Exit.Exit<unknown, unknown>) 
       })
   )
 
+/**
+ * `effect/rpc` logs an error for each message that it can't parse, so any visitor could fill the log. It answers an unknown
+ * message with a defect, too, but logs nothing. A message that is too long must still close its connection.
+ */
+const withoutParseErrors = (serialization: RpcSerialization["Service"]): RpcSerialization["Service"] => ({
+  ...serialization,
+  makeUnsafe: (options) => {
+    const parser = serialization.makeUnsafe(options)
+    const decode: typeof parser.decode = (data) => {
+      try {
+        return parser.decode(data)
+      } catch (error) {
+        if (Predicate.isTagged(error, "MaxBufferSizeExceeded")) throw error
+        return [{ _tag: "Unreadable" }]
+      }
+    }
+    return { ...parser, decode }
+  }
+})
+
 /** Runs until the scope ends. `around` wraps the work for each connection. */
 export const serveGroup = Effect.fnUntraced(function* <R extends Rpc.Any>(
   group: RpcGroup.RpcGroup<R>,
@@ -74,7 +95,7 @@ export const serveGroup = Effect.fnUntraced(function* <R extends Rpc.Any>(
       run: (given) => Effect.andThen(Deferred.succeed(handler, given), Effect.never)
     })
     const protocol = Layer.provide(RpcServer.layerProtocolSocketServer, [
-      serialization,
+      Layer.provide(Layer.effect(RpcSerialization, Effect.map(RpcSerialization, withoutParseErrors)), serialization),
       Layer.succeed(SocketServer, part)
     ])
     // `RpcServer.layer` does not take `onRequest`.
