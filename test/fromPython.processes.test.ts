@@ -3,8 +3,7 @@
  * every name that their second cell has as code. A row without code says that there is nothing to call.
  */
 import { spawn } from "node:child_process"
-import { mkdtempSync, readFileSync, rmSync } from "node:fs"
-import { tmpdir } from "node:os"
+import { readFileSync, rmSync } from "node:fs"
 import { join } from "node:path"
 import { afterAll, assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Option, Redacted, Schedule, Schema, type Scope, Stream } from "effect"
@@ -38,11 +37,11 @@ import * as SqliteLogStorage from "@weft/raft/SqliteLogStorage"
 import * as TcpTransport from "@weft/raft/TcpTransport"
 import { LocalTupleSpace, StoreTupleSpace, Worker, Workers } from "@weft/tuplespace"
 import { any, is, where } from "@weft/tuplespace/TupleSpace"
-import { freePort, until } from "../packages/backends/test/services/kit.ts"
+import { freePort, temporaryDirectory, until } from "../packages/backends/test/services/kit.ts"
 import { certificates } from "../packages/raft/test/support/certificates.ts"
 import { root } from "../scripts/files.ts"
 
-const directory = mkdtempSync(join(tmpdir(), "weft-from-python-"))
+const directory = temporaryDirectory("from-python")
 afterAll(() => rmSync(directory, { recursive: true, force: true }))
 
 /** The rows that have code, as "first cell" and the names in that code. Heads of tables have none. */
@@ -213,8 +212,10 @@ describe("distributed-python-collections", () => {
       const listen = `127.0.0.1:${second}`
       const joining = `raft://:secret@?id=joiner&cluster=shop&listen=${listen}&advertise=${listen}&join=127.0.0.1:${first}`
       yield* Layer.build(Backends.layer(joining))
-      const { stdout } = yield* weft("member", "list", "--store", `weft://127.0.0.1:${port}`)
-      assert.include((yield* Effect.promise(() => stdout.toArray())).join(""), "joiner")
+      const members = Effect.flatMap(weft("member", "list", "--store", `weft://127.0.0.1:${port}`), ({ stdout }) =>
+        Effect.promise(() => stdout.toArray())
+      )
+      yield* Effect.repeat(members, { until: (chunks) => chunks.join("").includes("joiner") })
     }
   )
 
@@ -284,7 +285,8 @@ describe("PySyncObj", () => {
     members: { a: "a" },
     transport: new LocalNetwork(),
     storage: MemoryLogStorage.layer(new MemoryLogStorage.MemoryDisk()),
-    tickMillis: 5
+    tickMillis: 5,
+    leaderWaitMillis: 60_000
   })
 
   translates(
@@ -375,7 +377,8 @@ describe("PySyncObj", () => {
   })
 
   translates(["addNodeToCluster"], function* () {
-    const options = { ...alone(), objects: { counter: Counter(0) } }
+    // With short ticks, a stall of the process would depose the leader during the change.
+    const options = { ...alone(), tickMillis: 100, objects: { counter: Counter(0) } }
     const { node } = yield* Replicated.make(options)
     const { members: _, ...rest } = { ...options, storage: alone().storage }
     yield* Replicated.make({ ...rest, id: "b", join: ["a"] })

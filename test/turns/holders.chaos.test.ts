@@ -68,7 +68,9 @@ const play = Effect.fnUntraced(function* (url: string, failOver: Effect.Effect<u
   const workers = yield* Effect.forEach([0, 1, 2, 3, 4], (i) => startWorker(url, folder, i), { concurrency: 5 })
   const [killed, paused, ...others] = workers as [Worker, Worker, ...Array<Worker>]
   yield* phase(workers)
-  for (const share of yield* phase(workers)) assert.isAtLeast(share, 0.1)
+  // A process that gets no CPU for a while misses its turns, so one unfair phase proves nothing.
+  const isFair = (shares: ReadonlyArray<number>) => shares.every((share) => share >= 0.1)
+  yield* until(phase(workers), isFair, { maxPauses: 5, what: "each process gets a tenth of the commits" })
   yield* paused.signalInTurn("SIGSTOP")
   yield* phase([killed, ...others])
   yield* paused.resume

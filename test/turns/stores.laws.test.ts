@@ -21,7 +21,7 @@ const secrets = DMap.make("secrets", { key: Schema.Int, value: Schema.Int })
 const increment = (key: number) => numbers.update(key, (n) => n + 1)
 const keyOf = (map: string, key: number) => encode([map, true, key])
 
-/** Opens a process, and counts its reads of cells. */
+/** Opens a process, and counts its reads of cells. It has no reports, whose attempts would count, too. */
 const openProcess = Effect.fnUntraced(function* (layer: Layer.Layer<Backend, unknown>) {
   const backend = Context.get(yield* Layer.build(layer), Backend)
   const counts = { fetches: 0 }
@@ -30,7 +30,7 @@ const openProcess = Effect.fnUntraced(function* (layer: Layer.Layer<Backend, unk
       counts.fetches++
     return backend.read(request)
   }
-  const context = yield* Layer.build(Store.layer(Layer.succeed(Backend, { ...backend, read })))
+  const context = yield* Layer.build(Store.layer(Layer.succeed(Backend, { ...backend, read }), { reportMillis: 0 }))
   return { backend, counts, stats: Context.get(context, Store).engine.stats, run: Effect.provideContext(context) }
 })
 

@@ -11,7 +11,7 @@ import { memoryDirectory } from "./support.ts"
 
 const notes = DMap.make("notes", { key: Schema.Int, value: Schema.String })
 
-/** A store on a file. By its clock, each batch takes 5 ms, and all else takes no time. */
+/** A store on a file. By its clock, each batch takes 5 ms, and all else takes no time. Reports would add batches. */
 const onSlowDisk = Effect.fnUntraced(function* () {
   const file = yield* FileBackend.make({ path: path.join(yield* memoryDirectory, "desk.weft") })
   const disk = { millis: 0, syncs: 0 }
@@ -25,7 +25,7 @@ const onSlowDisk = Effect.fnUntraced(function* () {
         disk.syncs++
       })
     )
-  const layer = Store.layer(Layer.succeed(Backend, { ...file, commit }))
+  const layer = Store.layer(Layer.succeed(Backend, { ...file, commit }), { reportMillis: 0 })
   const run = Effect.runPromiseWith(yield* Effect.provideService(Layer.build(layer), Clock.Clock, clock))
   for (let n = 0; n < 20; n++) yield* Effect.promise(() => run(notes.set(n, "alone")))
   return { disk, run }

@@ -242,8 +242,11 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
       assert.match(`${found?.severity} ${found?.message}`, /^error .*other keys for entry 530/)
       assert.deepEqual(yield* Migrations.check([after()], { maxIndexEntries: 500 }), [])
 
-      // A process needs no check to notice it, but does so only in the background. Those after it know at once.
-      yield* until(reasonOf(after().by.email.entries({ equals: "ada" })), (reason) => reason === "SchemaMismatch")
+      // A process needs no check to notice it, but does so only in the background.
+      const find = () => reasonOf(after().by.email.entries({ equals: "ada" }))
+      yield* until(find(), (reason) => reason === "SchemaMismatch")
+      // It stops first, and then tells the store. From then on, a new process knows it at once.
+      yield* until(Effect.suspend(find), (reason) => reason === "SchemaMismatch")
       assert.equal(yield* reasonOf(after().set(1_000, { email: "ada" })), "SchemaMismatch")
 
       const mended = after()

@@ -3,7 +3,6 @@ import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Exit, Hash, HashMap, HashSet, Logger, Option, Schema, Stream } from "effect"
 import { LocalNetwork } from "../../src/LocalNetwork.ts"
 import { MemoryDisk } from "../../src/MemoryLogStorage.ts"
-import type { RaftNode } from "../../src/RaftNode.ts"
 import * as Replicated from "../../src/Replicated.ts"
 import { finish } from "../../src/replicated/digest.ts"
 import { ids, startNode } from "../support/objects.ts"
@@ -20,7 +19,7 @@ const adding = (step: number) => ({
 describe("nodes with different states", () => {
   it.live("the one that differs from the majority answers no more, and works again with an empty log", () =>
     Effect.gen(function* () {
-      const options = { transport: new LocalNetwork(), digestMillis: 10 }
+      const options = { transport: new LocalNetwork(), digestMillis: 10, limits: { keepEntries: 0 } }
       const [a, b, c] = yield* Effect.forEach(ids, (id) => startNode(id, adding(id === "c" ? 2 : 1), options))
       yield* a!.objects.counter.inc()
       const { message } = yield* Effect.flip(c!.node.stopped)
@@ -31,13 +30,9 @@ describe("nodes with different states", () => {
       assert.isTrue(Exit.hasDies(yield* Effect.exit(read("local"))))
       assert.strictEqual((yield* Effect.flip(Stream.runHead(changes))).reason._tag, "Stopped")
       yield* c!.node.stop
-      // The leader keeps its log until it takes the node for gone.
-      const isCompacted = (node: RaftNode) =>
-        Effect.map(
-          Effect.andThen(node.compact, node.status),
-          ({ firstIndex, role }) => role === "leader" && firstIndex > 2
-        )
-      while (!(yield* isCompacted(a!.node)) && !(yield* isCompacted(b!.node))) yield* Effect.sleep(20)
+      // Either node may lead when the third returns. A leader keeps its log until it takes that node for gone.
+      for (const { node } of [a!, b!])
+        while ((yield* Effect.andThen(node.compact, node.status)).firstIndex <= 2) yield* Effect.sleep(20)
       // Its function would give another result again, so the state comes from a snapshot.
       const repaired = yield* startNode("c", adding(2), { ...options, disk: new MemoryDisk() })
       assert.strictEqual(yield* repaired.objects.counter.read(), 1)

@@ -7,6 +7,7 @@ import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
+import { patient } from "../support/patient.ts"
 import { run } from "../support/served.ts"
 
 const releaseOf = (kinds: ReadonlyArray<string>) => {
@@ -18,7 +19,7 @@ type Release = typeof before
 type Handler = (attempt: number) => Effect.Effect<void>
 
 const serve = Effect.gen(function* () {
-  const served = Layer.provide(StoreServer.layerWith(after, { port: 0 }), MemoryBackend.layer())
+  const served = Layer.provide(StoreServer.layerWith(after, { port: 0, ...patient }), MemoryBackend.layer())
   const { address } = Context.get(yield* Layer.build(served), SocketServer)
   return (release: Release) =>
     Layer.build(Layer.fresh(Client.layer(release, `weft://127.0.0.1:${"port" in address ? address.port : 0}`)))
