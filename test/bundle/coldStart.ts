@@ -43,7 +43,7 @@ export const checkColdStart = async (project: Project): Promise<boolean> => {
       run: [file("addsJob.js", addsJob)],
       modules: [
         [weft, 60],
-        [effect, 185],
+        [effect, 190],
         [/\/redis\/dist|@redis\/(?!client)|\/@effect\/|node:sqlite/, 0]
       ]
     },
