@@ -66,6 +66,7 @@ it("articles are listed by each filter, and deleting a user leaves nothing of th
 
     const titles = (query: Parameters<Client["articles"]["list"]>[0]["query"]) =>
       Effect.map(bob.articles.list({ query }), (list) => [list.articlesCount, ...list.articles.map((a) => a.title)])
+    expect((yield* bob.articles.get(tea)).article.tagList).toEqual(["drink", "hot"])
     expect(yield* titles({ offset: 1, limit: 1 })).toEqual([3, "Rum"])
     expect(yield* titles({ tag: "hot" })).toEqual([2, "Soup", "Tea"])
     expect(yield* titles({ author: "ada", offset: 1 })).toEqual([2, "Tea"])

@@ -30,6 +30,7 @@ export const viewsOf = Effect.fnUntraced(function* (viewer: Viewer, list: Readon
   )
   return list.map((article, i) => ({
     ...article,
+    tagList: article.tagList.toSorted(),
     author: authors[i]!,
     favoritesCount: totals[i]!.count,
     favorited: own[i]?._tag === "Some"
