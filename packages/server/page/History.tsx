@@ -39,7 +39,7 @@ export const Spans = ({ params, view }: Omit<Props, "stats">) => (
 export const timesOf = (stats: Stats | undefined): ReadonlyArray<number> =>
   stats?.calls.map((_, step) => (stats.startMillis + step * stats.stepMillis) / 1000) ?? []
 
-/** Says since when the name with most errors has had them. */
+/** Says since when the name with most failures has had them. */
 const Began = ({ stats }: Pick<Props, "stats">) => {
   const { callsByStep = [], errorsSinceMillis: since, name } = stats?.rows[0] ?? {}
   if (stats === undefined || since === undefined) return null
@@ -98,11 +98,14 @@ export const figureColumns = <A,>(statsOf: (row: A) => NameStats | undefined) =>
   return {
     calls: column("calls", "", ({ calls, callsByStep }) => (
       <>
-        <Sparkline values={callsByStep} /> {shortNumber(calls)}
+        <Sparkline values={callsByStep} /> <span class="figure">{shortNumber(calls)}</span>
       </>
     )),
-    errors: column("errors", "", ({ errors }) => (
+    errors: column("failures", "", ({ errors }) => (
       <span class={errors > 0 ? "bad" : "muted"}>{shortNumber(errors)}</span>
+    )),
+    expectedErrors: column("expected errors", "extra", ({ expectedErrors }) => (
+      <span class="muted">{shortNumber(expectedErrors)}</span>
     )),
     attempts: column("attempts / call", "extra", ({ attempts, calls }) => shortNumber(attempts / Math.max(1, calls))),
     roundTrips: column("round trips", "extra", ({ roundTrips }) => shortNumber(roundTrips)),

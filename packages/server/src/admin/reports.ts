@@ -29,6 +29,14 @@ const byStep = ({ steps }: History, found: ReadonlyArray<InStep>, numberOf: (sta
 const timesOf = (all: ReadonlyArray<Stats>): Histogram.Histogram =>
   all.map(({ times }) => times).reduce(Histogram.add, [])
 
+/** An application expects its own errors from a transaction. A handler or a snapshot has failed with any error. */
+const failuresOf = ({ course, errors, kind }: Stats): number =>
+  kind === "transaction" ? (course?.faults ?? 0) : errors
+
+const latestError = (all: ReadonlyArray<Stats>): string | undefined =>
+  all.findLast(({ course, kind }) => kind === "transaction" && course?.fault !== undefined)?.course?.fault?.cause ??
+  all.findLast(({ detail }) => detail !== "")?.detail
+
 /** Jobs that keep failing wait ever longer for their next attempt. So a step without calls does not end the errors. */
 const firstOfLastErrors = (calls: ReadonlyArray<number>, errors: ReadonlyArray<number>): number | undefined => {
   const last = errors.findLastIndex((count) => count > 0)
@@ -39,15 +47,16 @@ const firstOfLastErrors = (calls: ReadonlyArray<number>, errors: ReadonlyArray<n
 const rowOf = (history: History, name: string, found: ReadonlyArray<InStep>): Answers.NameStats => {
   const all = found.map(([, stats]) => stats)
   const callsByStep = byStep(history, found, ({ calls }) => calls)
-  const errorsByStep = byStep(history, found, ({ errors }) => errors)
+  const errorsByStep = byStep(history, found, failuresOf)
   const [calls, times] = [sum(all, (each) => each.calls), timesOf(all)]
   const since = firstOfLastErrors(callsByStep, errorsByStep)
   return {
     name,
     calls,
     callsByStep,
-    errors: sum(all, ({ errors }) => errors),
-    error: all.findLast(({ detail }) => detail !== "")?.detail,
+    errors: sum(all, failuresOf),
+    expectedErrors: sum(all, (stats) => stats.errors - failuresOf(stats)),
+    error: latestError(all),
     errorsSinceMillis: since === undefined ? undefined : history.startMillis + since * history.stepMillis,
     attempts: calls + sum(all, ({ conflicts }) => conflicts),
     p50: Histogram.percentile(times, 0.5),
@@ -68,7 +77,7 @@ export const statsOf = (
     startMillis: history.startMillis,
     stepMillis: history.stepMillis,
     calls: byStep(history, found, ({ calls }) => calls),
-    errors: byStep(history, found, ({ errors }) => errors),
+    errors: byStep(history, found, failuresOf),
     conflicts: byStep(history, found, ({ conflicts }) => conflicts),
     p50: times.map((each) => Histogram.percentile(each, 0.5) ?? null),
     p99: times.map((each) => Histogram.percentile(each, 0.99) ?? null),

@@ -148,6 +148,23 @@ it.effect("jobs that fail without a backoff are a problem, and the history knows
   }).pipe(Effect.provide(onMemory()))
 )
 
+it.effect("the errors that an application expects of a transaction are no failures", () =>
+  Effect.gen(function* () {
+    const call = (end: Effect.Effect<void, object>) =>
+      Effect.exit(Tx.transactWith(Effect.andThen(stock.size, end), { label: "find" }))
+    const stats = Effect.map(InspectHistory.reader()("hour"), (history) => statsOf(history, "transaction", () => true))
+    const notFound = call(Effect.fail({ _tag: "NotFound" }))
+    yield* Effect.replicateEffect(notFound, 20)
+    assert.deepStrictEqual(yield* afterReport, [])
+    const calm = { errors: 0, expectedErrors: 20, error: "NotFound", errorsSinceMillis: undefined }
+    assert.deepInclude((yield* stats).rows[0], calm)
+    yield* Effect.all([call(Effect.die(new Error("bug"))), notFound, afterReport])
+    const { errors, rows } = yield* stats
+    assert.deepInclude(rows[0], { errors: 1, expectedErrors: 21, error: "Error: bug", errorsSinceMillis: 0 })
+    assert.strictEqual(Number.sumAll(errors), 1)
+  }).pipe(Effect.provide(onMemory()))
+)
+
 it.effect("jobs that fail slowly are a problem, although no report has ten runs", () =>
   Effect.gen(function* () {
     const run = (handler: Effect.Effect<void, object>) => Effect.ignore(mails.process(() => handler))

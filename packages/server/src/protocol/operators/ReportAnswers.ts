@@ -16,8 +16,11 @@ export const NameStats = Struct({
   name: Text,
   calls: Num,
   callsByStep: List(Num),
+  /** The calls that have failed. Of a transaction, that is a defect or an error of the store. */
   errors: Num,
-  /** The tag or name of the latest error. */
+  /** The calls of a transaction that have ended with an error of the application, such as `NotFound`. */
+  expectedErrors: Num,
+  /** The tag or name of the latest error. If a transaction has failed, the cause of its latest failure. */
   error: optional(Text),
   /** The step since which each step with calls had errors, up to the last one that had any. */
   errorsSinceMillis: optional(Num),
