@@ -22,6 +22,7 @@ import * as DPriorityQueue from "../collections/queue/DPriorityQueue.ts"
 import * as DQueue from "../collections/queue/DQueue.ts"
 import * as DTopic from "../collections/topic/DTopic.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
+import { redactor } from "../core/values/Secrets.ts"
 import * as DJobs from "../jobs/DJobs.ts"
 import { estimateAge, estimateCounts } from "../jobs/inbox/estimate.ts"
 import { JobCells } from "../jobs/stored/JobCells.ts"
@@ -60,6 +61,8 @@ export type Entry = Handle & {
   readonly value: Schema.Codec<unknown, unknown> | undefined
   /** Returns the JSON of a value that `handle` has returned, with all its fields, also if its Schema is an older one. */
   readonly toJson: (value: unknown) => Schema.Json
+  /** Replaces the parts of such JSON that any of its Schemas has as `Redacted` by `{ "$weft": "redacted" }`. */
+  readonly redact: (json: Schema.Json) => Schema.Json
   /**
    * Why you should only read it: something that the application checks is not stored. `undefined` if its other
    * applications can use whatever you write.
@@ -76,6 +79,7 @@ export interface Unreadable {
   readonly reason: string
   /** Schema of the values, if they can be read: those of a tuple space, for example. */
   readonly value: Schema.Codec<unknown, unknown> | undefined
+  readonly redact: Entry["redact"]
 }
 
 /**
@@ -158,9 +162,11 @@ export const get = (name: string): Effect.Effect<Option.Option<Entry | Unreadabl
 const open = (name: string, stored: ReadonlyArray<Registry.SchemaRecord>, checks: Checks): Entry | Unreadable => {
   let storedKind = ""
   let readable: RestoredSchema | undefined
+  let redact = redactor([])
   try {
     storedKind = String((JSON.parse(stored.at(-1)!.text) as Registry.Description).kind)
     const descriptions = stored.map(({ text }) => JSON.parse(text) as Registry.Description)
+    redact = redactor(descriptions.flatMap(({ value }) => value ?? []))
     const values = descriptions.map(({ value }) => value && restoreSchema(value, checks))
     const [description, value] = [descriptions.at(-1)!, values.at(-1)]
     readable = value
@@ -175,12 +181,13 @@ const open = (name: string, stored: ReadonlyArray<Registry.SchemaRecord>, checks
       key: key?.schema,
       value: value?.schema,
       toJson: toJsonBy(...values.toReversed().map((each) => each?.schema)),
+      redact,
       readOnly: readOnlyOf(key, value)
     }
   } catch (error) {
     // Whatever is wrong with the schemas of one collection, the others must be listed.
     const reason = StoreError.is(error) ? error.reason.message : String(error).replace("TypeError: ", "")
-    return { kind: "unreadable", storedKind, name, reason, value: readable?.schema }
+    return { kind: "unreadable", storedKind, name, reason, value: readable?.schema, redact }
   }
 }
 

@@ -194,7 +194,7 @@ describe("Catalog", () => {
       })
       yield* own.set(1)
       const [entry] = yield* Catalog.list
-      assert.deepStrictEqual(entry, {
+      assert.deepInclude(entry, {
         kind: "unreadable",
         storedKind: "DRef",
         name: "own",

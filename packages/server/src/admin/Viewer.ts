@@ -6,6 +6,7 @@ import type { Store } from "@weft/domain/Store"
 import { denied, invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { covers, missingRight, type Need, type Rights } from "../auth/needs.ts"
+import { asShown } from "./secrets.ts"
 
 export type Read<A> = Effect.Effect<A, StoreError, Store>
 
@@ -38,7 +39,7 @@ export const open = Effect.fnUntraced(function* (viewer: Viewer, name: string, a
   if (need.isWrite && viewer.isReadOnly) return yield* denied("This page only reads. Nothing was changed")
   const entry = Option.getOrUndefined(yield* withoutPatterns(Catalog.get(name)))
   if (entry === undefined) return yield* invalidInput(`The store has no collection ${JSON.stringify(name)}`)
-  if (entry.kind !== "unreadable") return entry
+  if (entry.kind !== "unreadable") return yield* asShown(entry)
   return yield* invalidInput(`Only its applications can read ${JSON.stringify(name)}: ${entry.reason}`)
 })
 

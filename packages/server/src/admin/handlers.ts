@@ -28,6 +28,7 @@ import { editEntry, entryOf } from "./maps.ts"
 import { overviewOf, sampleEachSecond } from "./overview.ts"
 import { clients, endSession, lockRequests, processNames, spaces } from "./processes.ts"
 import { statsOf, statsOfQueue, hotKeysOf } from "./reports.ts"
+import { revealIf } from "./secrets.ts"
 import { collectionOf, makeInsight, statusOf, subscriptionsOf } from "./status.ts"
 import { mayRead, mayWrite, ofKind, open, type Read, type Viewer } from "./Viewer.ts"
 import { executionDetail, pageOf, shortened } from "./workflows.ts"
@@ -96,12 +97,12 @@ const workflowOf = Effect.fnUntraced(function* ({ asServer }: Shared, { name }: 
 type Payload<Tag extends string> = Rpc.Payload<Rpc.ExtractTag<RpcGroup.Rpcs<typeof AdminRpcs>, Tag>>
 
 const workflowHandlers = ({ asServer }: Shared, open: (queue: string, access?: "write") => Read<Workflows.Found>) => ({
-  "Admin.executions": ({ cursor, queue, state }: Payload<"Admin.executions">) =>
-    Effect.flatMap(open(queue), (found) => pageOf(found, state, cursor)),
-  "Admin.execution": ({ id, queue }: Payload<"Admin.execution">) =>
+  "Admin.executions": ({ cursor, queue, reveal, state }: Payload<"Admin.executions">) =>
+    Effect.flatMap(open(queue), (found) => pageOf(found, state, cursor)).pipe(revealIf(reveal)),
+  "Admin.execution": ({ id, queue, reveal }: Payload<"Admin.execution">) =>
     Effect.flatMap(Effect.all([open(queue), asServer(processNames)]), ([found, nameOf]) =>
       Effect.map(executionDetail(found, id, nameOf), shortened)
-    ),
+    ).pipe(revealIf(reveal)),
   "Admin.changeExecution": ({ action, id, queue }: Payload<"Admin.changeExecution">) =>
     Effect.flatMap(open(queue, "write"), (found) => Workflows.change(found, id, action)),
   "Admin.resumeFailed": ({ queue }: Payload<"Admin.resumeFailed">) =>
@@ -152,29 +153,36 @@ export const handlersFor = (shared: Shared, identity: Identity, { hasLogin, isRe
     "Admin.status": () =>
       Effect.flatMap(viewer, (v) => status(shared, v)).pipe(Effect.map((found) => ({ ...found, hasLogin }))),
     ...reportHandlers(shared, viewer, onlyAdministrators),
-    "Admin.jobs": ({ queue, ...page }) =>
-      Effect.flatMap(named(queue), ([found, nameOf]) => jobsIn(found, page, nameOf)),
-    "Admin.job": ({ id, queue }) => Effect.flatMap(named(queue), ([found, nameOf]) => jobDetail(found, id, nameOf)),
-    "Admin.schedules": ({ cursor, queue }) => Effect.flatMap(jobs(queue), (found) => schedulesOf(found, cursor)),
+    "Admin.jobs": ({ queue, reveal, ...page }) =>
+      Effect.flatMap(named(queue), ([found, nameOf]) => jobsIn(found, page, nameOf)).pipe(revealIf(reveal)),
+    "Admin.job": ({ id, queue, reveal }) =>
+      Effect.flatMap(named(queue), ([found, nameOf]) => jobDetail(found, id, nameOf)).pipe(revealIf(reveal)),
+    "Admin.schedules": ({ cursor, queue, reveal }) =>
+      Effect.flatMap(jobs(queue), (found) => schedulesOf(found, cursor)).pipe(revealIf(reveal)),
     "Admin.changeJob": ({ action, id, queue }) =>
       Effect.flatMap(jobs(queue, "write"), ({ handle }) => handle[action](id)),
     "Admin.changeQueue": ({ action, queue }) =>
       Effect.flatMap(jobs(queue, "write"), ({ handle }) => Effect.asVoid(handle[action])),
-    "Admin.changeJobs": ({ action, queue, ...which }) =>
-      Effect.flatMap(jobs(queue, "write"), (found) => found.handle[`${action}All`](filterOf(found, which))),
+    "Admin.changeJobs": ({ action, queue, reveal, ...which }) =>
+      Effect.flatMap(jobs(queue, "write"), (found) => found.handle[`${action}All`](filterOf(found, which))).pipe(
+        revealIf(reveal)
+      ),
     ...workflowHandlers(shared, workflow),
     "Admin.collections": ({ names }) => Effect.flatMap(viewer, (v) => collectionsOf(v, names)),
-    "Admin.rows": Effect.fnUntraced(function* ({ collection, part, ...query }) {
-      return yield* (yield* partOf(yield* any(collection), part)).rows(query)
-    }),
+    "Admin.rows": ({ collection, part, reveal, ...query }) =>
+      any(collection).pipe(
+        Effect.flatMap((entry) => partOf(entry, part)),
+        Effect.flatMap(({ rows }) => rows(query)),
+        revealIf(reveal)
+      ),
     "Admin.change": Effect.fnUntraced(function* ({ action, collection, id, part }) {
       const change = (yield* partOf(yield* any(collection, "write"), part))[action]
       return yield* (
         change?.(id) ?? invalidInput(`Rows of ${JSON.stringify(part)} have no ${action}. Nothing was changed`)
       )
     }),
-    "Admin.entry": Effect.fnUntraced(function* ({ collection, id }) {
-      const entry = yield* entryOf(yield* map(collection), id)
+    "Admin.entry": Effect.fnUntraced(function* ({ collection, id, reveal }) {
+      const entry = yield* Effect.flatMap(map(collection), (found) => entryOf(found, id)).pipe(revealIf(reveal))
       return entry === null || mayWrite(yield* viewer, collection)
         ? entry
         : { ...entry, readOnly: "You may only read it" }

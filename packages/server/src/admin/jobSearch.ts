@@ -1,13 +1,17 @@
 /** Turns what a person searches for into a filter of jobs. Listing and changing use the same one. Pure. */
 import * as Predicate from "effect/Predicate"
 import type * as Schema from "effect/Schema"
+import { isMask } from "@weft/domain/core/values/Secrets"
 import type { JobList, JobSearch } from "../protocol/operators/AdminAnswers.ts"
 import type { EntryOf } from "./Viewer.ts"
 
 const isNested = (json: unknown): json is Readonly<Record<string, unknown>> => Predicate.isObjectOrArray(json)
 
+/** A hidden secret contains nothing. Otherwise a search for "act" would select every job that has one. */
 const contains = (json: unknown, text: string): boolean =>
-  isNested(json) ? Object.values(json).some((each) => contains(each, text)) : String(json).includes(text)
+  isNested(json)
+    ? !isMask(json) && Object.values(json).some((each) => contains(each, text))
+    : String(json).includes(text)
 
 /** An array has the field if one of its items does. */
 const hasField = (json: unknown, path: ReadonlyArray<string>, text: string): boolean => {

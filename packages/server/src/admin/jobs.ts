@@ -15,6 +15,7 @@ import { maxRows, pageRows } from "../protocol/operators/AdminAnswers.ts"
 import { cut, fromId } from "./columns.ts"
 import { filterOf, isSearch, type SomeJobs } from "./jobSearch.ts"
 import type { NameOf } from "./processes.ts"
+import { showStored } from "./secrets.ts"
 import { type EntryOf, mayWrite, type Read, type Viewer } from "./Viewer.ts"
 
 type Queue = EntryOf<"DJobs">
@@ -129,7 +130,7 @@ export const jobDetail = Effect.fnUntraced(function* (queue: Queue, id: string, 
   return {
     ...rowOf(queue, job, nameOf),
     ...Struct.pick(job, ["priority", "maxAttempts", "isCancelling", "progress", "parents"]),
-    result: Option.getOrUndefined(Option.map(job.result, toJsonBy())),
+    result: (yield* showStored)(Option.getOrUndefined(job.result)),
     failures: attemptsOf(failures, nameOf),
     childCount: job.children,
     children: children

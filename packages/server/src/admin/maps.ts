@@ -8,6 +8,7 @@ import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
+import * as Secrets from "@weft/domain/core/values/Secrets"
 import * as Shape from "@weft/domain/core/values/Shape"
 import type * as DMap from "@weft/domain/DMap"
 import { Description, InspectMaps, JsonCodec, toJsonBy } from "@weft/domain/internal"
@@ -18,6 +19,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { type By, type Entry, pageRows, type Row, type Rows } from "../protocol/operators/AdminAnswers.ts"
 import { cellOf, fieldsBy, fromId, isTime, timeFieldsOf } from "./columns.ts"
+import { asShown } from "./secrets.ts"
 import { type EntryOf, type Read } from "./Viewer.ts"
 
 type AnySchema = Schema.Codec<any, unknown>
@@ -30,18 +32,18 @@ export const OwnHandles = Context.Reference<ReadonlyMap<string, object>>("@weft/
 })
 
 /** Returns the map as its application has made it, if that is known. */
-const ownOf = (stored: StoredMap) =>
-  Effect.map(OwnHandles, (handles) => {
-    const handle = handles.get(stored.name)
-    const description = Description.of(handle)
-    if (description?.kind !== "DMap") return undefined
-    // The description says that this is a map with these Schemas. Their services are those of the page's layer.
-    const { indexes = {} } = description
-    const [key, value] = [description.key as AnySchema, description.value as AnySchema]
-    const map = handle as DMap.DMap<Part, unknown> & { readonly by?: Indexes }
-    const entry: StoredMap = { ...stored, handle: map, key, value, toJson: toJsonBy(value), readOnly: undefined }
-    return { entry, by: map.by ?? {}, indexes }
-  })
+const ownOf = Effect.fnUntraced(function* (stored: StoredMap) {
+  const handle = (yield* OwnHandles).get(stored.name)
+  const description = Description.of(handle)
+  if (description?.kind !== "DMap") return undefined
+  // The description says that this is a map with these Schemas. Their services are those of the page's layer.
+  const { indexes = {} } = description
+  const [key, value] = [description.key as AnySchema, description.value as AnySchema]
+  const map = handle as DMap.DMap<Part, unknown> & { readonly by?: Indexes }
+  const redact = Secrets.redactor([Shape.of(value)])
+  const entry: StoredMap = { ...stored, handle: map, key, value, toJson: toJsonBy(value), redact, readOnly: undefined }
+  return { entry: yield* asShown(entry), by: map.by ?? {}, indexes }
+})
 
 const parse = (text: string): unknown =>
   Result.getOrElse(
@@ -209,6 +211,10 @@ export const editEntry = (stored: StoredMap, id: string, version: number, json: 
       const what = found === undefined ? "removed" : "changed"
       return yield* invalidInput(`The entry was ${what} since you opened it. Nothing was saved. Look at it again`)
     }
+    if (Secrets.hasMask(json))
+      return yield* invalidInput(
+        "The value has a mask in the place of a secret. Nothing was saved. Show the secrets first"
+      )
     const decoded = Schema.decodeEffect(JsonCodec.of(entry.value!))(json, { onExcessProperty: "error" })
     const value = yield* Effect.mapError(decoded, ({ message }) =>
       invalidInput(`The value does not fit its Schema: ${message}. Nothing was saved`)

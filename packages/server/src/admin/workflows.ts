@@ -9,6 +9,7 @@ import { maxRows, pageRows } from "../protocol/operators/AdminAnswers.ts"
 import { cut } from "./columns.ts"
 import { attemptsOf, cursorOf, jobAt } from "./jobs.ts"
 import type { NameOf } from "./processes.ts"
+import { showStored } from "./secrets.ts"
 import type { Read } from "./Viewer.ts"
 
 /** Returns a page of the executions in a state. */
@@ -18,9 +19,14 @@ export const executionsIn = Effect.fnUntraced(function* (
   cursor: string | undefined,
   limit: number
 ): Effect.fn.Return<Answers.Executions, StoreError, Store> {
-  if (state === "ended") return yield* Workflows.ended(workflow, { cursor, limit })
+  const show = yield* showStored
+  const shown = (row: Answers.Execution) => ({ ...row, payload: show(row.payload) })
+  if (state === "ended") {
+    const { next, rows } = yield* Workflows.ended(workflow, { cursor, limit })
+    return { rows: rows.map(shown), next }
+  }
   const { last, rows } = yield* Workflows.unended(workflow, state, { after: yield* jobAt(cursor), limit })
-  return { rows, next: last && cursorOf(last) }
+  return { rows: rows.map(shown), next: last && cursorOf(last) }
 })
 
 /** Returns the id that Effect gives to the execution with this idempotency key. */
@@ -40,13 +46,17 @@ export const executionDetail = (
   idOrKey: string,
   nameOf: NameOf
 ): Read<Answers.ExecutionDetail | null> =>
-  Effect.map(
+  Effect.zipWith(
     byIdOrKey(workflow, idOrKey, (id) => Workflows.show(workflow, id)),
-    (found) =>
+    showStored,
+    (found, show) =>
       found === undefined
         ? null
         : {
             ...Struct.omit(found, ["session"]),
+            payload: show(found.payload),
+            result: show(found.result),
+            timeline: found.timeline.map((event) => ({ ...event, value: show(event.value) })),
             worker: found.session && nameOf(found.session),
             failures: attemptsOf(found.failures, nameOf),
             eventCount: found.timeline.length

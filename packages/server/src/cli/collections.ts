@@ -11,8 +11,10 @@ import type * as CliError from "effect/cli/CliError"
 import * as RpcClient from "effect/rpc/RpcClient"
 import type { Store } from "@weft/domain"
 import * as Catalog from "@weft/domain/Catalog"
+import { hasMask } from "@weft/domain/core/values/Secrets"
 import { JsonCodec, toJsonBy } from "@weft/domain/internal"
 import { StoreError } from "@weft/domain/StoreError"
+import { asShown } from "../admin/secrets.ts"
 import { CatalogRpcs } from "../protocol/CatalogRpcs.ts"
 import * as RemoteStore from "../RemoteStore.ts"
 import { refuse, Server } from "./common.ts"
@@ -59,7 +61,7 @@ export const open = <const K extends Kind>(
     const isOf = (entry: Catalog.Entry | Catalog.Unreadable): entry is EntryOfKind<K> =>
       kinds.some((kind) => kind === entry.kind)
     const found = Option.getOrUndefined(yield* Catalog.get(name))
-    if (found !== undefined && isOf(found)) return found
+    if (found !== undefined && isOf(found)) return yield* asShown(found)
     const names = (yield* readable).filter(isOf).map((entry) => entry.name)
     const reader = found && readerOf(found)
     const named = names.slice(0, maxNamed).join(", ")
@@ -99,6 +101,10 @@ export const toJson = (schema: AnySchema, value: unknown): Schema.Json => toJson
 export const fromText = (what: string, schema: AnySchema, text: string): Effect.Effect<any, CliError.UserError> => {
   const decode = Schema.decodeUnknownExit(JsonCodec.of(schema ?? Schema.Unknown), { onExcessProperty: "error" })
   const parsed = parse(text)
+  if (hasMask(parsed))
+    return refuse(
+      `The ${what} has a mask in the place of a secret. Nothing was read or written. Read it with --reveal.`
+    )
   const json = decode(parsed)
   if (Exit.isSuccess(json)) {
     const rounded = parsed === text ? undefined : roundedIn(text)

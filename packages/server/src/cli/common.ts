@@ -20,6 +20,7 @@ import { FileMode, splitAddress } from "@weft/backends/Settings"
 import { Store } from "@weft/domain"
 import { refuseIfMoved } from "@weft/domain/internal"
 import { StoreError } from "@weft/domain/StoreError"
+import { revealIf } from "../admin/secrets.ts"
 import { defaultPort } from "../protocol/connection/address.ts"
 import * as RemoteStore from "../RemoteStore.ts"
 import { json, optional } from "./flags.ts"
@@ -96,6 +97,7 @@ export interface Target extends Credentials {
   readonly store: string
   /** Makes the store if there is none. Otherwise the command refuses, because the address may be mistyped. */
   readonly create?: boolean
+  readonly reveal?: boolean
 }
 
 /** What to tell somebody who finds a store empty. An application may have made it under a mistyped name. */
@@ -156,7 +158,7 @@ export const onStore = Effect.fnUntraced(function* <A, E, R>(target: Target, sel
   return yield* Effect.provide(
     isServer(store) ? Effect.provideService(self, Server, connectionTo(store, target)) : self,
     opened
-  )
+  ).pipe(revealIf(target.reveal))
 })
 
 /** Precedes a command that destroys data. Such a command acts only on the place that it names, and follows no move. */

@@ -1,4 +1,4 @@
-/** The kinds of flags that the commands of `weft` have, and the flags `--json` and `--limit`. */
+/** The kinds of flags that the commands of `weft` have, and the flags `--json`, `--reveal` and `--limit`. */
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
@@ -15,6 +15,8 @@ export const withDefault = <A>(flag: Flag.Flag<A>, fallback: NoInfer<A>, descrip
 export const toggle = (name: string, description: string) => withDefault(Flag.Boolean(name), false, description)
 
 export const json = toggle("json", "Prints JSON to stdout, one object per line")
+
+export const reveal = toggle("reveal", "Shows and searches the fields that the Schema has as Redacted")
 
 /** A time such as `5 minutes`. */
 export const duration = (name: string, description: string) =>

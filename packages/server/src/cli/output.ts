@@ -2,6 +2,7 @@
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import * as Stdio from "effect/Stdio"
+import { maskText } from "@weft/domain/core/values/Secrets"
 
 export type Row = Readonly<Record<string, unknown>>
 
@@ -36,7 +37,10 @@ export const escapingConsole: Effect.Effect<Console.Console, never, Stdio.Stdio>
 export const table = (rows: ReadonlyArray<Row>, width = Number.POSITIVE_INFINITY): string => {
   const names = [...new Set(rows.flatMap((row) => Object.keys(row)))]
   const columns = names.filter((name) => rows.some((row) => row[name] !== undefined))
-  const lines = [columns, ...rows.map((row) => columns.map((column) => textOf(row[column])))]
+  const lines = [
+    columns,
+    ...rows.map((row) => columns.map((column) => textOf(row[column]).replaceAll(maskText, "<redacted>")))
+  ]
   const widths = columns.map((_, i) => lines.reduce((most, line) => Math.max(most, line[i]!.length), 0))
   const lineOf = (cells: ReadonlyArray<string>) => {
     const line = cells

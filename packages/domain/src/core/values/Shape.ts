@@ -5,6 +5,7 @@
  * The code of a transformation or a check is not in the shape. An application names the version of a transformation by
  * the annotation `storedAs`.
  */
+import * as Redacted from "effect/Redacted"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 
@@ -67,7 +68,7 @@ export interface Field {
 
 /** Returns the shape of a Schema. Equal Schemas have equal shapes. */
 export const of = (schema: Pick<Schema.Constraint, "ast">): Shape =>
-  walk(schema.ast, { nodes: [], nameOf: ({ transformation }) => knownTransformations().get(transformation) })
+  walk(schema.ast, { nodes: [], nameOf: knownNameOf })
 
 /**
  * Like `of`, for a shape that is only sent. `knownTransformations` would add 4 kB to each page. So this names a
@@ -125,6 +126,14 @@ const storedAsOf = (ast: SchemaAST.AST): string | undefined => {
   const found = [ast, ...(ast.checks ?? [])].findLast(({ annotations }) => annotations?.["storedAs"] !== undefined)
   return found === undefined ? undefined : String(found.annotations!["storedAs"])
 }
+
+/** The `storedAs` of `Schema.RedactedFromValue`. Another transformation to a `Redacted` may encrypt, for example. */
+export const asItsValue = "its value"
+
+const knownNameOf = ({ transformation }: SchemaAST.Link): string | undefined =>
+  (transformation as { readonly encode?: { readonly transform?: unknown } }).encode?.transform === Redacted.value
+    ? asItsValue
+    : knownTransformations().get(transformation)
 
 let known: ReadonlyMap<unknown, string> | undefined
 
@@ -186,6 +195,10 @@ export const isClass = (ast: SchemaAST.Declaration): boolean => ast.annotations?
 /** Whether a shape is that of such a class. Its encoded side is its struct. */
 export const isClassShape = (shape: Shape): shape is ShapeOf<"coded"> & { readonly type: { readonly id: "class" } } =>
   shape.t === "coded" && shape.type.t === "declared" && shape.type.id === "class"
+
+/** Whether the application gets a `Redacted`. The id also has the options, such as a label. */
+export const isRedacted = (shape: Shape): boolean =>
+  shape.t === "coded" ? isRedacted(shape.type) : shape.t === "declared" && /^effect\/schema\/Redacted\b/.test(shape.id)
 
 const declaredShape = (ast: SchemaAST.Declaration, path: Path): ShapeOf<"declared"> => {
   if (isClass(ast) && representationOf(ast.annotations) === undefined) return { t: "declared", id: "class", of: [] }

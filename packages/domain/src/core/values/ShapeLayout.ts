@@ -150,7 +150,7 @@ export type PrimitiveKind = (typeof primitiveKinds)[number]
 
 const encodedOf = (shape: Shape): Shape | undefined => ("encoded" in shape ? shape.encoded : undefined)
 
-const childrenOf = (shape: Shape): ReadonlyArray<Shape> => {
+export const childrenOf = (shape: Shape): ReadonlyArray<Shape> => {
   switch (shape.t) {
     case "struct":
       return [...Object.values(shape.fields).map((field) => field.shape), ...shape.index.flat()]

@@ -11,7 +11,9 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 import * as SchemaTransformation from "effect/SchemaTransformation"
+import * as Secrets from "../../core/values/Secrets.ts"
 import { changed, copy, mapOrSame } from "../astCopies.ts"
+import { secretsOf } from "../redacted.ts"
 import { type Form, formsOf, isMistakenFor, markForm, markKey } from "./forms.ts"
 import { isPlain, unknownFromJson } from "./unknownJson.ts"
 import { zonedJson } from "./zonedJson.ts"
@@ -34,9 +36,17 @@ export const of = <S extends Schema.Constraint>(schema: S): JsonCodec<S> => code
 
 /**
  * Like `of`, for JSON that is stored without its Schema. It also marks bigints, dates and the like outside of unions. So
- * the JSON keeps its meaning when the Schema gains a member.
+ * the JSON keeps its meaning when the Schema gains a member. JSON with secrets gets a label that says where they are, so
+ * that tools can hide them. Any Schema reads it with and without that label.
  */
-export const stored = <S extends Schema.Constraint>(schema: S): JsonCodec<S> => codecOf(schema, forStorage)
+export const stored = <S extends Schema.Constraint>(schema: S): JsonCodec<S> => {
+  const secretsIn = secretsOf(schema)
+  const label = SchemaTransformation.transform<Schema.Json, Schema.Json>({
+    decode: Secrets.unlabelled,
+    encode: (json) => Secrets.labelled(json, secretsIn(json))
+  })
+  return Schema.make(SchemaAST.decodeTo(Schema.Unknown.ast, codecOf(schema, forStorage).ast, label))
+}
 
 /**
  * Like `of`, for JSON that SQL has made. A `timestamp` has no zone there, and a `Date` would take that of whichever process

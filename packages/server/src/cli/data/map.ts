@@ -13,7 +13,7 @@ import { findEntries } from "../../admin/maps.ts"
 import { Entry, rights } from "../../Rights.ts"
 import { fromText, name, open, toJson, writable } from "../collections.ts"
 import { inStore, NothingThere, onlyInNamedPlace, onStore, refuse, showStoreError, target } from "../common.ts"
-import { duration, optional, toggle } from "../flags.ts"
+import { duration, optional, reveal, toggle } from "../flags.ts"
 import { printRows, type Row, textOf } from "../output.ts"
 
 const key = Argument.String("key").pipe(Argument.withDescription("A string, or JSON"))
@@ -74,7 +74,7 @@ export const remove = Command.make(
 
 export const watch = Command.make(
   "watch",
-  { ...target, name },
+  { ...target, name, reveal },
   Effect.fnUntraced(function* ({ json, name }) {
     const { handle, key, toJson: valueJson } = yield* open(name, "DMap")
     yield* Stream.runForEach(handle.changes(), (change) => {
@@ -126,7 +126,8 @@ export const find = Command.make(
     ...target,
     name,
     search: Argument.String("text").pipe(Argument.withDescription("A key or an index key, or its beginning")),
-    index: optional(Flag.String("index"), "Looks only in this index. Default: among the keys, then in each index")
+    index: optional(Flag.String("index"), "Looks only in this index. Default: among the keys, then in each index"),
+    reveal
   },
   Effect.fnUntraced(function* ({ index, json, name, search, ...options }) {
     const by = Option.getOrUndefined(Option.map(index, (index) => ({ index })))

@@ -4,9 +4,10 @@ import * as Option from "effect/Option"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
+import { revealIf } from "../../admin/secrets.ts"
 import { fromText, name, open, writable } from "../collections.ts"
 import { inStore, NothingThere, onStore, showStoreError, target } from "../common.ts"
-import { duration, limit, noteLimit, printPage, toggle, withDefault } from "../flags.ts"
+import { duration, limit, noteLimit, printPage, reveal, toggle, withDefault } from "../flags.ts"
 import { printRows, printValue, type Row } from "../output.ts"
 
 const openQueue = (name: string) => open(name, "DQueue", "DPriorityQueue")
@@ -35,13 +36,14 @@ const take = Command.make(
     wait: toggle("wait", "Waits for an item")
   },
   Effect.fnUntraced(function* ({ json, name, wait }) {
-    const { handle, toJson } = yield* openQueue(name)
+    // The store will no longer have the item, so a mask would lose its secrets.
+    const { handle, toJson } = yield* openQueue(name).pipe(revealIf(true))
     const item: Option.Option<unknown> = yield* wait ? Effect.asSome(handle.take) : handle.poll
     if (Option.isNone(item)) return yield* new NothingThere({ message: `${name} is empty.` })
     // Before the store closes, which may take long. An interruption would lose the item.
     yield* printValue(json, toJson(item.value))
   }, inStore)
-).pipe(Command.withDescription("Removes the next item and prints it"))
+).pipe(Command.withDescription("Removes the next item and prints it, with its secrets"))
 
 const list = Command.make(
   "list",
@@ -49,7 +51,8 @@ const list = Command.make(
     ...target,
     name,
     dead: toggle("dead", "Lists dead letters: items that failed too often"),
-    limit
+    limit,
+    reveal
   },
   Effect.fnUntraced(function* ({ dead, json, limit, name }) {
     const { handle, toJson } = yield* openQueue(name)

@@ -13,7 +13,7 @@ import { wholeValue } from "../../admin/contents.ts"
 import type { EntryOf } from "../../admin/Viewer.ts"
 import { fromText, name, open, toJson } from "../collections.ts"
 import { inStore, NothingThere, refuse, target } from "../common.ts"
-import { limit, printPage, toggle } from "../flags.ts"
+import { limit, printPage, reveal, toggle } from "../flags.ts"
 import { printValue, type Row } from "../output.ts"
 
 const valueAt = Effect.fnUntraced(function* (
@@ -43,7 +43,8 @@ export const get = Command.make(
     key: Argument.String("key").pipe(
       Argument.withDescription("The key in a map or set, as a string or JSON. The index in a list"),
       Argument.optional
-    )
+    ),
+    reveal
   },
   Effect.fnUntraced(function* ({ json, key, name }) {
     const entry = yield* open(
@@ -122,7 +123,7 @@ const rowsByIndex = Effect.fnUntraced(function* ({ handle, toJson }: EntryOf<"DL
 
 export const range = Command.make(
   "range",
-  { ...target, name, bounds },
+  { ...target, name, bounds, reveal },
   Effect.fnUntraced(function* ({ bounds, json, name }) {
     const entry = yield* open(name, "DMap", "DSet", "DList", "DCounterByKey")
     const rows = entry.kind === "DList" ? yield* rowsByIndex(entry, bounds) : yield* rowsByKey(entry, bounds)

@@ -7,7 +7,7 @@ import * as Flag from "effect/cli/Flag"
 import { subscriptionsOf } from "../../admin/status.ts"
 import { fromText, name, open, writable } from "../collections.ts"
 import { inStore, target } from "../common.ts"
-import { withDefault } from "../flags.ts"
+import { reveal, withDefault } from "../flags.ts"
 import { printLine, printRows } from "../output.ts"
 
 const publish = Command.make(
@@ -24,7 +24,8 @@ const watch = Command.make(
   {
     ...target,
     name,
-    last: withDefault(Flag.Int("last"), 0, "Begins with this many messages that are there already")
+    last: withDefault(Flag.Int("last"), 0, "Begins with this many messages that are there already"),
+    reveal
   },
   Effect.fnUntraced(function* ({ json, last, name }) {
     const { handle, toJson } = yield* open(name, "DTopic")

@@ -8,7 +8,7 @@ import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
 import { fromText, name, parse, readable, toJson } from "../collections.ts"
 import { inStore, NothingThere, refuse, target } from "../common.ts"
-import { toggle } from "../flags.ts"
+import { reveal, toggle } from "../flags.ts"
 import { printLine } from "../output.ts"
 
 /** Opens a space by its stored Schema, without the predicates of its applications. */
@@ -24,7 +24,7 @@ const open = Effect.fnUntraced(function* (name: string) {
   }
   // The Schema of a space is one of tuples.
   const tuple = found.value as Schema.Codec<ReadonlyArray<unknown>, unknown>
-  return { space: StoreTupleSpace.make(name, { tuple }), tuple }
+  return { space: StoreTupleSpace.make(name, { tuple }), tuple, redact: found.redact }
 })
 
 const fields = (description: string) =>
@@ -62,14 +62,17 @@ const take = Command.make(
     // Before the store closes, which may take long. An interruption would lose the tuple.
     yield* printLine(json, toJson(tuple, found.value))
   }, inStore)
-).pipe(Command.withDescription("Removes the oldest tuple that matches, and prints it"))
+).pipe(Command.withDescription("Removes the oldest tuple that matches, and prints it with its secrets"))
 
 const read = Command.make(
   "read",
-  { ...target, name, template },
-  Effect.fnUntraced(function* ({ json, name, template }) {
-    const { space, tuple } = yield* open(name)
-    for (const found of yield* space.readAll(yield* templateOf(template))) yield* printLine(json, toJson(tuple, found))
+  { ...target, name, template, reveal },
+  Effect.fnUntraced(function* ({ json, name, reveal, template }) {
+    const { redact, space, tuple } = yield* open(name)
+    for (const found of yield* space.readAll(yield* templateOf(template))) {
+      const whole = toJson(tuple, found)
+      yield* printLine(json, reveal ? whole : redact(whole))
+    }
   }, inStore)
 ).pipe(Command.withDescription("Prints all tuples that match, oldest first"))
 

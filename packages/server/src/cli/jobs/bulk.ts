@@ -14,7 +14,7 @@ import { valueTest } from "../../admin/jobSearch.ts"
 import type { EntryOf } from "../../admin/Viewer.ts"
 import { name, open } from "../collections.ts"
 import { inStore, onlyInNamedPlace, onStore, refuse, showStoreError, target } from "../common.ts"
-import { limit, optional, printPage, toggle } from "../flags.ts"
+import { limit, optional, printPage, reveal, toggle } from "../flags.ts"
 import { printRows, printValue, type Row } from "../output.ts"
 import { progress } from "../progress.ts"
 
@@ -74,7 +74,7 @@ const pageJobs = 1_000
 
 export const list = Command.make(
   "list",
-  { ...target, name, conditions, limit },
+  { ...target, name, conditions, limit, reveal },
   Effect.fnUntraced(function* ({ conditions, json, limit, name }) {
     const queue = yield* open(name, "DJobs")
     const { handle, toJson } = queue
@@ -114,6 +114,7 @@ const commandFor = (verb: "retry" | "cancel" | "remove", description: string) =>
       ...target,
       name,
       conditions,
+      reveal,
       ...(verb === "remove" ? {} : { flow: text("flow", "This job and all jobs below it, in any queue") }),
       from: text("resume", "Goes on at the cursor that an interrupted command has printed")
     },

@@ -1,12 +1,14 @@
 /** The command `weft inbox`. It lists and removes the jobs that SQL has added, and that are in no queue yet. */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
+import type * as Schema from "effect/Schema"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
+import * as Catalog from "@weft/domain/Catalog"
 import { InspectInbox } from "@weft/domain/internal"
 import { inStore, NothingThere, onlyInNamedPlace, refuse, target } from "../common.ts"
-import { limit, optional, printPage, toggle } from "../flags.ts"
+import { limit, optional, printPage, reveal, toggle } from "../flags.ts"
 import { printRows, type Row } from "../output.ts"
 
 const queue = Argument.String("queue").pipe(Argument.withDescription("The name of the queue, as SQL has given it"))
@@ -15,13 +17,17 @@ const refused = toggle("refused", "Only the jobs that the queue has refused")
 
 const list = Command.make(
   "list",
-  { ...target, queue: Argument.optional(queue), refused, limit },
-  Effect.fnUntraced(function* ({ json, limit, queue, refused }) {
+  { ...target, queue: Argument.optional(queue), refused, limit, reveal },
+  Effect.fnUntraced(function* ({ json, limit, queue, refused, reveal }) {
     const rows: Array<Row> = []
     for (const name of Option.isSome(queue) ? [queue.value] : yield* InspectInbox.queues) {
       const found = yield* InspectInbox.list(name, limit - rows.length, refused ? "refused" : undefined)
-      for (const { addedMillis, error, id, options, value } of found)
+      const entry = reveal ? undefined : Option.getOrUndefined(yield* Catalog.get(name))
+      for (const { addedMillis, error, id, options, value: whole } of found) {
+        // The cast is right, because a row is parsed from JSON.
+        const value = entry === undefined || whole === undefined ? whole : entry.redact(whole as Schema.Json)
         rows.push({ queue: name, id, added: new Date(addedMillis).toJSON(), error, value, ...(json && { options }) })
+      }
     }
     yield* printPage(json, rows, limit)
   }, inStore)

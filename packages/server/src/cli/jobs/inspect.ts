@@ -10,9 +10,11 @@ import type * as DJobs from "@weft/domain/DJobs"
 import * as Tx from "@weft/domain/Tx"
 import { dateOf } from "../../admin/columns.ts"
 import { summaryOf } from "../../admin/jobs.ts"
+import { showStored } from "../../admin/secrets.ts"
 import { administrator } from "../../admin/Viewer.ts"
 import { name, open, readable } from "../collections.ts"
 import { inStore, NothingThere, onStore, showStoreError, target } from "../common.ts"
+import { reveal } from "../flags.ts"
 import { printRows, printValue, textOf } from "../output.ts"
 
 export const queues = Command.make(
@@ -34,16 +36,18 @@ export const queues = Command.make(
 
 export const show = Command.make(
   "show",
-  { ...target, name, id: Argument.String("id") },
+  { ...target, name, id: Argument.String("id"), reveal },
   Effect.fnUntraced(function* ({ id, json, name, ...options }) {
     const read = Effect.gen(function* () {
       const { handle, toJson } = yield* open(name, "DJobs")
       const [found, failures] = yield* Tx.transact(Effect.all([handle.get(id), handle.failures(id)]))
+      const show = yield* showStored
       return Option.map(found, (job) => ({
         ...job,
         value: Option.getOrUndefined(Option.map(job.value, toJson)),
-        result: Option.getOrUndefined(job.result),
-        failures: failures.map((failure) => ({ ...failure, error: Option.getOrUndefined(failure.error) }))
+        result: show(Option.getOrUndefined(job.result)),
+        checkpoint: show(job.checkpoint),
+        failures: failures.map((failure) => ({ ...failure, error: show(Option.getOrUndefined(failure.error)) }))
       }))
     })
     const found = yield* onStore(options, read)

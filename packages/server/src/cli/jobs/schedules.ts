@@ -14,7 +14,7 @@ import { dateOf } from "../../admin/columns.ts"
 import { textOfTimes } from "../../admin/jobs.ts"
 import { fromText, name, open, writable } from "../collections.ts"
 import { inStore, target } from "../common.ts"
-import { limit, optional, printPage, withDefault } from "../flags.ts"
+import { limit, optional, printPage, reveal, withDefault } from "../flags.ts"
 import { type Row } from "../output.ts"
 
 const timesOf = (text: string, givenZone: Option.Option<string>) => {
@@ -63,7 +63,7 @@ export const repeat = Command.make(
 
 export const schedules = Command.make(
   "schedules",
-  { ...target, name, limit },
+  { ...target, name, limit, reveal },
   Effect.fnUntraced(function* ({ json, limit, name }) {
     const { handle, toJson } = yield* open(name, "DJobs")
     const rows = (yield* handle.schedules({ limit })).map((schedule): Row => ({

@@ -17,7 +17,7 @@ import {
 } from "../../protocol/operators/AdminAnswers.ts"
 import { readable } from "../collections.ts"
 import { inStore, NothingThere, onlyInNamedPlace, refuse, target } from "../common.ts"
-import { limit, optional, printPage, toggle } from "../flags.ts"
+import { limit, optional, printPage, reveal, toggle } from "../flags.ts"
 import { printRows, printValue, type Row, table, textOf } from "../output.ts"
 
 const name = Argument.String("workflow").pipe(Argument.withDescription("The name of the workflow"))
@@ -65,7 +65,8 @@ const list = Command.make(
       Flag.withDescription("Only executions in this state. Repeat it for several. Default: all but ended"),
       Flag.atLeast(0)
     ),
-    limit
+    limit,
+    reveal
   },
   Effect.fnUntraced(function* ({ json, limit, name, states }) {
     if (Option.isNone(name)) {
@@ -122,7 +123,7 @@ const printDetail = Effect.fnUntraced(function* (found: ExecutionDetail) {
 
 const show = Command.make(
   "show",
-  { ...target, name, execution },
+  { ...target, name, execution, reveal },
   Effect.fnUntraced(function* ({ execution, json, name }) {
     const found = yield* executionDetail(yield* open(name), execution, (session) => session)
     if (found === null)

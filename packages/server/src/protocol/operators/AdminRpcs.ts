@@ -85,7 +85,9 @@ const queue = Schema.String
 const id = Schema.String
 /** `next` of the page before. */
 const cursor = Schema.optional(Schema.String)
-const someJobs = { list: Answers.JobList, search: Schema.optionalKey(Answers.JobSearch) }
+/** Unless this is `true`, each `Redacted` part of a value is `{ "$weft": "redacted" }`, and no search looks into it. */
+const reveal = Schema.optional(Schema.Boolean)
+const someJobs = { list: Answers.JobList, search: Schema.optionalKey(Answers.JobSearch), reveal }
 
 export class AdminRpcs extends RpcGroup.make(
   /** What is wrong, and all queues and collections that the caller may read. */
@@ -108,16 +110,16 @@ export class AdminRpcs extends RpcGroup.make(
   call("Admin.jobs", { queue, ...someJobs, cursor }, Answers.Jobs),
   /** Changes all jobs that `Admin.jobs` finds, except schedules. Returns how many. */
   call("Admin.changeJobs", { queue, ...someJobs, action: Answers.JobAction }, Schema.Number),
-  call("Admin.job", { queue, id }, Schema.NullOr(Answers.JobDetail)),
-  call("Admin.schedules", { queue, cursor }, Answers.Schedules),
+  call("Admin.job", { queue, id, reveal }, Schema.NullOr(Answers.JobDetail)),
+  call("Admin.schedules", { queue, cursor, reveal }, Answers.Schedules),
   /** Returns whether there was such a job. */
   call("Admin.changeJob", { queue, id, action: Answers.JobAction }, Schema.Boolean),
   call("Admin.changeQueue", { queue, action: Answers.QueueAction }, Schema.Void),
 
   /** `queue` is that of a workflow. */
-  call("Admin.executions", { queue, state: Answers.ExecutionState, cursor }, Answers.Executions),
+  call("Admin.executions", { queue, state: Answers.ExecutionState, cursor, reveal }, Answers.Executions),
   /** `id` may also be the idempotency key. */
-  call("Admin.execution", { queue, id }, Schema.NullOr(Answers.ExecutionDetail)),
+  call("Admin.execution", { queue, id, reveal }, Schema.NullOr(Answers.ExecutionDetail)),
   /** Returns whether there was such an execution that had not ended. */
   call("Admin.changeExecution", { queue, id, action: Answers.ExecutionAction }, Schema.Boolean),
   /** Returns the number of executions that were resumed. */
@@ -133,14 +135,15 @@ export class AdminRpcs extends RpcGroup.make(
       part: Schema.String,
       cursor,
       search: Schema.optional(Schema.String),
-      by: Schema.optional(Answers.By)
+      by: Schema.optional(Answers.By),
+      reveal
     },
     Answers.Rows
   ),
   /** Returns whether there was such a row. */
   call("Admin.change", { collection, part: Schema.String, id, action: Answers.RowAction }, Schema.Boolean),
-  call("Admin.entry", { collection, id }, Schema.NullOr(Answers.Entry)),
-  /** Replaces the value of a map's entry. Fails with `InvalidInput` if it does not fit, or `version` is outdated. */
+  call("Admin.entry", { collection, id, reveal }, Schema.NullOr(Answers.Entry)),
+  /** Replaces the value of a map's entry. Fails with `InvalidInput` if it does not fit, has a mask, or `version` is outdated. */
   call("Admin.edit", { collection, id, version: Schema.Number, value: Schema.Json }, Schema.Void),
   call("Admin.subscriptions", { collection }, Schema.Array(Answers.Subscription)),
 

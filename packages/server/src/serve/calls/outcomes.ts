@@ -4,7 +4,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
-import { JsonCodec } from "@weft/domain/internal"
+import { hasRedacted, JsonCodec } from "@weft/domain/internal"
 import { commitUnknown, isRefusedBy, isStoreFailure } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { type CallId, shownId } from "../../protocol/calls/callId.ts"
@@ -17,7 +17,7 @@ import {
   isTransactionTimeout
 } from "../../protocol/protocolError.ts"
 import { wire } from "../../protocol/Wire.ts"
-import { decrypt, encrypt, hasRedacted } from "./secrets.ts"
+import { decrypt, encrypt } from "./secrets.ts"
 
 export type Outcome<A> = Exit.Exit<A, unknown>
 

@@ -4,7 +4,6 @@
  * along. So the servers need no key of their own.
  */
 import type * as Crypto from "node:crypto"
-import type * as SchemaAST from "effect/SchemaAST"
 
 /** Pages import the main entry of this package, and their bundlers would refuse an import of `node:crypto`. */
 const crypto = (): typeof Crypto => process.getBuiltinModule("node:crypto")
@@ -42,35 +41,4 @@ export const decrypt = (secret: string, text: string): string => {
   const decipher = crypto().createDecipheriv(cipherName, keyOf(secret, "outcome"), nonce, { authTagLength })
   decipher.setAuthTag(bytes.subarray(-authTagLength))
   return Buffer.concat([decipher.update(bytes.subarray(nonceBytes, -authTagLength)), decipher.final()]).toString()
-}
-
-const partsOf = (ast: SchemaAST.AST): ReadonlyArray<SchemaAST.AST> => {
-  switch (ast._tag) {
-    case "Objects":
-      return [...ast.propertySignatures, ...ast.indexSignatures].map(({ type }) => type)
-    case "Arrays":
-      return [...ast.elements, ...ast.rest]
-    case "Union":
-      return ast.types
-    case "Suspend":
-      return [ast.thunk()]
-    case "Declaration":
-      return ast.typeParameters
-    default:
-      return []
-  }
-}
-
-/** A recursive Schema may make new nodes for ever. One with more nodes than this counts as secret. */
-const maxNodes = 10_000
-
-/** Whether a Schema has a `Redacted` anywhere, also on its encoded side. */
-export const hasRedacted = (root: SchemaAST.AST): boolean => {
-  const nodes = new Set([root])
-  for (const ast of nodes) {
-    const representation = ast.annotations?.["representation"] as { readonly id?: string } | undefined
-    if (representation?.id === "effect/schema/Redacted" || nodes.size > maxNodes) return true
-    for (const part of [...partsOf(ast), ...(ast.encoding ?? []).map(({ to }) => to)]) nodes.add(part)
-  }
-  return false
 }

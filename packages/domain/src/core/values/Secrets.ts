@@ -1,0 +1,159 @@
+/**
+ * Finds the parts of a value that its Schema has as `Redacted`, and hides them from people who look at its JSON. The
+ * store has the secrets themselves, so this is no access control. Pure.
+ */
+import * as Predicate from "effect/Predicate"
+import type { Json, JsonObject } from "effect/Schema"
+import { isRedacted, type Shape } from "./Shape.ts"
+import { childrenOf, Layouts } from "./ShapeLayout.ts"
+
+/** The fields and indexes that lead to a part of some JSON. */
+export type Path = ReadonlyArray<string>
+
+/** Stands in the place of a secret. It is a mark of `JsonCodec`, so no string and no JSON of a user looks like it. */
+const mask: Json = { $weft: "redacted" }
+
+/** `mask` as it occurs in the text of some JSON. */
+export const maskText = '{"$weft":"redacted"}'
+
+export const isMask = (json: unknown): boolean =>
+  Predicate.hasProperty(json, "$weft") && JSON.stringify(json) === maskText
+
+/** Whether there is a mask at any depth, also within a string, which a table makes of a long value. */
+export const hasMask = (json: unknown): boolean =>
+  typeof json === "string"
+    ? json.includes(maskText)
+    : isMask(json) || (Predicate.isObjectOrArray(json) && Object.values(json).some(hasMask))
+
+const isRecord = (json: Json): json is JsonObject => Predicate.isObject(json)
+
+const isMarked = (json: Json, name?: string): json is JsonObject & { readonly value: Json } =>
+  isRecord(json) && Object.hasOwn(json, "$weft") && "value" in json && json["$weft"] === (name ?? json["$weft"])
+
+/** For each of Effect's types that has no encoded shape, the fields in which its JSON has its type parameters. */
+const parameterFields = new Map([
+  ["effect/schema/Option", ["value"]],
+  ["effect/schema/Result", ["success", "failure"]]
+])
+
+const whole: ReadonlyArray<Path> = [[]]
+
+class Finder {
+  readonly #layouts: Layouts
+  readonly #known = new Map<Shape, boolean>()
+
+  constructor(shapes: ReadonlyArray<Shape>) {
+    this.#layouts = new Layouts(...shapes)
+  }
+
+  hasSecret(shape: Shape): boolean {
+    if (!this.#known.has(shape)) {
+      const parts = new Set([shape])
+      for (const part of parts) for (const child of childrenOf(this.#layouts.resolve(part))) parts.add(child)
+      this.#known.set(
+        shape,
+        [...parts].some((part) => isRedacted(this.#layouts.resolve(part)))
+      )
+    }
+    return this.#known.get(shape)!
+  }
+
+  /** JSON does not say which member of a union it is, so each member that it fits hides its secrets. */
+  find(shapes: ReadonlyArray<Shape>, json: Json): ReadonlyArray<Path> {
+    if (json === null || !shapes.some((shape) => this.hasSecret(shape))) return []
+    const members = shapes.flatMap((shape) => this.#layouts.members(shape))
+    const found = members.map((member) => this.#inMember(member, json))
+    if (isMarked(json)) found.push(json["$weft"] === "undefined" ? [] : this.#below("value", members, json))
+    return found.every((paths) => paths === undefined) ? whole : found.flatMap((paths) => paths ?? [])
+  }
+
+  #below(step: string, shapes: ReadonlyArray<Shape>, json: object): ReadonlyArray<Path> {
+    const part = Object.hasOwn(json, step) ? (json as JsonObject)[step]! : null
+    return this.find(shapes, part).map((path) => [step, ...path])
+  }
+
+  /** Returns `undefined` if the JSON is not of this member. */
+  #inMember(shape: Shape, json: Json): ReadonlyArray<Path> | undefined {
+    if (isRedacted(shape)) return isMarked(json, "undefined") ? [] : whole
+    if (shape.t === "coded") {
+      // A transformation may put a secret anywhere, for example into a string of JSON.
+      const isLost = this.hasSecret(shape.type) && !this.hasSecret(shape.encoded)
+      return isLost ? whole : this.#inEncoded(shape.encoded, json)
+    }
+    if (shape.t === "declared") {
+      if (shape.encoded !== undefined) return this.#inEncoded(shape.encoded, json)
+      if (!this.hasSecret(shape)) return []
+      const fields = parameterFields.get(shape.id)
+      if (fields === undefined) return whole
+      return isRecord(json) ? fields.flatMap((name, i) => this.#below(name, [shape.of[i]!], json)) : undefined
+    }
+    if (shape.t === "array") {
+      if (!Array.isArray(json)) return undefined
+      const shapesAt = (i: number) => (i < shape.elements.length ? [shape.elements[i]!.shape] : shape.rest)
+      return json.flatMap((_, i) => this.#below(String(i), shapesAt(i), json))
+    }
+    if (shape.t !== "struct") return typeof json === "object" ? undefined : []
+    if (!isRecord(json) || !this.#hasTags(shape, json)) return undefined
+    const shapesAt = (name: string) =>
+      Object.hasOwn(shape.fields, name) ? [shape.fields[name]!.shape] : shape.index.map(([, value]) => value)
+    return Object.keys(json).flatMap((name) => this.#below(name, shapesAt(name), json))
+  }
+
+  #inEncoded(encoded: Shape, json: Json): ReadonlyArray<Path> | undefined {
+    return encoded.t === "union" ? this.find([encoded], json) : this.#inMember(this.#layouts.resolve(encoded), json)
+  }
+
+  #hasTags(shape: Shape, json: JsonObject): boolean {
+    return [...this.#layouts.tags(shape)].every(
+      ([name, text]) => !text.startsWith('"') || JSON.stringify(json[name]) === text
+    )
+  }
+}
+
+/** Returns a function that finds the secrets in the JSON of a value that has any of these shapes. */
+export const finder = (shapes: ReadonlyArray<Shape>): ((json: Json) => ReadonlyArray<Path>) => {
+  let found: Finder | undefined
+  return (json) => (found ??= new Finder(shapes)).find(shapes, json)
+}
+
+const mapParts = (json: Json, f: (part: Json, step: string) => Json): Json =>
+  Array.isArray(json)
+    ? json.map((part, i) => f(part, String(i)))
+    : isRecord(json)
+      ? Object.fromEntries(Object.entries(json).map(([name, part]) => [name, f(part, name)]))
+      : json
+
+/** Replaces the parts at these paths by `mask`. */
+const hide = (json: Json, paths: ReadonlyArray<Path>): Json => {
+  if (paths.length === 0) return json
+  if (paths.some((path) => path.length === 0)) return mask
+  const byStep = Map.groupBy(paths, ([step]) => step)
+  return mapParts(json, (part, step) => hide(part, byStep.get(step)?.map((path) => path.slice(1)) ?? []))
+}
+
+const labelName = "secrets"
+
+/** Adds the paths of its secrets to JSON that is stored without its Schema. JSON that looks labelled gets a label, too. */
+export const labelled = (json: Json, paths: ReadonlyArray<Path>): Json =>
+  paths.length === 0 && !isMarked(json, labelName) ? json : { $weft: labelName, paths, value: json }
+
+export const unlabelled = (json: Json): Json => (isMarked(json, labelName) ? json.value : json)
+
+const isPaths = (json: unknown): json is ReadonlyArray<Path> => Array.isArray(json) && json.every(Array.isArray)
+
+/** Undoes the escapes that `JsonCodec` adds to marks within a value of `Schema.Json`. */
+const unescaped = (json: Json): Json => mapParts(isMarked(json, "literal") ? json.value : json, unescaped)
+
+/** Hides the secrets of all labelled parts of some JSON. It keeps their labels. */
+export const hideLabelled = (json: Json): Json => {
+  if (!isMarked(json, labelName)) return mapParts(json, hideLabelled)
+  const paths = json["paths"]
+  // A user may have stored anything.
+  return isPaths(paths) && paths.length > 0 ? { ...json, value: hide(unescaped(json.value), paths) } : json
+}
+
+/** Returns a function that hides all secrets in the JSON of a value that has any of these shapes. */
+export const redactor = (shapes: ReadonlyArray<Shape>): ((json: Json) => Json) => {
+  const secretsIn = finder(shapes)
+  return (json) => hideLabelled(hide(json, secretsIn(json)))
+}

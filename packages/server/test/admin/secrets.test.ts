@@ -1,0 +1,102 @@
+/** The web page and the command line hide `Redacted` fields until they are asked, and never lose one. */
+import { Effect, Layer, Logger, Option, Redacted, Schema } from "effect"
+import { Activity, Workflow } from "effect/workflow"
+import { expect, it } from "vitest"
+import { Backend, DJobs, DMap, DQueue, Store } from "@weft/domain"
+import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
+import { runWeft } from "../support/runWeft.ts"
+import { run, serve } from "../support/served.ts"
+import { client, served } from "./servedPage.ts"
+
+const Login = Schema.Struct({ user: Schema.String, token: Schema.Redacted(Schema.String) })
+const login = { user: "ada", token: Redacted.make("SECRET") }
+const masked = { user: "ada", token: { $weft: "redacted" } }
+
+const logins = DMap.make("logins", { key: Schema.Int, value: Login })
+const keys = DMap.make("keys", { key: Schema.Int, value: Schema.RedactedFromValue(Schema.String) })
+const line = DQueue.make("line", { value: Login })
+const jobs = DJobs.make("jobs", { value: Login, result: Login, keepCompleted: "1 day" })
+const space = StoreTupleSpace.make("space", { tuple: Schema.Tuple([Schema.String, Login.fields.token]) })
+const Flow = Workflow.make("Flow", { payload: Login.fields, success: Login, idempotencyKey: ({ user }) => user })
+const flows = Flow.toLayer(() => Activity.make({ name: "step", success: Login, execute: Effect.succeed(login) }))
+
+const fill = Effect.gen(function* () {
+  yield* Effect.all([
+    logins.set(1, login),
+    keys.set(1, login.token),
+    line.offer(login),
+    space.out(["ada", login.token])
+  ])
+  yield* Effect.andThen(jobs.add(login, { id: "j" }), jobs.process(Effect.succeed))
+  yield* jobs.repeat("daily", "1 day", login)
+  const result = yield* Effect.provide(Flow.execute(login), Layer.provideMerge(flows, WeftWorkflow.layer()))
+  expect(Redacted.value(result.token)).toBe("SECRET")
+}).pipe(Effect.provide(Logger.layer([])))
+
+const expectHidden = (what: string, hidden: unknown, shown: unknown) => {
+  expect(JSON.stringify(hidden), what).toContain("redacted")
+  expect(JSON.stringify(hidden), what).not.toContain("SECRET")
+  expect(JSON.stringify(shown), what).toContain("SECRET")
+  expect(JSON.stringify(shown), what).not.toContain("redacted")
+}
+
+it.each([[[]], [[logins, keys]]])("the page gets secrets only if it asks, and can't save a mask", (collections) =>
+  run(
+    Effect.gen(function* () {
+      yield* fill
+      const admin = yield* client
+      const [queue, list] = ["workflow/runs/Flow", "completed"] as const
+      const answers = (reveal?: boolean) =>
+        Effect.all({
+          rows: admin["Admin.rows"]({ collection: "logins", part: "entries", reveal }),
+          entry: admin["Admin.entry"]({ collection: "keys", id: "1", reveal }),
+          items: admin["Admin.rows"]({ collection: "line", part: "waiting", reveal }),
+          journal: admin["Admin.rows"]({ collection: "workflow/journal", part: "entries", reveal }),
+          jobs: admin["Admin.jobs"]({ queue: "jobs", list, reveal }),
+          job: admin["Admin.job"]({ queue: "jobs", id: "j", reveal }),
+          schedules: admin["Admin.schedules"]({ queue: "jobs", reveal }),
+          executions: admin["Admin.executions"]({ queue, state: "ended", reveal }),
+          execution: admin["Admin.execution"]({ queue, id: "ada", reveal })
+        })
+      const [hidden, shown] = [yield* answers(), new Map(Object.entries(yield* answers(true)))]
+      for (const [what, answer] of Object.entries(hidden)) expectHidden(what, answer, shown.get(what))
+      expect(hidden.execution).toMatchObject({ payload: masked, result: masked, timeline: [{ value: masked }] })
+      for (const value of ["SECRET", "act"])
+        expect(yield* admin["Admin.changeJobs"]({ queue: "jobs", list, search: { value }, action: "remove" })).toBe(0)
+      const { value, version } = (yield* admin["Admin.entry"]({ collection: "logins", id: "1" }))!
+      const refused = yield* Effect.flip(admin["Admin.edit"]({ collection: "logins", id: "1", value, version }))
+      expect(refused.message).toContain("has a mask")
+      expect(Redacted.value(Option.getOrThrow(yield* logins.get(1)).token)).toBe("SECRET")
+    }).pipe(Effect.scoped, Effect.provide(served({ collections })))
+  )
+)
+
+it("commands print secrets with --reveal, or if they would otherwise be lost", () =>
+  run(
+    Effect.gen(function* () {
+      const backend = Layer.succeed(Backend, MemoryBackend.make())
+      yield* Effect.provide(fill, Store.layer(backend))
+      const weft = runWeft({ WEFT_STORE: `weft://127.0.0.1:${yield* serve({}, backend)}` })
+      const printed = (text: string) => Effect.promise(async () => (await weft(...text.split(" "))).printed)
+      for (const command of [
+        "get keys 1",
+        "range logins",
+        "find logins 1 --json",
+        "queue list line",
+        "tuple read space _ _",
+        "job list jobs --state completed",
+        "job show jobs j --json",
+        "job result jobs j",
+        "job schedules jobs",
+        "workflow list Flow --state ended",
+        "workflow show Flow ada"
+      ])
+        expectHidden(command, yield* printed(command), yield* printed(`${command} --reveal`))
+      const copy = yield* printed("get logins 1 --json")
+      expect((yield* Effect.promise(() => weft("set", "--create", "copies", "1", copy))).errors).toContain("has a mask")
+      for (const command of ["export logins", "queue take line", "tuple take space _ _"])
+        expect(yield* printed(command), command).toContain("SECRET")
+    })
+  ))
