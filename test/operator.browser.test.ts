@@ -5,13 +5,13 @@ import { createServer } from "node:http"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
 import * as NodeHttpServer from "@effect/platform-node/NodeHttpServer"
-import { Effect, Layer, ManagedRuntime, Redacted } from "effect"
+import { Effect, Layer, ManagedRuntime, Option, Redacted, Schema } from "effect"
 import * as HttpRouter from "effect/http/HttpRouter"
 import { HttpServer } from "effect/http/HttpServer"
 import { chromium, type Page as Tab } from "playwright-core"
 import { expect, it, onTestFinished } from "vitest"
 import * as FileBackend from "@weft/backends/FileBackend"
-import { DCounter, Sessions, Store } from "@weft/domain"
+import { DCounter, DMap, Sessions, Store } from "@weft/domain"
 import * as Page from "@weft/server/Page"
 import { rights } from "@weft/server/Rights"
 import { isFullScale } from "@weft/domain/testing/scale"
@@ -26,6 +26,9 @@ const sizes = isFullScale
   : { customers: 120, invoices: 60, deadMails: 3, counters: 69 }
 const maxClicks = 4
 const markup = "<img src=x onerror=alert(1)>"
+
+const Login = Schema.Struct({ name: Schema.String, password: Schema.Redacted(Schema.String) })
+const logins = DMap.make("logins", { key: Schema.String, value: Login })
 
 /** The service and its page have a connection each to one file. */
 const start = async () => {
@@ -146,6 +149,22 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the pe
     expect(await service.runPromise(customers.by.email.entries({ equals: "new@example.com" }))).toEqual([
       [117, { name: markup, email: "new@example.com" }]
     ])
+    const id = "0193f2a4-7b1c-7def-8a90-1b2c3dc2a4f1"
+    await service.runPromise(logins.set(id, { name: "Ada", password: Redacted.make("hunter2") }))
+    await task("edits an entry beside its hidden secret, and then asks for that", async () => {
+      await follow("logins")
+      await follow("0193…c2a4f1")
+      await see(`logins: ${id}`)
+      await tab.locator("[name=name]").fill("Ada L.")
+      await tab.keyboard.press("Enter")
+      await tab.getByRole("button", { name: "Save", disabled: true }).waitFor()
+      expect(await tab.locator("[name=password]").inputValue()).toBe("••••••••")
+      expect(await tab.content()).not.toContain("hunter2")
+      await tab.getByRole("dialog").getByRole("button", { name: "Show secrets" }).click()
+      expect(await tab.locator("[name=password]:enabled").inputValue()).toBe("hunter2")
+    })
+    const { name, password } = Option.getOrThrow(await service.runPromise(logins.get(id)))
+    expect([name, Redacted.value(password)]).toEqual(["Ada L.", "hunter2"])
     await task("sees who holds a lock", async () => {
       await follow("Locks")
       await tab.getByRole("row", { name: /reminders.*holds billing on web-1 (now|.* ago)/ }).waitFor()

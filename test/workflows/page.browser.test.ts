@@ -34,7 +34,7 @@ const onCall = async (url: string, mend: () => void) => {
   await see("1 stalled execution")
   await follow(/2 failed executions/)
   await follow(/declined-2/)
-  await hasEvent(/step charge attempt 2 failure.*The card of declined-2 was declined/)
+  await hasEvent(/step charge attempt 2 expected error.*The card of declined-2 was declined/)
   await leave()
   mend()
   await press("Resume all failed")

@@ -3,7 +3,7 @@ import type { HotKey } from "../src/protocol/operators/ReportAnswers.ts"
 import { usePoll } from "./client.ts"
 import { count } from "./format.ts"
 import { Spans, spanOf } from "./History.tsx"
-import { Card, Empty, Heading, Loaded, Table } from "./parts.tsx"
+import { Card, Empty, Heading, Loaded, Short, Table } from "./parts.tsx"
 import { Sparkline } from "./Plot.tsx"
 import { link, type Params } from "./route.ts"
 
@@ -54,7 +54,7 @@ export const Conflicts = ({ params }: { readonly params: Params }) => {
           <Table
             rows={keys}
             columns={[
-              { title: "key", class: "wide", cell: ({ key }) => key },
+              { title: "key", class: "wide", cell: ({ key }) => <Short text={key} /> },
               {
                 title: "who loses",
                 class: "wide extra",

@@ -4,10 +4,12 @@ import { useEffect, useRef } from "preact/hooks"
 import type { By, Collection, Section, Row, Rows, Status } from "../src/protocol/operators/AdminAnswers.ts"
 import { usePoll } from "./client.ts"
 import { EntryPanel } from "./EntryPanel.tsx"
-import { count, duration, isTime, text } from "./format.ts"
+import { fieldOrder } from "./fieldOrder.ts"
+import { count, duration, inList, isTime, text } from "./format.ts"
 import { Named } from "./Named.tsx"
-import { Action, Alert, Card, type Column, Empty, Heading, Loaded, Pages, Table, Tabs } from "./parts.tsx"
+import { Action, Alert, Card, type Column, Empty, Heading, Loaded, Pages, Short, Table, Tabs } from "./parts.tsx"
 import { go, link, type Params } from "./route.ts"
+import { useValues, Values } from "./secrets.tsx"
 
 /** Of many collections, the status has only the names. This asks for the rest of those that are shown. */
 const useDetails = (collections: ReadonlyArray<Collection>): ReadonlyArray<Collection> => {
@@ -141,7 +143,7 @@ const Search = ({ here, indexes }: { readonly here: Params; readonly indexes: Re
 }
 
 const columnsOf = (rows: ReadonlyArray<Row>, group: "cells" | "fields"): ReadonlyArray<Column<Row>> =>
-  [...new Set(rows.flatMap((row) => Object.keys(row[group])))].map((title) => {
+  (group === "fields" ? fieldOrder(rows) : [...new Set(rows.flatMap((row) => Object.keys(row.cells)))]).map((title) => {
     const valueIn = (row: Row) => (Object.hasOwn(row[group], title) ? row[group][title] : undefined)
     const isNumber = title !== "key" && rows.every((row) => ["number", "undefined"].includes(typeof valueIn(row)))
     return {
@@ -149,7 +151,11 @@ const columnsOf = (rows: ReadonlyArray<Row>, group: "cells" | "fields"): Readonl
       class: isNumber ? "number stored" : "value stored",
       cell: (row) => {
         const value = valueIn(row)
-        return isTime(value) ? <time title={value}>{text(value)}</time> : text(value) || (title === "key" && '""')
+        return isTime(value) ? (
+          <time title={value}>{text(value)}</time>
+        ) : (
+          <Short text={inList(value) || (title === "key" ? '""' : "")} />
+        )
       }
     }
   })
@@ -180,7 +186,7 @@ const Contents = ({
 }) => {
   const { cursor, search } = here
   const question = { collection: name, part: part.name, cursor, search, by: byOf(here.by) }
-  const answer = usePoll(question, (admin) => admin["Admin.rows"](question))
+  const answer = useValues(question, (admin, asked) => admin["Admin.rows"](asked))
   const isMap = kind === "DMap"
   const indexes = useRef<ReadonlyArray<string>>([])
   indexes.current = answer.value?.indexes ?? indexes.current
@@ -204,7 +210,7 @@ const Contents = ({
   return (
     <>
       {isMap && <Search here={here} indexes={indexes.current} />}
-      <Loaded answer={answer}>{table}</Loaded>
+      <Values answer={answer}>{table}</Values>
     </>
   )
 }

@@ -2,9 +2,11 @@
 import type * as Schema from "effect/Schema"
 import { useState } from "preact/hooks"
 import type { Entry, Section } from "../src/protocol/operators/AdminAnswers.ts"
-import { call, usePoll } from "./client.ts"
-import { isRecord, isTime, text, time } from "./format.ts"
-import { Action, Alert, Empty, Facts, Loaded, notify, Panel } from "./parts.tsx"
+import { hasMask, isMask } from "@weft/domain/core/values/Secrets"
+import { call } from "./client.ts"
+import { indented, isRecord, isTime, text, time } from "./format.ts"
+import { Action, Alert, Empty, Facts, notify, Panel } from "./parts.tsx"
+import { useValues, Values } from "./secrets.tsx"
 
 interface Address {
   readonly collection: string
@@ -20,8 +22,10 @@ interface Draft {
   readonly json?: string
 }
 
-/** A string is typed without quotes, unless an input would lose its line breaks. All else is JSON. */
-const isPlain = (value: unknown): value is string => typeof value === "string" && !/[\r\n]/.test(value)
+/** A string is typed without quotes, unless a browser would lose its carriage returns. All else is JSON. */
+const isPlain = (value: unknown): value is string => typeof value === "string" && !value.includes("\r")
+
+const isProse = (value: unknown): boolean => isPlain(value) && (value.includes("\n") || value.length > 100)
 
 const textOf = (value: unknown): string => (isPlain(value) ? value : JSON.stringify(value))
 
@@ -59,20 +63,17 @@ interface FieldProps {
 }
 
 const Field = ({ draft, name, onChange, stored }: FieldProps) => {
-  const shown = draft.fields.get(name) ?? textOf(stored)
-  const type = (typed: string) => onChange({ ...draft, fields: new Map(draft.fields).set(name, typed) })
+  const isHidden = hasMask(stored)
+  const shown = isHidden ? text(stored) : (draft.fields.get(name) ?? textOf(stored))
+  const onInput = ({ currentTarget }: { readonly currentTarget: { readonly value: string } }) =>
+    onChange({ ...draft, fields: new Map(draft.fields).set(name, currentTarget.value) })
+  const props = { name, value: shown, disabled: isHidden, spellcheck: false, autocomplete: "off", onInput }
   return (
     <label>
       <span>
         {name} <small class="muted">{dateIn(draft.base, name, shown)}</small>
       </span>
-      <input
-        name={name}
-        value={shown}
-        spellcheck={false}
-        autocomplete="off"
-        onInput={({ currentTarget }) => type(currentTarget.value)}
-      />
+      {isProse(stored) ? <textarea rows={6} {...props} /> : <input {...props} />}
     </label>
   )
 }
@@ -80,8 +81,14 @@ const Field = ({ draft, name, onChange, stored }: FieldProps) => {
 const Editor = ({ address, entry }: { readonly address: Address; readonly entry: Entry }) => {
   const [typed, setDraft] = useState<Draft>()
   const [problem, setProblem] = useState<string>()
-  const draft: Draft = typed ?? { base: entry, fields: new Map() }
+  // The same version comes again when its secrets are shown or hidden.
+  const draft: Draft = {
+    fields: new Map(),
+    ...typed,
+    base: typed?.base.version === entry.version ? entry : (typed?.base ?? entry)
+  }
   const { value, version } = draft.base
+  const isHidden = hasMask(value)
   const attempt = (run: () => Promise<void> | void) => async (event: Event) => {
     event.preventDefault()
     setProblem(undefined)
@@ -90,7 +97,11 @@ const Editor = ({ address, entry }: { readonly address: Address; readonly entry:
       .catch((error: Error) => setProblem(error.message))
   }
   const save = attempt(async () => {
-    const edit = { ...address, version, value: valueOf(draft) }
+    // The fields that were not touched must keep their secrets. If the entry has changed since, `version` refuses the edit.
+    const whole = isHidden ? await call((admin) => admin["Admin.entry"]({ ...address, reveal: true })) : {}
+    if (whole.problem !== undefined) return setProblem(whole.problem)
+    const base = whole.value?.version === version ? whole.value : draft.base
+    const edit = { ...address, version, value: valueOf({ ...draft, base }) }
     const answer = await call((admin) => admin["Admin.edit"](edit))
     setProblem(answer.problem)
     if (answer.problem !== undefined) return
@@ -98,7 +109,7 @@ const Editor = ({ address, entry }: { readonly address: Address; readonly entry:
     notify({ text: "Saved.", tone: "good" })
   })
   const toJson = attempt(() => setDraft({ ...draft, json: JSON.stringify(valueOf(draft), undefined, 2) }))
-  const fields = draft.json === undefined && isRecord(value) ? Object.entries(value) : []
+  const fields = draft.json === undefined && isRecord(value) && !isMask(value) ? Object.entries(value) : []
   return (
     <form class="editor" onSubmit={save}>
       {fields.map(([name, field]) => (
@@ -109,7 +120,8 @@ const Editor = ({ address, entry }: { readonly address: Address; readonly entry:
           aria-label="Value as JSON"
           rows={12}
           spellcheck={false}
-          value={draft.json ?? JSON.stringify(value, undefined, 2)}
+          disabled={isHidden && draft.json === undefined}
+          value={draft.json ?? indented(value)}
           onInput={({ currentTarget }) => setDraft({ ...draft, json: currentTarget.value })}
         />
       )}
@@ -127,7 +139,7 @@ const Editor = ({ address, entry }: { readonly address: Address; readonly entry:
           Discard
         </button>
         {fields.length > 0 && (
-          <button type="button" onClick={toJson}>
+          <button type="button" disabled={isHidden} onClick={toJson}>
             Edit as JSON
           </button>
         )}
@@ -137,7 +149,8 @@ const Editor = ({ address, entry }: { readonly address: Address; readonly entry:
 }
 
 const Shown = ({ entry }: { readonly entry: Entry }) => {
-  const fields = isRecord(entry.value) ? Object.entries(entry.value) : [["value", entry.value] as const]
+  const fields =
+    isRecord(entry.value) && !isMask(entry.value) ? Object.entries(entry.value) : [["value", entry.value] as const]
   return (
     <>
       <Facts
@@ -149,10 +162,10 @@ const Shown = ({ entry }: { readonly entry: Entry }) => {
 }
 
 export const EntryPanel = ({ back, part, ...address }: Address & { readonly part: Section; readonly back: string }) => {
-  const answer = usePoll(address, (admin) => admin["Admin.entry"](address))
+  const answer = useValues(address, (admin, question) => admin["Admin.entry"](question))
   return (
     <Panel title={`${address.collection}: ${address.id.replace(/^"(.+)"$/s, "$1")}`} back={back}>
-      <Loaded answer={answer}>
+      <Values answer={answer}>
         {(entry) =>
           entry === null ? (
             <Empty>There is no such entry.</Empty>
@@ -162,7 +175,7 @@ export const EntryPanel = ({ back, part, ...address }: Address & { readonly part
             <Shown entry={entry} />
           )
         }
-      </Loaded>
+      </Values>
       {part.actions.includes("remove") && answer.value !== null && (
         <p class="buttons last">
           <Action

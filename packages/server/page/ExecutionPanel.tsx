@@ -6,10 +6,11 @@ import type {
   ExecutionEvent,
   Workflow
 } from "../src/protocol/operators/AdminAnswers.ts"
-import { type Call, usePoll } from "./client.ts"
+import { type Call } from "./client.ts"
 import { count, duration, relative, storeTime, text, time } from "./format.ts"
 import { Failures, Json, moment } from "./JobPanel.tsx"
-import { Action, Alert, Badge, Empty, Facts, Loaded, Panel, type Tone } from "./parts.tsx"
+import { Action, Alert, Badge, Empty, Facts, Panel, type Tone } from "./parts.tsx"
+import { useValues, Values } from "./secrets.tsx"
 import { link } from "./route.ts"
 
 const tones: Readonly<Record<string, Tone>> = {
@@ -17,13 +18,15 @@ const tones: Readonly<Record<string, Tone>> = {
   success: "good",
   stalled: "bad",
   failed: "bad",
-  failure: "bad",
   defect: "bad",
   interrupted: "warn"
 }
 
+/** Effect calls a typed error a failure. But the application expects it, and nothing needs attention. */
+const inWords = (outcome: string): string => (outcome === "failure" ? "expected error" : outcome)
+
 export const StateBadge = ({ execution: { outcome, state } }: { readonly execution: Execution }) => (
-  <Badge tone={tones[outcome ?? state]}>{outcome ?? state}</Badge>
+  <Badge tone={tones[outcome ?? state]}>{inWords(outcome ?? state)}</Badge>
 )
 
 export const waitsOf = ({ waitsFor = [] }: Execution): string =>
@@ -102,7 +105,7 @@ const Row = ({ event, scale, workflow }: { event: ExecutionEvent; scale: Scale; 
         <strong>{child ? <a href={linkTo(workflow, child)}>{name}</a> : name}</strong>
         {attempt > 1 && <span class="muted"> attempt {attempt}</span>}{" "}
         {outcome !== "success" && outcome !== "none" && (
-          <Badge tone={tones[outcome]}>{kind === "data" ? "waiting for data" : outcome}</Badge>
+          <Badge tone={tones[outcome]}>{kind === "data" ? "waiting for data" : inWords(outcome)}</Badge>
         )}
       </span>
       <span class="track" aria-hidden="true">
@@ -182,10 +185,10 @@ const Details = ({ execution, workflow }: { readonly execution: ExecutionDetail;
 }
 
 export const ExecutionPanel = ({ back, id, workflow }: { workflow: Workflow; id: string; back: string }) => {
-  const question = { queue: workflow.queue.name, id }
+  const answer = useValues({ queue: workflow.queue.name, id }, (admin, question) => admin["Admin.execution"](question))
   return (
     <Panel title={`Execution of ${workflow.name}`} back={back}>
-      <Loaded answer={usePoll(question, (admin) => admin["Admin.execution"](question))}>
+      <Values answer={answer}>
         {(execution) =>
           execution === null ? (
             <Empty>No execution has the id or the idempotency key “{id}”. It may have expired.</Empty>
@@ -193,7 +196,7 @@ export const ExecutionPanel = ({ back, id, workflow }: { workflow: Workflow; id:
             <Details execution={execution} workflow={workflow} />
           )
         }
-      </Loaded>
+      </Values>
     </Panel>
   )
 }

@@ -1,8 +1,9 @@
 /** One job on the web page: its value, its flow, and why each attempt has failed. */
 import type { Attempt, JobAction, JobDetail, Queue } from "../src/protocol/operators/AdminAnswers.ts"
-import { type Call, usePoll } from "./client.ts"
-import { count, duration, relative, time } from "./format.ts"
-import { Action, Badge, Empty, Facts, Loaded, Panel, Table, type Tone } from "./parts.tsx"
+import { type Call } from "./client.ts"
+import { count, duration, indented, relative, time } from "./format.ts"
+import { Action, Badge, Empty, Facts, Panel, Short, Table, type Tone } from "./parts.tsx"
+import { useValues, Values } from "./secrets.tsx"
 import { link } from "./route.ts"
 
 const toneOf = (state: string): Tone =>
@@ -19,7 +20,7 @@ export const Json = ({ title, value }: { readonly title: string; readonly value:
   value === undefined || value === null ? null : (
     <>
       <h3>{title}</h3>
-      <pre>{JSON.stringify(value, undefined, 2)}</pre>
+      <pre>{indented(value)}</pre>
     </>
   )
 
@@ -94,7 +95,7 @@ const Flow = ({ job: { childCount, children, parents } }: { readonly job: JobDet
       <Table
         rows={relatives}
         columns={[
-          { title: "job", cell: ({ id, queue }) => `${queue}: ${id}` },
+          { title: "job", cell: ({ id, queue }) => <Short text={`${queue}: ${id}`} /> },
           { title: "relation", cell: ({ role }) => role },
           {
             title: "state",
@@ -156,7 +157,7 @@ export const JobPanel = ({
   readonly back: string
 }) => (
   <Panel title={`${queue.name}: job ${id}`} back={back}>
-    <Loaded answer={usePoll([queue.name, id], (admin) => admin["Admin.job"]({ queue: queue.name, id }))}>
+    <Values answer={useValues({ queue: queue.name, id }, (admin, question) => admin["Admin.job"](question))}>
       {(job) =>
         job === null ? (
           <Empty>There is no such job. It may have completed, or was removed.</Empty>
@@ -164,6 +165,6 @@ export const JobPanel = ({
           <Details job={job} queue={queue} />
         )
       }
-    </Loaded>
+    </Values>
   </Panel>
 )

@@ -1,10 +1,10 @@
 /** The jobs of one list of a queue, the search among them, and the buttons that change all that were found. */
 import { useEffect, useRef } from "preact/hooks"
 import type { Job, JobAction, JobList, Jobs, JobSearch, Queue } from "../src/protocol/operators/AdminAnswers.ts"
-import { usePoll } from "./client.ts"
 import { count, some, summary } from "./format.ts"
-import { Action, Badge, type Column, Loaded, Pages, Table, When } from "./parts.tsx"
+import { Action, Badge, type Column, Id, Pages, Short, Table, When } from "./parts.tsx"
 import { go, link, type Params } from "./route.ts"
+import { useValues, Values } from "./secrets.tsx"
 
 export const sizeOf = ({ counts, failing }: Queue, list: JobList): number =>
   list === "failing" ? failing : list === "planned" ? Math.max(0, counts.delayed - failing) : counts[list]
@@ -71,19 +71,21 @@ const columnsOf = (list: JobList, jobs: ReadonlyArray<Job>): ReadonlyArray<Colum
   const has = (field: "failure" | "group" | "name" | "worker") => jobs.some((job) => job[field] !== undefined)
   const error = (job: Job) => <span class="bad">{job.failure}</span>
   return [
-    { title: "job", class: "id", cell: ({ id }) => <bdi>{id}</bdi> },
+    { title: "job", class: "id", cell: ({ id }) => <Id id={id} /> },
     ...(has("name") ? [{ title: "name", class: "extra", cell: (job: Job) => job.name }] : []),
     {
       title: "value",
       class: has("failure") ? "wide extra" : "wide",
       cell: ({ isSchedule, value }) => (
         <>
-          {isSchedule && <Badge>schedule</Badge>} {summary(value)}
+          {isSchedule && <Badge>schedule</Badge>} <Short text={summary(value)} />
         </>
       )
     },
     ...(has("failure") ? [{ title: "last error", class: "wide error", cell: error }] : []),
-    ...(has("group") ? [{ title: "group", class: "value extra", cell: (job: Job) => job.group }] : []),
+    ...(has("group")
+      ? [{ title: "group", class: "value extra", cell: (job: Job) => <Short text={job.group ?? ""} /> }]
+      : []),
     ...(has("worker") ? [{ title: "worker", class: "extra", cell: (job: Job) => job.worker }] : []),
     { title: "attempts", class: "number extra", cell: ({ attempts }) => attempts },
     timeColumn(list)
@@ -106,6 +108,7 @@ interface Question {
   readonly queue: string
   readonly list: JobList
   readonly search: JobSearch
+  readonly reveal: boolean
 }
 
 /** `jobs` says in words which jobs the buttons change. */
@@ -141,10 +144,11 @@ export const FoundJobs = ({
 }) => {
   const search: JobSearch = Object.fromEntries(fields.flatMap(([name]) => (here[name] ? [[name, here[name]]] : [])))
   const isSearch = Object.keys(search).length > 0
-  const question = { queue: queue.name, list, search }
-  const page = { ...question, cursor: here.cursor }
+  const page = { queue: queue.name, list, search, cursor: here.cursor }
   // A search may have to read every job of the list.
-  const answer = usePoll(page, (admin) => admin["Admin.jobs"](page), isSearch ? "10 minutes" : undefined)
+  const answer = useValues(page, (admin, asked) => admin["Admin.jobs"](asked), isSearch ? "10 minutes" : undefined)
+  // The buttons must change the jobs that are shown, and a search finds more while it looks into secrets.
+  const question = { queue: queue.name, list, search, reveal: answer.isRevealed }
   const inWords = ({ found }: Jobs): string => {
     if (!isSearch) return some(sizeOf(queue, list), `${list} job`)
     if (found === undefined) return "all matching jobs"
@@ -153,7 +157,7 @@ export const FoundJobs = ({
   return (
     <>
       {(isSearch || sizeOf(queue, list) > 0) && <SearchForm here={here} />}
-      <Loaded answer={answer}>
+      <Values answer={answer}>
         {(found) => (
           <>
             {found.jobs.length > 0 && (
@@ -175,7 +179,7 @@ export const FoundJobs = ({
             <JobPages here={here} next={found.next} />
           </>
         )}
-      </Loaded>
+      </Values>
     </>
   )
 }

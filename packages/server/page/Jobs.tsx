@@ -3,14 +3,14 @@ import { useState } from "preact/hooks"
 import { otherNames } from "@weft/domain/core/reports/Stats"
 import { JobList, type Queue, type Status } from "../src/protocol/operators/AdminAnswers.ts"
 import type { NameStats, Stats } from "../src/protocol/operators/ReportAnswers.ts"
-import { usePoll } from "./client.ts"
 import { count, duration, summary, time } from "./format.ts"
 import { figureColumns, RunsPlot, useStats } from "./History.tsx"
 import { JobPanel } from "./JobPanel.tsx"
 import { FoundJobs, JobPages, sizeOf } from "./JobSearch.tsx"
 import { Named } from "./Named.tsx"
-import { Action, Badge, Card, type Column, Empty, Heading, Loaded, Table, Tabs, When } from "./parts.tsx"
+import { Action, Badge, Card, type Column, Empty, Heading, Id, Short, Table, Tabs, When } from "./parts.tsx"
 import { link, type Params } from "./route.ts"
+import { useValues, Values } from "./secrets.tsx"
 
 export const Controls = ({ queue: { heldUntilMillis = 0, isPaused } }: { readonly queue: Queue }) =>
   isPaused || heldUntilMillis > 0 ? (
@@ -173,24 +173,24 @@ const OneQueue = ({ params, queue }: { readonly queue: Queue; readonly params: P
 }
 
 const Schedules = ({ here, queue }: { readonly queue: string; readonly here: Params }) => {
-  const question = { queue, cursor: here.cursor }
+  const answer = useValues({ queue, cursor: here.cursor }, (admin, question) => admin["Admin.schedules"](question))
   return (
-    <Loaded answer={usePoll(question, (admin) => admin["Admin.schedules"](question))}>
+    <Values answer={answer}>
       {({ next, schedules }) => (
         <>
           <Table
             rows={schedules}
             columns={[
-              { title: "schedule", cell: ({ id }) => id },
+              { title: "schedule", cell: ({ id }) => <Short text={id} /> },
               { title: "times", cell: ({ times }) => <code>{times}</code> },
-              { title: "value", class: "wide extra", cell: ({ value }) => summary(value) },
+              { title: "value", class: "wide extra", cell: ({ value }) => <Short text={summary(value)} /> },
               {
                 title: "last job",
                 class: "id extra",
                 cell: ({ lastJob: job }) =>
                   job && (
                     <a href={link("jobs", { ...here, job })}>
-                      <bdi>{job}</bdi>
+                      <Id id={job} />
                     </a>
                   )
               },
@@ -204,6 +204,6 @@ const Schedules = ({ here, queue }: { readonly queue: string; readonly here: Par
           <JobPages here={here} next={next} />
         </>
       )}
-    </Loaded>
+    </Values>
   )
 }

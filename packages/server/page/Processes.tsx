@@ -2,7 +2,7 @@
 import type { Client, LockRequest, Status } from "../src/protocol/operators/AdminAnswers.ts"
 import { usePoll } from "./client.ts"
 import { count, duration } from "./format.ts"
-import { Action, Alert, Badge, Card, type Column, Empty, Heading, Loaded, Table, When } from "./parts.tsx"
+import { Action, Alert, Badge, Card, type Column, Empty, Heading, Loaded, Short, Table, When } from "./parts.tsx"
 import { link } from "./route.ts"
 
 const toolNames = new Map([
@@ -47,7 +47,15 @@ export const Locks = ({ status }: { readonly status: Status }) => (
             <Table
               rows={requests}
               columns={[
-                { title: "lock", class: "value", cell: (request) => <strong>{nameOf(request)}</strong> },
+                {
+                  title: "lock",
+                  class: "value",
+                  cell: (request) => (
+                    <strong>
+                      <Short text={nameOf(request)} />
+                    </strong>
+                  )
+                },
                 {
                   title: "kind",
                   class: "extra",

@@ -8,7 +8,15 @@ import { link, type Params } from "./route.ts"
 
 const columns = figureColumns((row: NameStats) => row)
 
-const lastError: Column<NameStats> = { title: "last error", class: "wide extra", cell: ({ error }) => error }
+const lastError: Column<NameStats> = {
+  title: "last error",
+  class: "wide extra",
+  cell: ({ error, errors }) => (
+    <span class={errors > 0 ? "bad" : "muted"} title={error}>
+      {error}
+    </span>
+  )
+}
 
 const All = ({ params, rows }: { readonly params: Params; readonly rows: ReadonlyArray<NameStats> }) => (
   <Table
@@ -32,7 +40,8 @@ const One = ({ row }: { readonly row: NameStats | undefined }) =>
     <Facts
       facts={{
         Calls: count(row.calls),
-        Errors: columns.errors.cell(row),
+        Failures: columns.errors.cell(row),
+        "Expected errors": columns.expectedErrors.cell(row),
         "Last error": row.error,
         "Attempts / call": columns.attempts.cell(row),
         "Round trips / call": columns.roundTrips.cell(row),
@@ -103,7 +112,7 @@ export const Transactions = ({ params }: { readonly params: Params }) => {
           lines={[
             { label: "calls", color: "--line-1", values: calls },
             { label: "conflicts", color: "--line-2", values: conflicts },
-            { label: "errors", color: "--line-3", values: errors }
+            { label: "failures", color: "--line-3", values: errors }
           ]}
         />
         <Plot

@@ -1,12 +1,12 @@
 /** The view "Workflows" of the web page: all workflows, and the executions of one. */
 import { useState } from "preact/hooks"
 import { type Execution, ExecutionState, type Status, type Workflow } from "../src/protocol/operators/AdminAnswers.ts"
-import { usePoll } from "./client.ts"
 import { ExecutionPanel, StateBadge, waitsOf } from "./ExecutionPanel.tsx"
 import { count, some, summary } from "./format.ts"
 import { Controls } from "./Jobs.tsx"
-import { Action, Card, type Column, Empty, Heading, Loaded, Pages, Table, Tabs, When } from "./parts.tsx"
+import { Action, Card, type Column, Empty, Heading, Id, Pages, Short, Table, Tabs, When } from "./parts.tsx"
 import { go, link, type Params } from "./route.ts"
+import { useValues, Values } from "./secrets.tsx"
 
 const needsAttention = (state: ExecutionState) => state === "stalled" || state === "failed"
 
@@ -96,17 +96,19 @@ const columnsOf = (state: ExecutionState): ReadonlyArray<Column<Execution>> => {
   }
   // An id is a hash, so the payload says more to people.
   return [
-    { title: "payload", class: "wide half", cell: ({ id, payload }) => summary(payload) || id },
+    { title: "payload", class: "wide half", cell: ({ id, payload }) => <Short text={summary(payload) || id} /> },
     ...more[state],
-    { title: "execution", class: "id extra", cell: ({ id }) => <bdi>{id}</bdi> }
+    { title: "execution", class: "id extra", cell: ({ id }) => <Id id={id} /> }
   ]
 }
 
 const Executions = ({ here, queue, state }: { queue: string; state: ExecutionState; here: Params }) => {
-  const question = { queue, state, cursor: here.cursor }
+  const answer = useValues({ queue, state, cursor: here.cursor }, (admin, question) =>
+    admin["Admin.executions"](question)
+  )
   const at = (params: Params) => link("workflows", { ...here, ...params })
   return (
-    <Loaded answer={usePoll(question, (admin) => admin["Admin.executions"](question))}>
+    <Values answer={answer}>
       {({ next, rows }) => (
         <>
           <Table
@@ -119,7 +121,7 @@ const Executions = ({ here, queue, state }: { queue: string; state: ExecutionSta
           <Pages first={here.cursor && at({ cursor: undefined })} next={next && at({ cursor: next })} />
         </>
       )}
-    </Loaded>
+    </Values>
   )
 }
 

@@ -57,9 +57,14 @@ const changed = new EventTarget()
 /**
  * Asks now, every two seconds while the page is visible, and after each change that is made here. `key` names the
  * question: a new one replaces the response. A slow question is asked less often, so that looking does not add to an
- * overload.
+ * overload. A new `variant` asks again at once, but keeps the response until then.
  */
-export const usePoll = <A>(key: unknown, ask: Call<A>, timeout: Duration.Input = "20 seconds"): Answer<A> => {
+export const usePoll = <A>(
+  key: unknown,
+  ask: Call<A>,
+  timeout: Duration.Input = "20 seconds",
+  variant?: unknown
+): Answer<A> => {
   const question = JSON.stringify(key)
   const [answer, setAnswer] = useState<Answer<A> & { readonly question: string }>({ question })
   useEffect(() => {
@@ -91,7 +96,7 @@ export const usePoll = <A>(key: unknown, ask: Call<A>, timeout: Duration.Input =
       changed.removeEventListener("change", restart)
       stop()
     }
-  }, [question])
+  }, [question, variant])
   return answer.question === question ? answer : {}
 }
 

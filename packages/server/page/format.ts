@@ -1,4 +1,5 @@
-/** Formats numbers and times for people who read the web page. */
+/** Formats numbers, times and values for people who read the web page. */
+import { isMask, maskText } from "@weft/domain/core/values/Secrets"
 
 /** `1234567` is `1.2 M`, `0.123` is `0.12`. */
 export const shortNumber = (n: number): string => {
@@ -66,18 +67,55 @@ const isoTime = /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z$/
 export const isTime = (json: unknown): json is string =>
   typeof json === "string" && isoTime.test(json) && !Number.isNaN(Date.parse(json))
 
+const dots = "••••••••"
+
+/** A value as JSON on several lines, with dots for each hidden secret. */
+export const indented = (json: unknown): string =>
+  JSON.stringify(json, undefined, 2).replaceAll(/\{\s*"\$weft": "redacted"\s*\}/g, dots)
+
 /** A value in one line. */
 export const text = (json: unknown): string => {
   if (isTime(json)) return time(new Date(json))
-  return typeof json === "string" ? json : json === undefined ? "" : JSON.stringify(json)
+  return (typeof json === "string" ? json : json === undefined ? "" : JSON.stringify(json)).replaceAll(maskText, dots)
 }
+
+const uuid = /[\da-f]{8}(?:-[\da-f]{4}){3}-[\da-f]{12}/gi
+
+/** Words and numbers have long runs of digits, or of letters of one case. A hash or a random token has few. */
+const isRandom = (word: string): boolean =>
+  /\d/.test(word) && word.match(/\d+|[a-z]+|[A-Z]+/g)!.length > word.length / 4
+
+/** Base64 may have dashes. So has a slug, but that has no capitals. */
+const isToken = (word: string): boolean => /[A-Z]/.test(word) && isRandom(word)
+
+const isHash = (word: string): boolean => /^\d*[a-f][\da-f]*$/i.test(word) || isRandom(word)
+
+/** Ids that sort by time begin alike, so this keeps more of the end. */
+const shortened = (id: string): string => `${id.slice(0, 4)}…${id.slice(-6)}`
+
+/** Shortens the UUIDs, hashes and random tokens in a text: `0193…c2a4f1`. */
+export const shortIds = (whole: string): string =>
+  whole
+    .replace(uuid, shortened)
+    .replace(/[\w-]{20,}/g, (word) => (isToken(word) ? shortened(word) : word))
+    .replace(/[a-z\d]{20,}/gi, (word) => (isHash(word) ? shortened(word) : word))
 
 export const isRecord = (json: unknown): json is Readonly<Record<string, unknown>> =>
   typeof json === "object" && json !== null && !Array.isArray(json)
 
+/** `red, green` for a list of words or numbers, and a dash for `null`. Else as `text`. */
+export const inList = (json: unknown): string => {
+  if (json === null) return "–"
+  const isFlat =
+    Array.isArray(json) &&
+    json.length > 0 &&
+    json.every((each) => /^[^,]+$/.test(text(each)) && typeof each !== "object")
+  return isFlat ? json.map(text).join(", ") : text(json)
+}
+
 /** `to: ada, subject: Hello` for a record, else as `text`. */
 export const summary = (json: unknown): string =>
-  isRecord(json)
+  isRecord(json) && !isMask(json)
     ? Object.entries(json)
         .map(([name, field]) => `${name}: ${text(field)}`)
         .join(", ")

@@ -2,7 +2,7 @@
 import type { ComponentChildren } from "preact"
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks"
 import { type Answer, type Call, call } from "./client.ts"
-import { relative, time } from "./format.ts"
+import { relative, shortIds, time } from "./format.ts"
 import { go } from "./route.ts"
 
 type Children = { readonly children?: ComponentChildren }
@@ -51,6 +51,12 @@ export const Card = ({ children, title }: Children & { readonly title?: string }
 
 export const When = ({ millis }: { readonly millis: number | undefined }) =>
   millis === undefined ? null : <time title={time(new Date(millis))}>{relative(millis)}</time>
+
+/** A text with its ids shortened. The tooltip has all of it. */
+export const Short = ({ text }: { readonly text: string }) => <span title={text}>{shortIds(text)}</span>
+
+/** For a column of the class `id`, which runs from right to left. */
+export const Id = ({ id }: { readonly id: string }) => <bdi title={id}>{shortIds(id)}</bdi>
 
 export interface Column<A> {
   readonly title: string
