@@ -5,7 +5,6 @@
  * The code of a transformation or a check is not in the shape. An application names the version of a transformation by
  * the annotation `storedAs`.
  */
-import * as Redacted from "effect/Redacted"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 
@@ -68,7 +67,7 @@ export interface Field {
 
 /** Returns the shape of a Schema. Equal Schemas have equal shapes. */
 export const of = (schema: Pick<Schema.Constraint, "ast">): Shape =>
-  walk(schema.ast, { nodes: [], nameOf: knownNameOf })
+  walk(schema.ast, { nodes: [], nameOf: ({ transformation }) => knownTransformations().get(transformation) })
 
 /**
  * Like `of`, for a shape that is only sent. `knownTransformations` would add 4 kB to each page. So this names a
@@ -126,14 +125,6 @@ const storedAsOf = (ast: SchemaAST.AST): string | undefined => {
   const found = [ast, ...(ast.checks ?? [])].findLast(({ annotations }) => annotations?.["storedAs"] !== undefined)
   return found === undefined ? undefined : String(found.annotations!["storedAs"])
 }
-
-/** The `storedAs` of `Schema.RedactedFromValue`. Another transformation to a `Redacted` may encrypt, for example. */
-export const asItsValue = "its value"
-
-const knownNameOf = ({ transformation }: SchemaAST.Link): string | undefined =>
-  (transformation as { readonly encode?: { readonly transform?: unknown } }).encode?.transform === Redacted.value
-    ? asItsValue
-    : knownTransformations().get(transformation)
 
 let known: ReadonlyMap<unknown, string> | undefined
 

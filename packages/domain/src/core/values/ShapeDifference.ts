@@ -7,17 +7,7 @@
  * number without an error. `docs/internals/COLLECTIONS.md` has the rules as a table, and `shapes.simulation.test.ts` checks them
  * against the codec.
  */
-import {
-  asItsValue,
-  cellPath,
-  equal,
-  type Field,
-  isClassShape,
-  isRedacted,
-  oneOf,
-  type Shape,
-  type ShapeOf
-} from "./Shape.ts"
+import { cellPath, equal, type Field, isClassShape, oneOf, type Shape, type ShapeOf } from "./Shape.ts"
 import { checksOfLiteral, newChecks } from "./ShapeChecks.ts"
 import { mayGetMark, withoutRepeats } from "./ShapeJson.ts"
 import { kindOf, Layouts, maxRowFields, numberLayout } from "./ShapeLayout.ts"
@@ -111,38 +101,16 @@ const checksOf = (shape: Shape): ReadonlyArray<string> =>
 /** Whether the Schema returns what it is given, without converting it or dropping fields. */
 const isPassedOn = (shape: Shape): boolean => shape.t === "leaf" || shape.t === "literal" || kindOf(shape) === "json"
 
-/** Returns what is inside a `Redacted` that is stored as its content. Any other shape stays as it is. */
-const contentOf = (shape: Shape): Shape => {
-  if (!isRedacted(shape)) return shape
-  if (shape.t === "coded")
-    return shape.storedAs === asItsValue && checksOf(shape.type).length === 0 ? shape.encoded : shape
-  return shape.t === "declared" && shape.checks === undefined ? shape.encoded! : shape
-}
-
-/**
- * Whether a `Redacted` within such a value has the bytes of its content. Not so in a key, in a tuple of a space, and in
- * the parts of a `DDoc` or a `DStruct`, which have codecs of their own. The shape of a `DStruct` has only optional fields.
- */
-const mayChangeRedacted = (layouts: Layouts, root: Shape): boolean =>
-  root.isKey === undefined &&
-  root.cells === undefined &&
-  (layouts.primitiveKind(root) !== undefined ||
-    layouts
-      .stored(root)
-      .every((each) => each.t === "struct" && Object.values(each.fields).some((field) => !field.optional)))
-
 class Comparison {
   readonly found = new Set<string>()
   readonly #layouts: Layouts
   readonly #isJson: boolean
-  readonly #mayChangeRedacted: boolean
   /** Pairs that are compared already. A recursive Schema comes back to them. */
   readonly #seen = new Map<Shape, Array<readonly [Shape, Position]>>()
 
   constructor(old: Shape, next: Shape, isJson = false) {
     this.#layouts = new Layouts(old, next)
     this.#isJson = isJson
-    this.#mayChangeRedacted = !isJson && mayChangeRedacted(this.#layouts, old)
   }
 
   compareRoots(old: Shape, next: Shape, path: string): void {
@@ -186,10 +154,6 @@ class Comparison {
 
   /** Compares two shapes that are no unions. */
   #compareMembers(old: Shape, next: Shape, position: Position, path: string): void {
-    if (this.#mayChangeRedacted && isRedacted(old) !== isRedacted(next)) {
-      const [was, is] = [contentOf(old), contentOf(next)]
-      if (was !== old || is !== next) return this.#compare(was, is, position, path)
-    }
     // A class has the bytes and the JSON of its struct.
     if (isClassShape(old) && next.t === "struct") return this.#compare(old.encoded, next, position, path)
     if (isClassShape(next) && old.t === "struct") {
@@ -279,11 +243,6 @@ class Comparison {
     old.forEach((member, i) => {
       const successor = successors[i]
       if (successor === undefined) return this.#report(path, `${describe(member)} is gone from the union`)
-      // The results of jobs are JSON, in which a `Redacted` member may get a mark. An optional string never does.
-      const isOptionalText = (each: Shape) =>
-        (each === member ? /^String$/ : /^(Null|Undefined)$/).test(kindOf(contentOf(each)))
-      if (isRedacted(member) !== isRedacted(successor) && !(old.every(isOptionalText) && next.length === old.length))
-        return this.#changed(member, successor, path)
       const name = layouts.stored(member).map((each) => this.#tagsText(each))[0] || describe(member)
       this.#compare(member, successor, position, old.length > 1 ? `${path} (${name})` : path)
       // When a Schema decodes a union, it takes the first member that accepts the value, even if the bytes name another
