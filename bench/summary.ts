@@ -25,11 +25,11 @@ const orders = (work: string, store: string, workload: string): Row =>
     ...["READ COMMITTED", "SERIALIZABLE"].map((isolation) => `${workload}, beside ${isolation}`)
   )
 
-const quiet = (work: string, peer: string, workload: string): Row =>
+const quiet = (work: string, peer: string, workload: string, counts = [16, 64]): Row =>
   row(
-    [`quiet processes ${work}, with a sync of 5 ms: 16; 64 of them`, "PostgreSQL", peer],
+    [`quiet processes ${work}, with a sync of 5 ms: ${counts.join("; ")} of them`, "PostgreSQL", peer],
     "quiet-clients",
-    ...[16, 64].map((clients) => `${workload}, ${clients} clients`)
+    ...counts.map((clients) => `${workload}, ${clients} clients`)
   )
 
 const far = "1 ms each way, 4 processes"
@@ -43,8 +43,8 @@ export const rows: ReadonlyArray<Row> = [
   inReadme(orders("orders, as functions of a server", "its server", `served, ${far}, functions`)),
   inReadme(quiet("add jobs", "pg-boss", "add a job")),
   inReadme(quiet("update entries", "SQL by hand", "an update")),
-  quiet("insert a row and a job by `add_job`", "pg-boss", "a row and a job by add_job"),
-  quiet("do that by `PostgresTx`", "pg-boss", "a row and a job by PostgresTx"),
+  quiet("insert a row and a job by `add_job`", "pg-boss", "a row and a job by add_job", [16]),
+  quiet("do that by `PostgresTx`", "pg-boss", "a row and a job by PostgresTx", [16]),
   inReadme(
     row(
       ["one busy process adds jobs, on a fast disk", "PostgreSQL", "pg-boss"],
