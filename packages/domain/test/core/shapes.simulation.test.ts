@@ -197,6 +197,13 @@ describe("changes that look harmless", () => {
     expect(diff(old, next)).not.toEqual([])
   })
 
+  it("names the tag of a member that is gone from a union", () => {
+    const Closed = S.TaggedStruct("Closed", { x: S.Int })
+    expect(diff(S.Union([Open, Closed]), S.Union([Open]))).toEqual([
+      `value: { _tag: "Closed", x } is gone from the union`
+    ])
+  })
+
   it("compares keys by their values alone, because their bytes don't depend on the Schema", () => {
     const keyDiff = (old: Schema.Top, next: Schema.Top) =>
       differences(new KeyOf(old, "").shape, new KeyOf(next, "").shape)

@@ -339,7 +339,7 @@ const includesLengths = (next: ShapeOf<"array">, old: ShapeOf<"array">): boolean
   return next.rest.length === 1 || (old.rest.length === 0 && next.elements.length >= old.elements.length)
 }
 
-/** Describes a shape in a few words. */
+/** Describes a shape in a few words. A struct shows its tags, which tell it from the other members of a union. */
 export const describe = (shape: Shape): string => {
   switch (shape.t) {
     case "leaf":
@@ -350,7 +350,7 @@ export const describe = (shape: Shape): string => {
       return shape.value
     case "struct":
       return `{ ${Object.entries(shape.fields)
-        .map(([name, field]) => name + (field.optional ? "?" : ""))
+        .map(([name, { optional, shape }]) => name + (optional ? "?" : shape.t === "literal" ? `: ${shape.value}` : ""))
         .join(", ")} }`
     case "array":
       return `[${[...shape.elements.map((e) => describe(e.shape)), ...shape.rest.map((r) => "..." + describe(r))].join(", ")}]`
