@@ -36,10 +36,15 @@ const refusalTexts: Record<Because, string> = {
 
 /** The request was refused. It had no effect and will have none. */
 export class Refused extends Schema.TaggedError<Refused>()("Refused", {
-  because: Schema.Literals(Struct.keys(refusalTexts))
+  because: Schema.Literals(Struct.keys(refusalTexts)),
+  /** For a command of a replicated object that is too new: the members that can't read it, and what each lacks. */
+  detail: Schema.optionalKey(Schema.String)
 }) {
   override get message(): string {
-    return `refused, nothing was changed: ${refusalTexts[this.because]}`
+    const text = this.detail
+      ? `${this.detail}. Retry when all members have the new release`
+      : refusalTexts[this.because]
+    return `refused, nothing was changed: ${text}`
   }
 }
 

@@ -12,6 +12,7 @@ import * as Exit from "effect/Exit"
 import * as Random from "effect/Random"
 import * as Schedule from "effect/Schedule"
 import * as Semaphore from "effect/Semaphore"
+import { membersOf } from "../core/membership/Configurations.ts"
 import { inRealTime } from "../node/NodeRequests.ts"
 import { OutcomeUnknown, RaftError, Refused } from "../RaftError.ts"
 import type { RaftNode } from "../RaftNode.ts"
@@ -115,8 +116,9 @@ export class CommandSender {
     })
   }
 
-  private refused(because: Refused["because"]): Effect.Effect<never, RaftError> {
-    return Effect.fail(new RaftError({ node: this.node.id, operation: "propose", reason: new Refused({ because }) }))
+  private refused(because: Refused["because"], detail?: string): Effect.Effect<never, RaftError> {
+    const reason = new Refused({ because, ...(detail !== undefined && { detail }) })
+    return Effect.fail(new RaftError({ node: this.node.id, operation: "propose", reason }))
   }
 
   private schedule(): void {
@@ -166,11 +168,19 @@ export class CommandSender {
     return Effect.map(Effect.exit(responses), (exit) => {
       this.sentCommands -= calls.length
       let at = 0
-      for (const resume of taken.values()) {
-        resume(Exit.isSuccess(exit) ? Effect.succeed(exit.value[at++]!) : Effect.failCause(exit.cause))
+      for (const [call, resume] of taken) {
+        if (Exit.isSuccess(exit)) resume(Effect.succeed(exit.value[at++]!))
+        else
+          resume(Effect.catchIf(Effect.failCause(exit.cause), isRefused("VersionUnsupported"), () => this.tooNew(call)))
       }
       this.schedule()
     })
+  }
+
+  /** The commands of an entry are refused together, but each caller learns what its own command needs. */
+  private tooNew(call: OutgoingCommand): Effect.Effect<never, RaftError> {
+    const obstacles = this.machine.obstacles(call, membersOf(this.node.driver.raft.configuration.configuration))
+    return this.refused("VersionUnsupported", obstacles.length > 0 ? obstacles.join("; ") : undefined)
   }
 
   /** Proposes the entry of these commands until it has a response. */

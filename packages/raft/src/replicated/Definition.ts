@@ -114,8 +114,8 @@ export interface Instance<out State = unknown> {
   readonly watchers: Set<() => void>
   /** Applies a command, and returns its encoded `Outcome`. Throws only `ProgramTooOld`, if it can't read the payload. */
   readonly apply: (command: string, payload: Uint8Array, decided: CommandContext) => Uint8Array
-  /** Returns whether a payload of this process uses nothing that an older shape lacks. */
-  readonly fits: (command: string, payload: Uint8Array, older: Shape) => boolean
+  /** Returns the path to a part of a payload of this process that an older shape lacks, if there is one. */
+  readonly unknownPart: (command: string, payload: Uint8Array, older: Shape) => string | undefined
   /** Returns whether this process reads all of a chunk that a newer release has written. */
   readonly readsAll: (chunk: Uint8Array) => boolean
   /** Returns the steps that compute the digest of the present state. Later commands do not change it. */

@@ -15,7 +15,7 @@ import { declaredSettings, type ObjectDeclaration, sorted } from "./Declaration.
 import * as Definition from "./Definition.ts"
 import { type Digesting, digestOf, digestOfElements, digestOfFields, finish } from "./digest.ts"
 import { freeze, freezeDecoded } from "./freeze.ts"
-import { fits, type Shape, shapeOf } from "./Shape.ts"
+import { type Shape, shapeOf, unknownPart } from "./Shape.ts"
 import { asOneChunk } from "./snapshots.ts"
 
 /** Thrown by `Draft.fail`. */
@@ -142,11 +142,11 @@ export class ObjectInstance<State, C extends Definition.Commands> implements Def
     }
   }
 
-  fits(command: string, bytes: Uint8Array, older: Shape): boolean {
+  unknownPart(command: string, bytes: Uint8Array, older: Shape): string | undefined {
     const { payload } = this.schemas[command]!
-    if (payload === undefined) return true
+    if (payload === undefined) return undefined
     const encoded = Schema.encodeOption(payload)(this.payloadOf(command, bytes))
-    return Option.exists(encoded, (value) => fits(value, older))
+    return Option.isSome(encoded) ? unknownPart(encoded.value, older) : ""
   }
 
   readsAll(chunk: Uint8Array): boolean {

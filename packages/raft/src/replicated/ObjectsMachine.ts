@@ -7,8 +7,15 @@
 import { crc32 } from "node:zlib"
 import { MalformedBytes, Reader, Writer } from "../core/encoding/Bytes.ts"
 import { nextRandom, makeRandom } from "../core/Random.ts"
-import { ProgramTooOld } from "../core/clients/Replica.ts"
-import { type ApplyContext, type ChunkRestore, defaultLimits, type Limits, type StateMachine } from "../core/Types.ts"
+import { errorText, ProgramTooOld } from "../core/clients/Replica.ts"
+import {
+  type ApplyContext,
+  type ChunkRestore,
+  defaultLimits,
+  type Limits,
+  type NodeId,
+  type StateMachine
+} from "../core/Types.ts"
 import { Agreement, type Saved } from "./Agreement.ts"
 import { type Declaration, declaredSettings, entryOf, sorted } from "./Declaration.ts"
 import * as Definition from "./Definition.ts"
@@ -31,6 +38,9 @@ interface KnownCommand {
   readonly since: number
   readonly instance: Definition.Instance
 }
+
+const commandIn = (declaration: Declaration | undefined, { command, object }: KnownCommand) =>
+  entryOf(entryOf(declaration?.objects, object)?.commands, command)
 
 /** The name of a command in the log. */
 export const nameOf = (object: string, command: string): string => `${object}.${command}`
@@ -104,15 +114,27 @@ export class ObjectsMachine implements StateMachine {
   }
 
   /** Whether the declaration of the cluster has all that a command of this process uses. */
-  accepts({ name, payload }: EncodedCommand): boolean {
-    if (this.agreement.isOwnAgreed) return true
-    const known = this.programCommands.get(Buffer.from(name).toString())!
-    const agreed = this.agreedOf(known)
-    return agreed !== undefined && known.instance.fits(known.command, payload, agreed.payload)
+  accepts(command: EncodedCommand): boolean {
+    return this.agreement.isOwnAgreed || this.lackOf(this.agreement.agreed, command) === undefined
   }
 
-  private agreedOf({ command, object }: KnownCommand) {
-    return entryOf(entryOf(this.agreement.agreed?.objects, object)?.commands, command)
+  /** Names the members that can't read a command of this process, and what each of them lacks. */
+  obstacles(command: EncodedCommand, members: ReadonlyArray<NodeId>): ReadonlyArray<string> {
+    return members.flatMap((member) => {
+      const declaration = this.agreement.announced.get(member)
+      if (declaration === undefined) return [`member "${member}" has not announced its release yet`]
+      const lack = this.lackOf(declaration, command)
+      return lack === undefined ? [] : [`member "${member}" does not know ${lack}`]
+    })
+  }
+
+  private lackOf(declaration: Declaration | undefined, { name, payload }: EncodedCommand): string | undefined {
+    const text = Buffer.from(name).toString()
+    const known = this.programCommands.get(text)!
+    const declared = commandIn(declaration, known)
+    if (declared === undefined) return `the command ${text}`
+    const path = known.instance.unknownPart(known.command, payload, declared.payload)
+    return path === undefined ? undefined : `payload${path} of ${text}`
   }
 
   /** The objects that the cluster knows. Others have had no commands yet, and older members do not have them at all. */
@@ -144,7 +166,8 @@ export class ObjectsMachine implements StateMachine {
 
   private applyCommand(name: string, payload: Uint8Array, decided: Definition.CommandContext): Uint8Array {
     const known = this.programCommands.get(name)
-    if (known === undefined || !(this.agreement.isOwnAgreed || this.agreedOf(known) !== undefined))
+    const { agreed, isOwnAgreed } = this.agreement
+    if (known === undefined || !(isOwnAgreed || commandIn(agreed, known) !== undefined))
       return Definition.encodeThrown(`the cluster does not know the command "${name}"`)
     return known.instance.apply(known.command, payload, decided)
   }
@@ -241,9 +264,17 @@ function* allChunks(
 ): Generator<Uint8Array> {
   yield head
   for (const [name, chunks] of objects) {
-    for (const chunk of chunks) {
-      yield Buffer.from(name)
-      yield chunk
+    try {
+      for (const chunk of chunks) {
+        yield Buffer.from(name)
+        yield chunk
+      }
+    } catch (cause) {
+      throw new Error(
+        `no snapshot can keep the state of ${name}: ${errorText(cause)}. ` +
+          `Nothing is lost, but the log grows until a command has corrected that part of the state`,
+        { cause }
+      )
     }
   }
 }

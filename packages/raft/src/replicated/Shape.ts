@@ -5,6 +5,8 @@
  * `@weft/domain` has richer shapes for stored values. This package does not depend on it, and needs only three changes:
  * an optional field, a literal and a member of a union may be added.
  */
+import * as Formatter from "effect/Formatter"
+import { memoize } from "effect/Function"
 import * as Option from "effect/Option"
 import * as Predicate from "effect/Predicate"
 import * as Schema from "effect/Schema"
@@ -37,8 +39,8 @@ type Compound = Extract<Shape, { readonly fields: unknown }>
 /** `SchemaBinary` writes an array of structs in another way if they have more fields than this. */
 const MAX_ROW_FIELDS = 30
 
-/** The declared types whose elements `fits` can look at. */
-const containers = /^effect\/schema\/(Option|Chunk|HashMap|HashSet|ReadonlyMap|ReadonlySet)$/
+/** The declared types whose elements can be looked at. */
+export const containers = /^effect\/schema\/(Option|Chunk|HashMap|HashSet|ReadonlyMap|ReadonlySet)$/
 
 /** Effect's name for a declared type or a check, with its parameters. */
 export const representationOf = ({ annotations }: { readonly annotations?: object | undefined }): string => {
@@ -46,6 +48,12 @@ export const representationOf = ({ annotations }: { readonly annotations?: objec
     (annotations as { representation?: { id: string; payload: unknown } })?.representation ?? {}
   return Predicate.isNullish(payload) ? id : `${id} ${JSON.stringify(payload)}`
 }
+
+/** The struct of a `Schema.Class`. */
+export const structOf = (ast: SchemaAST.AST): SchemaAST.AST | undefined =>
+  ast._tag === "Declaration" && ast.annotations?.["~constructor"] !== undefined ? ast.typeParameters[0] : undefined
+
+export const guardOf = memoize((ast: SchemaAST.AST) => Schema.is(Schema.make<Schema.Top>(ast)))
 
 const checksOf = (checks: ReadonlyArray<SchemaAST.Check<never>> = []): Array<string> =>
   checks.flatMap((check) => [
@@ -135,7 +143,7 @@ export const conflict = (old: Shape, next: Shape, at: string): string | undefine
   if (old.t === "declared" && !containers.test(old.name)) return otherType
   const inFields = "fields" in old && "fields" in next ? fieldConflict(old, next, at) : undefined
   const inner = old.t === "coded" ? at : `${at}[]`
-  // The keys of a record are at the even positions. `fits` does not tell several records of a struct apart.
+  // The keys of a record are at the even positions. `unknownPart` does not tell several records of a struct apart.
   const isFixed = (i: number) => old.t === "struct" && (i === 0 || old.of.length > 2)
   const inPart = (part: Shape, i: number) =>
     isFixed(i) && !isSame(part, next.of[i]) ? otherType : conflict(part, next.of[i]!, inner)
@@ -178,6 +186,13 @@ const layoutOf = (shape: Shape): string => {
   return shape.t === "union" && (all.length > 1 || all.flatMap(tagsOf).length > 0) ? "union" : "single"
 }
 
+const nameOf = (member: Shape): string => {
+  const shape = stored(member)
+  const tags = tagsOf(member).map(({ name, shape }) => `whose ${name} is ${nameOf(shape)}`)
+  if (tags.length > 0) return `the member ${tags.join(" and ")}`
+  return `the ${("name" in shape && shape.name) || shape.t}`
+}
+
 const unionConflict = (old: Shape, next: Shape, at: string): string | undefined => {
   if (layoutOf(old) !== layoutOf(next) || (old.t === "union" && next.t !== "union")) return `${at} has another type`
   const added = new Set(members(next))
@@ -187,15 +202,15 @@ const unionConflict = (old: Shape, next: Shape, at: string): string | undefined 
       member.t === "literal" ? isSame(member, other) : !conflict(member, other, at)
     )
     if (match !== undefined) added.delete(match)
-    else if (member.t === "literal") return `${at} lacks the ${member.name}`
-    else return (similar[0] && conflict(member, similar[0], at)) ?? `${at} lacks a member of its union`
+    else if (member.t === "literal" || similar[0] === undefined) return `${at} lacks ${nameOf(member)}`
+    else return conflict(member, similar[0], at)
   }
-  // `fits` could not tell the value of a new declared type from that of an old one.
+  // `unknownPart` could not tell the value of a new declared type from that of an old one.
   const isOpaque = (member: Shape) => stored(member).t === "declared"
   return [...added].some(isOpaque) && members(old).some(isOpaque) ? `${at} has another type` : undefined
 }
 
-const isPlain = (value: unknown): value is Readonly<Record<string, unknown>> =>
+export const isPlain = (value: unknown): value is Readonly<Record<string, unknown>> =>
   Predicate.isObject(value) && [Object.prototype, null].includes(Object.getPrototypeOf(value))
 
 const leafTests: Readonly<Record<string, (value: unknown) => boolean>> = {
@@ -212,43 +227,63 @@ const leafTests: Readonly<Record<string, (value: unknown) => boolean>> = {
   Never: () => false
 }
 
-/** Returns whether `shape` has all of a value. The value was encoded by a Schema that has no `conflict` with `shape`. */
-export const fits = (value: unknown, shape: Shape, above: ReadonlyArray<Shape> = []): boolean => {
-  const below = (part: unknown, inner: Shape | undefined) => inner !== undefined && fits(part, inner, [...above, shape])
+const hasTagsOf = (member: Shape, value: unknown): boolean =>
+  tagsOf(member).length > 0 &&
+  tagsOf(member).every(({ name, shape }) => isPlain(value) && unknownPart(value[name], shape) === undefined)
+
+/**
+ * Returns the path to a part of a value that `shape` lacks, such as `.role = "admin"`, or `undefined` if it has all.
+ * The value was encoded by a Schema that has no `conflict` with `shape`.
+ */
+export const unknownPart = (value: unknown, shape: Shape, above: ReadonlyArray<Shape> = []): string | undefined => {
+  const below = (part: unknown, inner: Shape | undefined, step = "") => {
+    const path = inner === undefined ? "" : unknownPart(part, inner, [...above, shape])
+    return path === undefined ? undefined : step + path
+  }
   switch (shape.t) {
     case "ref":
-      return fits(value, above[shape.depth]!, above.slice(0, shape.depth))
+      return unknownPart(value, above[shape.depth]!, above.slice(0, shape.depth))
     case "leaf":
-      return leafTests[shape.name]?.(value) ?? true
+      return leafTests[shape.name]?.(value) === false ? "" : undefined
     case "literal":
-      return !Predicate.isObjectKeyword(value) && isSame(literalOf(value), { t: shape.t, name: shape.name })
+      if (Predicate.isObjectKeyword(value)) return ""
+      return isSame(literalOf(value), { t: shape.t, name: shape.name }) ? undefined : ` = ${Formatter.format(value)}`
     case "coded":
-    case "union":
-      return shape.of.some((member) => below(value, member))
+    case "union": {
+      const paths = shape.of.map((member) => below(value, member))
+      if (!paths.every(Predicate.isString)) return undefined
+      // The member that is most like the value knows best what is new.
+      const tagged = paths[shape.of.findIndex((member) => hasTagsOf(member, value))]
+      return tagged ?? paths.reduce((a, b) => (b.length > a.length ? b : a), "")
+    }
     case "struct": {
-      if (!isPlain(value) || shape.fields.some(({ name, optional }) => !optional && !(name in value))) return false
-      const shapeAt = (key: string) => shape.fields.find(({ name }) => name === key)?.shape
-      return Object.entries(value).every(
-        ([key, part]) => shape.of.length > 2 || below(part, shapeAt(key) ?? shape.of[1])
-      )
+      if (!isPlain(value)) return ""
+      const required = [...tagsOf(shape), ...shape.fields.filter(({ optional }) => !optional)].map(({ name }) => name)
+      const shapeAt = (key: string) => shape.fields.find(({ name }) => name === key)?.shape ?? shape.of[1]
+      for (const key of new Set([...required, ...Object.keys(value)])) {
+        if (!(key in value)) return ""
+        const path = shape.of.length > 2 ? undefined : below(value[key], shapeAt(key), `.${key}`)
+        if (path !== undefined) return path
+      }
+      return undefined
     }
     case "array": {
-      if (!Array.isArray(value)) return false
+      if (!Array.isArray(value)) return ""
       // The first shape of the rest repeats, and the others are those of the last elements.
       const shapeAt = (i: number) => shape.fields[i]?.shape ?? shape.of[Math.max(0, shape.of.length - value.length + i)]
-      return value.every((part, i) => below(part, shapeAt(i)))
+      return value.map((part, i) => below(part, shapeAt(i), "[]")).find(Predicate.isString)
     }
     case "declared": {
-      if (shape.name.endsWith("Json")) return true
-      if (!Predicate.isObject(value) || isPlain(value)) return shape.name === ""
-      if (!containers.test(shape.name)) return true
+      if (shape.name.endsWith("Json")) return undefined
+      if (!Predicate.isObject(value) || isPlain(value)) return shape.name === "" ? undefined : ""
+      if (!containers.test(shape.name)) return undefined
       const [first, second] = shape.of
       const elements = Option.isOption(value) ? Option.toArray(value) : Predicate.isIterable(value) ? [...value] : []
-      return elements.every((part) =>
-        second === undefined
-          ? below(part, first)
-          : Array.isArray(part) && below(part[0], first) && below(part[1], second)
-      )
+      const inEntry = (part: unknown) =>
+        Array.isArray(part) ? (below(part[0], first, "[]") ?? below(part[1], second, "[]")) : ""
+      return elements
+        .map((part) => (second === undefined ? below(part, first, "[]") : inEntry(part)))
+        .find(Predicate.isString)
     }
   }
 }

@@ -16,7 +16,7 @@ import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 import { byteCodec, type Codec } from "./Definition.ts"
 import { PersistentMap } from "./PersistentMap.ts"
-import { representationOf } from "./Shape.ts"
+import { guardOf, representationOf, structOf } from "./Shape.ts"
 
 /** Values in one step, which then takes about a millisecond. */
 const STEP_VALUES = 2048
@@ -41,7 +41,6 @@ const mix = (a: number, b: number): number => {
 }
 
 const schemaOf = (ast: SchemaAST.AST) => Schema.make<Codec>(ast)
-const guardOf = memoize((ast: SchemaAST.AST) => Schema.is(schemaOf(ast)))
 /** Encodes a value as a field, because a transformation may omit its key, as `OptionFromOptionalKey` does. */
 const encoderOf = memoize((ast: SchemaAST.AST) => Schema.encodeSync(Schema.Struct({ value: schemaOf(ast) })))
 const bytesOf = memoize((ast: SchemaAST.AST) => byteCodec(schemaOf(ast)).encode)
@@ -64,9 +63,7 @@ const mayHave = (ast: SchemaAST.AST, value: unknown): boolean => {
 /** Replaces a value by the form in which a snapshot keeps it, until its guide describes it directly. */
 const resolve = (value: unknown, guide: Guide): readonly [unknown, Guide] => {
   if (guide === undefined || (value === undefined && guide.encoding === undefined)) return [value, undefined]
-  // The parameter of a `Schema.Class` is its struct.
-  if (guide._tag === "Declaration" && guide.annotations?.["~constructor"] !== undefined)
-    return resolve(value, guide.typeParameters[0])
+  if (structOf(guide) !== undefined) return resolve(value, structOf(guide))
   if (guide.encoding !== undefined) return resolve(encoderOf(guide)({ value }).value, SchemaAST.toEncoded(guide))
   if (guide._tag === "Suspend") return resolve(value, guide.thunk())
   if (guide._tag === "Void") return [undefined, undefined]

@@ -7,6 +7,7 @@ import { CommandFailed, InvalidPayload, RaftError } from "../RaftError.ts"
 import type { OutgoingCommand } from "./CommandSender.ts"
 import { type Command, commandCodecs, Outcome, sinceOf } from "./Definition.ts"
 import { nameOf } from "./ObjectsMachine.ts"
+import { checkReadBack, mayLose } from "./readBack.ts"
 import type { Definitions, Mode } from "./startObjects.ts"
 
 /**
@@ -52,6 +53,7 @@ const decoder = new TextDecoder()
 
 const callOf = (name: string, command: Command, since: number, node: ObjectsNode, mode: Mode) => {
   const { error, payload, success } = commandCodecs(command)
+  const lossy = command.payload !== undefined && mayLose(command.payload.ast) ? command.payload.ast : undefined
   const encodedName = encoder.encode(name)
   const fail = (reason: RaftError["reason"]) =>
     Effect.fail(new RaftError({ node: node.id, operation: "propose", reason }))
@@ -72,7 +74,8 @@ const callOf = (name: string, command: Command, since: number, node: ObjectsNode
       try {
         encoded = payload.encode(value)
         // A transformation may encode what it can't decode. In the log, such a payload would stop every node.
-        payload.decode(encoded)
+        const read = payload.decode(encoded)
+        if (lossy !== undefined) checkReadBack("payload", lossy, value, read)
       } catch (cause) {
         return fail(new InvalidPayload({ command: name, detail: errorText(cause) }))
       }

@@ -1,16 +1,36 @@
 /** Encodes the states of replicated objects for snapshots. */
 import * as Schema from "effect/Schema"
-import { byteCodec, type Codec, type SnapshotCodec } from "./Definition.ts"
+import { type ByteCodec, byteCodec, type Codec, type SnapshotCodec } from "./Definition.ts"
 import { freezeDecoded } from "./freeze.ts"
+import { checkReadBack, mayLose } from "./readBack.ts"
 
 /** A chunk of a snapshot ends at these limits. Then encoding or decoding one takes a few milliseconds. */
 const MAX_CHUNK_BYTES = 100 * 1024
 const MAX_CHUNK_ELEMENTS = 1024
 
+/** Throws instead of encoding a value that would read back as another one. A restored node would differ from the others. */
+const losslessCodec = <A>(schema: Codec<A>): ByteCodec<A> => {
+  const { decode, encode } = byteCodec(schema)
+  if (!mayLose(schema.ast)) return { decode, encode }
+  return {
+    decode,
+    encode: (value) => {
+      const bytes = encode(value)
+      checkReadBack("state", schema.ast, value, decode(bytes))
+      return bytes
+    }
+  }
+}
+
 /** Encodes a whole state as one chunk. */
 export const asOneChunk = <State>(schema: Codec<State>): SnapshotCodec<State> => {
-  const { decode, encode } = byteCodec(schema)
-  return { encode: (state) => [encode(state)], decode: (_before, chunk) => decode(chunk) }
+  const { decode, encode } = losslessCodec(schema)
+  return {
+    *encode(state) {
+      yield encode(state)
+    },
+    decode: (_before, chunk) => decode(chunk)
+  }
 }
 
 /** Splits elements and encodes them. Begins with small chunks, because elements may have any length. */
@@ -43,7 +63,7 @@ export const inChunks = <State extends Iterable<A>, A>(
   add: (state: State, elements: ReadonlyArray<A>) => State,
   empty?: State
 ): SnapshotCodec<State> => {
-  const { decode, encode } = byteCodec(Schema.Array(element))
+  const { decode, encode } = losslessCodec(Schema.Array(element))
   return {
     encode: (state) => encodeChunks(state, encode),
     decode: (state, chunk) => add(state, freezeDecoded(decode(chunk))),

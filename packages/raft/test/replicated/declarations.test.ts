@@ -6,7 +6,7 @@ import { MemoryDisk } from "../../src/MemoryLogStorage.ts"
 import * as Objects from "../../src/Objects.ts"
 import * as Replicated from "../../src/Replicated.ts"
 import { byteCodec, type Codec } from "../../src/replicated/Definition.ts"
-import { conflict, fits, shapeOf } from "../../src/replicated/Shape.ts"
+import { conflict, shapeOf, unknownPart } from "../../src/replicated/Shape.ts"
 import { ids, restartable, startNode } from "../support/objects.ts"
 
 const Before = Schema.Struct({ name: Schema.String })
@@ -77,6 +77,40 @@ describe("a new optional field", () => {
   )
 })
 
+it.live("a refusal names the members that can't read the command, and what they lack of it", () =>
+  Effect.gen(function* () {
+    const Roles = Schema.Struct({ ...Before.fields, role: Schema.Literals(["guest", "member"]) })
+    const More = Schema.Struct({ ...After.fields, role: Schema.Literals(["guest", "member", "admin"]) })
+    const next = { users: Objects.set(More), visits: Objects.counter, later: Replicated.since(1, Objects.counter) }
+    const [a, b, c] = yield* threeNodes
+    const old = yield* Effect.forEach([a!, b!, c!], ({ start }) => start({ users: Objects.set(Roles) }))
+    yield* Effect.forEach(old, ({ objects }) => objects.users.clear())
+    yield* b!.start(next)
+    const { objects } = yield* a!.start(next)
+    const commands = [
+      objects.users.add({ name: "eve", role: "admin" }),
+      objects.users.add({ name: "eve", role: "guest", isBlocked: true }),
+      objects.visits.inc(),
+      objects.later.inc()
+    ]
+    const lacks = [
+      `payload.role = "admin" of users.add`,
+      "payload.isBlocked of users.add",
+      "the command visits.inc",
+      "the command later.inc"
+    ]
+    const refusals = Effect.forEach(commands, (command) => Effect.flip(Effect.asVoid(command)), {
+      concurrency: "unbounded"
+    })
+    // The announcement of b may come after its start has returned.
+    const errors = yield* Effect.repeat(refusals, {
+      while: (all) => all.some(({ message }) => message.includes(`"b"`))
+    })
+    for (const [at, { message }] of errors.entries())
+      assert.include(message, `: member "c" does not know ${lacks[at]}.`)
+  })
+)
+
 describe("a node does not start", () => {
   const number = (initial: number) => Replicated.define({ state: Schema.Int, initial, commands: {}, apply: {} })
   const cases: ReadonlyArray<readonly [string, Replicated.Definitions[string], Replicated.Definitions[string]]> = [
@@ -145,35 +179,53 @@ describe("shapes", () => {
     Schema.instanceOf(Object, { toCodecJson: () => Schema.link<any>()(stored, SchemaTransformation.passthrough()) })
   const conflictOf = (old: Codec, next: Codec) => conflict(shapeOf(old.ast), shapeOf(next.ast), "x")
 
-  it.each<readonly [string, Codec, Codec, unknown, unknown]>([
+  it.each<readonly [string, Codec, Codec, unknown, unknown, string]>([
     [
       "a second literal",
       Schema.Struct({ a: Schema.Literal("x") }),
       Schema.Struct({ a: Schema.Literals(["x", "y"]) }),
       { a: "x" },
-      { a: "y" }
+      { a: "y" },
+      `.a = "y"`
     ],
-    ["a second tagged member", Schema.Union([A]), Schema.Union([B, A]), { _tag: "A", n: 1 }, { _tag: "B" }],
+    [
+      "a second tagged member",
+      Schema.Union([A]),
+      Schema.Union([B, A]),
+      { _tag: "A", n: 1 },
+      { _tag: "B" },
+      `._tag = "B"`
+    ],
+    [
+      "a field of a tagged member",
+      Schema.Union([B, A]),
+      Schema.Union([B, Schema.Struct({ ...A.fields, m: Schema.optionalKey(Schema.Int) })]),
+      { _tag: "B" },
+      { _tag: "A", n: 1, m: 1 },
+      ".m"
+    ],
     [
       "a member of another kind",
       Schema.NullOr(Schema.Date),
       Schema.NullOr(Schema.Union([Schema.Date, Schema.String])),
       new Date(1),
+      "",
       ""
     ],
-    ["a field of a class", Old, New, new New(eve.value), new New(blocked.value)],
+    ["a field of a class", Old, New, new New(eve.value), new New(blocked.value), ".isBlocked"],
     [
       "a field in a set",
       Schema.ReadonlySet(Before),
       Schema.ReadonlySet(After),
       new Set([eve.value]),
-      new Set([blocked.value])
+      new Set([blocked.value]),
+      "[].isBlocked"
     ]
-  ])("allow %s, and old values keep their bytes", (_, old, next, oldValue, newValue) => {
+  ])("allow %s, and old values keep their bytes", (_, old, next, oldValue, newValue, path) => {
     assert.isUndefined(conflictOf(old, next))
     assert.isString(conflictOf(next, old))
-    const fitting = [oldValue, newValue].map((value) => fits(Schema.encodeSync(next)(value), shapeOf(old.ast)))
-    assert.deepStrictEqual(fitting, [true, false])
+    const parts = [oldValue, newValue].map((value) => unknownPart(Schema.encodeSync(next)(value), shapeOf(old.ast)))
+    assert.deepStrictEqual(parts, [undefined, path])
     const bytes = byteCodec(next).encode(oldValue).slice()
     assert.deepStrictEqual(byteCodec(old).encode(byteCodec(old).decode(bytes)), bytes)
   })
@@ -191,4 +243,10 @@ describe("shapes", () => {
     ["a field of a declared type", declared(Before), declared(After)],
     ["a 31st field", wide(30), wide(31)]
   ])("refuse %s", (_, old, next) => assert.isString(conflictOf(old, next)))
+
+  it("name the member that a union has lost", () =>
+    assert.strictEqual(
+      conflictOf(Schema.Union([A, B]), Schema.Union([A])),
+      "x lacks the member whose _tag is the string B"
+    ))
 })
