@@ -18,7 +18,10 @@ import { containers, guardOf, isPlain, representationOf, structOf } from "./Shap
 type AST = SchemaAST.AST
 type Fields = Readonly<Record<PropertyKey, unknown>>
 
-/** Whether some values of a Schema may not read back. Only those Schemas pay for the check. */
+/**
+ * Whether some values of a Schema may not read back. Only those pay for the check, which makes encoding up to
+ * five times as slow.
+ */
 export const mayLose = (ast: AST): boolean => {
   // The first transformation of a class only makes the instance.
   if ((ast.encoding?.length ?? 0) > (structOf(ast) === undefined ? 0 : 1)) return true
@@ -31,7 +34,7 @@ export const mayLose = (ast: AST): boolean => {
     case "Arrays":
       return ast.elements.some(mayLose) || ast.rest.some(mayLose)
     case "Union":
-      return ast.types.some(mayLose) || ast.types.filter((type) => !isConstant(type)).length > 1
+      return ast.types.some(mayLose) || mayOverlap(ast.types)
     case "Declaration":
       return ast.typeParameters.some(mayLose)
     default:
@@ -39,7 +42,17 @@ export const mayLose = (ast: AST): boolean => {
   }
 }
 
-const isConstant = ({ _tag }: AST): boolean => _tag === "Literal" || _tag === "Null" || _tag === "Undefined"
+/** Whether two members of a union may accept the same object. */
+const mayOverlap = (members: ReadonlyArray<AST>): boolean => {
+  const tags = members.filter(({ _tag }) => ["Arrays", "Declaration", "Objects", "Union"].includes(_tag)).map(tagOf)
+  return tags.length > 1 && (tags.includes(undefined) || new Set(tags).size < tags.length)
+}
+
+const tagOf = (member: AST): unknown => {
+  const struct = structOf(member) ?? member
+  const tag = struct._tag === "Objects" ? struct.propertySignatures.find(({ name }) => name === "_tag") : undefined
+  return tag?.type._tag === "Literal" && !SchemaAST.isOptional(tag.type) ? tag.type.literal : undefined
+}
 
 /**
  * Throws if `copy`, which was decoded from the bytes of `value`, differs from it.
