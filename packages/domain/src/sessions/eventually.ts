@@ -113,8 +113,13 @@ export const wasCommitted = (engine: Engine, id: CommitId): Effect.Effect<boolea
     onSuccess: (outcome) =>
       outcome._tag === "Committed"
         ? Effect.as(engine.groupCommit?.catchUp(outcome.version) ?? Effect.void, true)
-        : Effect.succeed(false)
+        : Effect.as(outcome._tag === "Forgotten" ? warnOfForgotten(id) : Effect.void, false)
   })
+
+const warnOfForgotten = ({ client, sequence }: CommitId): Effect.Effect<void> =>
+  Effect.logWarning(
+    `The store has forgotten whether commit ${sequence} of client "${client}" took effect, so it is not undone. If it was an interrupted take without a lease, its item may be lost. For items that must not get lost, use process`
+  )
 
 /**
  * Asks the store for the outcome of each `CommitUnknown` in `exit`. Asking rejects a commit that the store has not

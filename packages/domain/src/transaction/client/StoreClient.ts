@@ -42,7 +42,10 @@ export interface EngineOptions {
    * all processes. If it still has a conflict after that time, it fails with `LimitExceeded`. Default 10,000.
    */
   readonly maxPriorityMillis: number
-  /** How long another process may have priority without renewing it, by this process's clock. Default 1,000. */
+  /**
+   * How long another process may have priority without renewing it, by this process's clock. It also gets the time of two of
+   * its commits. Default 1,000.
+   */
   readonly priorityLeaseMillis: number
   /** How many commits may wait for the batches in flight. Further ones fail with `Overloaded`. Default 65,536. */
   readonly maxQueuedRequests: number
@@ -262,8 +265,13 @@ export class StoreClient {
 
   /** Asks the backend for the outcome of a commit, and tells it how old a commit of this engine is at most. */
   askOutcome({ client, minEpoch, sequence }: AskedId): Effect.Effect<Outcome, StoreError> {
-    if (client === this.clientId) minEpoch = this.epochs.findLast(([, last]) => last < sequence)?.[0]
+    if (client === this.clientId) minEpoch = this.minEpochOf(sequence)
     return this.backend.outcome({ client, sequence, minEpoch })
+  }
+
+  /** Returns the epoch that this engine knew when it sent a commit. */
+  minEpochOf(sequence: number): number | undefined {
+    return this.epochs.findLast(([, last]) => last < sequence)?.[0]
   }
 
   /** Makes every collection open again before its next operation. */

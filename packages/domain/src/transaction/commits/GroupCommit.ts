@@ -42,6 +42,7 @@ import {
   tooManyQueued
 } from "./PendingCommit.ts"
 import { SpeculativeReads } from "./SpeculativeReads.ts"
+import { UnknownOutcomes } from "./UnknownOutcomes.ts"
 
 /** Backoff after an overloaded server has refused a batch, in milliseconds. */
 const overloadBackoffMillis = 50
@@ -92,11 +93,7 @@ export class GroupCommit {
    */
   private readonly throttle: CommitThrottle | undefined
   private wakeSender: (() => void) | undefined = undefined
-  /**
-   * Sequences of commits whose outcome is unknown to this engine. A caller may still ask for these outcomes, so
-   * `resolvedBelow` must not let the store forget them.
-   */
-  readonly unknownSequences: Set<number> = new Set()
+  readonly unknownOutcomes: UnknownOutcomes
 
   private readonly onStop: () => void
 
@@ -105,6 +102,7 @@ export class GroupCommit {
     this.onStop = onStop
     this.engine = engine
     this.calls = new Calls(engine.context)
+    this.unknownOutcomes = new UnknownOutcomes(engine)
     const { maxQueueMillis } = engine.backend.capabilities
     this.throttle = maxQueueMillis === undefined ? undefined : new CommitThrottle(maxQueueMillis, engine.clock)
   }
@@ -306,7 +304,10 @@ export class GroupCommit {
   /** Sends the batches that no caller sends, as long as the store is open. */
   readonly run: Effect.Effect<void> = Effect.suspend(() => {
     const backOff = Effect.map(Effect.sleep(overloadBackoffMillis), () => void (this.mustBackOff = false))
-    const send = Effect.sync(() => this.sendBatch())
+    const ask = Effect.catch(this.unknownOutcomes.ask, (error) =>
+      Effect.sync(() => this.refuse(this.queue.splice(0), error))
+    )
+    const send = Effect.suspend(() => (this.unknownOutcomes.mustAsk ? ask : Effect.sync(() => this.sendBatch())))
     return Effect.flatMap(this.waitForCommits, () => (this.mustBackOff ? backOff : send)).pipe(
       Effect.forever({ disableYield: true }),
       this.orStop,
@@ -373,7 +374,7 @@ export class GroupCommit {
   /** Sends the front of the queue as a batch, and does not wait for the reply. */
   private sendBatch(): void {
     if (this.throttle !== undefined) this.refuseLate(this.throttle)
-    if (!this.isDue) return
+    if (!this.isDue || this.unknownOutcomes.mustAsk) return
     const length = nextBatchLength(this.queue, this.engine.limits, this.throttle?.maxBatchLength)
     const knownVersion = Math.max(this.noticedVersion, this.speculativeReads.version)
     const front = length === this.queue.length ? this.queue : this.queue.slice(0, length)
@@ -462,10 +463,13 @@ export class GroupCommit {
 
   private refuseLate(throttle: CommitThrottle): void {
     const late = throttle.takeLate(this.queue)
-    if (late.length === 0) return
-    const error = throttle.backlog.tooLate("The commit")
-    for (const pending of late) this.recordOutcome(pending, { _tag: "Failed", error })
-    this.notifyAll(late)
+    if (late.length > 0) this.refuse(late, throttle.backlog.tooLate("The commit"))
+  }
+
+  /** Fails commits that have left the queue without being sent. */
+  private refuse(commits: ReadonlyArray<PendingCommit>, error: StoreError): void {
+    for (const pending of commits) this.recordOutcome(pending, { _tag: "Failed", error })
+    this.notifyAll(commits)
   }
 
   /** Returns the requests of a batch. Commits that can't succeed any more get their outcome instead, as `refused`. */
@@ -524,19 +528,11 @@ export class GroupCommit {
 
   /**
    * The sequence below which the store may forget this client's outcomes. A batch in flight may arrive after the next
-   * one, or be sent again. And the caller of a recent commit with an unknown outcome may still ask for that outcome.
+   * one, or be sent again. And the caller of a commit with an unknown outcome may still ask for that outcome.
    */
   private get resolvedBelow(): number {
-    const next = this.engine.sequence + 1
-    if (this.inFlight.length + this.unknownSequences.size === 0) return next
     const oldest = this.inFlight.find(({ commits }) => commits.some(hasId))
-    let lowest = oldest?.commits.find(hasId)!.sequence ?? next
-    const window = Math.floor(this.engine.limits.outcomesPerClient / 2)
-    for (const sequence of this.unknownSequences) {
-      if (sequence < next - window) this.unknownSequences.delete(sequence)
-      else if (sequence < lowest) lowest = sequence
-    }
-    return lowest
+    return this.unknownOutcomes.lowest(oldest?.commits.find(hasId)!.sequence ?? this.engine.sequence + 1)
   }
 
   // Outcomes ---------------------------------------------------------------------------------------------------------
@@ -588,7 +584,7 @@ export class GroupCommit {
       case "Stale":
         return reply
       case "Failed":
-        if (reply.error.reason._tag === "CommitUnknown") this.unknownSequences.add(pending.sequence)
+        if (reply.error.reason._tag === "CommitUnknown") this.unknownOutcomes.add(pending.sequence)
         return reply
       case "Conflict":
         if (reply.takenKey !== undefined) return { _tag: "Stale", stale: turnTaken, takenKey: reply.takenKey }

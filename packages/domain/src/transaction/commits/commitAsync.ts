@@ -243,7 +243,7 @@ const awaitAbandoned = (
   // express an error.
   const unknown = Effect.suspend(() => {
     // The store must remember the outcome until the caller asks for it.
-    engine.groupCommit!.unknownSequences.add(pending.sequence)
+    engine.groupCommit!.unknownOutcomes.add(pending.sequence)
     return Effect.fail(unknownCommit(engine.clientId, pending.sequence))
   }) as Effect.Effect<never>
   return Effect.flatMap(engine.grace.wait(outcome, unknown), (resolution): Effect.Effect<void> => {

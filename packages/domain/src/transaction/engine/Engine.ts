@@ -154,7 +154,14 @@ export class Engine extends StoreClient implements EngineParts {
 
   /** Asks the store for the outcome of a commit. */
   outcome(id: AskedId): Effect.Effect<Outcome, StoreError> {
-    return Effect.map(this.askOutcome(id), (outcome) => {
+    const remembered = () =>
+      id.client === this.clientId ? this.groupCommit?.unknownOutcomes.get(id.sequence) : undefined
+    // While a question travels, the engine may learn the outcome, and then let the store forget it.
+    const asked = Effect.map(
+      this.askOutcome(id),
+      (outcome) => (outcome._tag === "Forgotten" && remembered()) || outcome
+    )
+    return Effect.map(asked, (outcome) => {
       // The reply to this commit was lost, so the read cache may lack its writes. The caller may look for them next.
       // Raising `changedVersion` keeps transactions from using a cache that is older than the commit.
       if (outcome._tag === "Committed") this.changedVersion = Math.max(this.changedVersion, outcome.version)

@@ -1,0 +1,95 @@
+/**
+ * Keeps the outcomes of commits without a response available, for `Store.outcome` and for the requeue of an interrupted take.
+ *
+ * A store remembers the last `outcomesPerClient` ids of a process, and each commit that fails in an outage uses up an id. So
+ * the first commit after a long outage would make the store forget the commit with which the outage began. Before that can
+ * happen, the engine asks for the unknown outcomes, and remembers them itself. It sends no commit until it has them.
+ *
+ * Measured in simulated time, with 20 commits a second in an outage of 5 minutes: without this, an interrupted take lost its item.
+ */
+import * as Effect from "effect/Effect"
+import { isTransient, unavailable } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Outcome } from "../../core/commits/Commit.ts"
+import { noReads } from "../../core/commits/Reads.ts"
+import { epochOf } from "../../core/commits/Version.ts"
+import type { StoreClient } from "../client/StoreClient.ts"
+
+/** The engine remembers so many outcomes that it has asked for. An outage adds fewer than `outcomesPerClient`. */
+const maxRememberedOutcomes = 65_536
+
+/** Questions in flight at once. */
+const maxQuestions = 16
+
+export class UnknownOutcomes {
+  private readonly engine: StoreClient
+  /** The sequences whose outcomes only the store has. */
+  private readonly open = new Set<number>()
+  private readonly remembered = new Map<number, Outcome>()
+
+  constructor(engine: StoreClient) {
+    this.engine = engine
+  }
+
+  add(sequence: number): void {
+    if (!this.remembered.has(sequence)) this.open.add(sequence)
+  }
+
+  get(sequence: number): Outcome | undefined {
+    return this.remembered.get(sequence)
+  }
+
+  /** Returns the lowest sequence whose outcome the store must keep, or `max` if that is lower. */
+  lowest(max: number): number {
+    if (this.open.size > 0) for (const sequence of this.open) max = Math.min(max, sequence)
+    return max
+  }
+
+  /** Whether the next batch must wait for `ask`. A batch has a quarter of `outcomesPerClient` at most. */
+  get mustAsk(): boolean {
+    const { limits, sequence } = this.engine
+    return sequence - this.lowest(sequence) > limits.outcomesPerClient / 2
+  }
+
+  /** Asks for all unknown outcomes. Fails in an outage, with an error for the commits that have waited. */
+  readonly ask: Effect.Effect<void, StoreError> = Effect.suspend(() =>
+    Effect.forEach([...this.open], (sequence) => this.askFor(sequence), { concurrency: maxQuestions, discard: true })
+  ).pipe(
+    Effect.tapError(() => this.dropEarlierEpochs),
+    Effect.mapError(notSent)
+  )
+
+  private askFor(sequence: number): Effect.Effect<void, StoreError> {
+    return Effect.matchEffect(this.engine.askOutcome({ client: this.engine.clientId, sequence }), {
+      onSuccess: (outcome) => Effect.sync(() => this.remember(sequence, outcome)),
+      // A question that the store refuses permanently must not stop all commits.
+      onFailure: (error) =>
+        isTransient(error) || error.mayHaveTakenEffect
+          ? Effect.fail(error)
+          : Effect.sync(() => this.open.delete(sequence))
+    })
+  }
+
+  private remember(sequence: number, outcome: Outcome): void {
+    const { open, remembered } = this
+    open.delete(sequence)
+    if (remembered.set(sequence, outcome).size > maxRememberedOutcomes)
+      remembered.delete(remembered.keys().next().value!)
+  }
+
+  /** After a move, the question goes to the old place, which may never answer again. Commits to the new one must go on. */
+  private readonly dropEarlierEpochs: Effect.Effect<void, StoreError> = Effect.suspend(() =>
+    Effect.map(this.engine.backend.read(noReads), ({ version }) => {
+      for (const sequence of this.open)
+        if ((this.engine.minEpochOf(sequence) ?? 0) < epochOf(version)) this.open.delete(sequence)
+    })
+  )
+}
+
+function notSent(cause: StoreError): StoreError {
+  return unavailable(
+    "The commit was not sent, because the store has not yet told the outcomes of earlier ones. Nothing was written. " +
+      `Try again. The last question has failed with ${cause.message}`,
+    { cause }
+  )
+}
