@@ -48,16 +48,19 @@ import type { Snapshot } from "./Snapshot.ts"
 import { asStoreWork, type TransactionHandle } from "./Transaction.ts"
 import { type CommitHook, type Item, retry, type TxView } from "./TxView.ts"
 
-/** The reader of a branch, which asks the parent instead of the store. */
+/**
+ * The reader of a branch, which asks the parent instead of the store. The branch has checked all attempts around it. If each
+ * did that again, a read would cost the square of its depth.
+ */
 const branchReader = (parent: Attempt): ReadSource => ({
   cell: (_, entry) => {
-    const value = parent.get(entry.key)
+    const value = parent.getUnchecked(entry.key)
     // `entry.known` stays false, so the next read asks the parent again. If an operation is undone and runs again, the
     // key thus returns to the parent's read set.
     entry.base = value && { value, version: 0 }
   },
-  range: (_, range) => parent.range(range).map(({ key, value }) => ({ key, cell: { value, version: 0 } })),
-  prefetch: (_, keys, ranges) => parent.prefetch(keys, ranges)
+  range: (_, range) => parent.rangeUnchecked(range).map(({ key, value }) => ({ key, cell: { value, version: 0 } })),
+  prefetch: (_, keys, ranges) => parent.prefetchUnchecked(keys, ranges)
 })
 
 interface Savepoint {
@@ -74,6 +77,8 @@ export class Attempt implements TxView, TransactionHandle {
   declare readonly parent: Attempt | undefined
   /** The outermost attempt, which reads from the store. */
   declare readonly root: Attempt
+  /** The number of attempts around this one. */
+  declare readonly depth: number
   declare private readonly source: ReadSource
   /** An attempt and its branches have one snapshot. */
   declare readonly snapshot: Snapshot
@@ -127,6 +132,7 @@ export class Attempt implements TxView, TransactionHandle {
     this.transaction = transaction
     this.parent = parent
     this.root = parent?.root ?? this
+    this.depth = parent === undefined ? 0 : parent.depth + 1
     this.source = parent === undefined ? engine.reader : branchReader(parent)
     this.snapshot = parent?.snapshot ?? engine.reader.openSnapshot(transaction.attempt)
     this.opened = engine.opened
@@ -302,16 +308,17 @@ export class Attempt implements TxView, TransactionHandle {
     throw suspend
   }
 
-  /** Begins an operation, which `rollback` can undo. */
-  begin(): void {
+  /** Begins an operation, which `rollback` can undo. Returns `lastAppendIndex`, which is costly in a deep branch. */
+  begin(): number {
     this.journal.beginOperation()
     this.earlierHooks = this.hooks?.length ?? 0
     if (this.parent === undefined) {
       if (this.engine.isClosed) throw this.engine.closedError()
-      return
+      return this.journal.lastAppendIndex
     }
-    this.parent.begin()
-    this.catchUpWithParent(this.parent)
+    const lastOfParent = this.parent.begin()
+    this.catchUpWithParent(this.parent, lastOfParent)
+    return Math.max(this.journal.lastAppendIndex, lastOfParent)
   }
 
   /**
@@ -319,11 +326,11 @@ export class Attempt implements TxView, TransactionHandle {
    * this branch read, it would see two different states. So it is abandoned, and its body runs again. One check for each
    * operation is enough, because operations are synchronous.
    */
-  private catchUpWithParent(parent: Attempt): void {
+  private catchUpWithParent(parent: Attempt, lastOfParent: number): void {
     const { journal } = this
     // Merged branches may have used the same append indexes as this one. Its appends get new ones, after theirs.
-    if (journal.firstAppendIndex <= parent.lastAppendIndex) {
-      journal.renumber(parent.lastAppendIndex + 1)
+    if (journal.firstAppendIndex <= lastOfParent) {
+      journal.renumber(lastOfParent + 1)
       this.nextFreeIndex = 0
       if (journal.lastAppendIndex > maxAppendIndex) throw tooManyAppends(journal.lastAppendIndex)
     }
@@ -352,7 +359,7 @@ export class Attempt implements TxView, TransactionHandle {
   merge(): void {
     const parent = this.parent!
     parent.check()
-    this.catchUpWithParent(parent)
+    this.catchUpWithParent(parent, parent.lastAppendIndex)
     if (this.journal.hasWrites) {
       parent.journal.beginOperation()
       const failed = parent.journal.merge(this.journal)
@@ -391,6 +398,10 @@ export class Attempt implements TxView, TransactionHandle {
 
   get(key: Key): Value | undefined {
     this.check()
+    return this.getUnchecked(key)
+  }
+
+  getUnchecked(key: Key): Value | undefined {
     const entry = this.journal.find(key)
     switch (entry?.kind) {
       case WriteKind.set:
@@ -408,9 +419,13 @@ export class Attempt implements TxView, TransactionHandle {
 
   versionOf(key: Key): Version {
     this.check()
+    return this.versionOfUnchecked(key)
+  }
+
+  private versionOfUnchecked(key: Key): Version {
     const known = this.journal.find(key)
     if (known?.appendedKey !== undefined) return 0
-    if (this.parent !== undefined) return this.parent.versionOf(key)
+    if (this.parent !== undefined) return this.parent.versionOfUnchecked(key)
     const entry = this.readCell(key, known)
     if (entry.dependsOn !== undefined) this.source.awaitVersion?.(this, entry)
     return entry.base === undefined ? 0 : entry.base.version
@@ -446,6 +461,10 @@ export class Attempt implements TxView, TransactionHandle {
 
   range(range: Range): ReadonlyArray<Item> {
     this.check()
+    return this.rangeUnchecked(range)
+  }
+
+  rangeUnchecked(range: Range): ReadonlyArray<Item> {
     const limit = range.limit ?? Number.POSITIVE_INFINITY
     if (!(range.start < range.end) || limit <= 0) return []
     this.transaction.contender?.willRead(range)
@@ -480,7 +499,8 @@ export class Attempt implements TxView, TransactionHandle {
 
   peek(range: Range): ReadonlyArray<Item> {
     this.check()
-    return this.parent === undefined ? itemsOf(this.source.range(this, range)) : this.parent.peek(range)
+    const { root } = this
+    return itemsOf(root.source.range(root, range))
   }
 
   /** Returns stored entries without own writes, and adds them to the read set. Only for the root. */
@@ -505,6 +525,10 @@ export class Attempt implements TxView, TransactionHandle {
 
   prefetch(keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>): void {
     this.check()
+    this.prefetchUnchecked(keys, ranges)
+  }
+
+  prefetchUnchecked(keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>): void {
     if (this.engine.reader.prefetch === undefined) return
     // A key whose value this transaction has written needs no fetch.
     this.source.prefetch!(this, this.journal.hasWrites ? keys.filter((key) => !this.determines(key)) : keys, ranges)

@@ -9,11 +9,15 @@ import type * as Fiber from "effect/Fiber"
 import { isPromise, returnedPromise } from "../../backend/input/promises.ts"
 import * as StoreError from "../../backend/StoreError.ts"
 import { Attempt } from "./Attempt.ts"
+import { nestedTooDeeply } from "./refusals.ts"
 import { restart, restartExit } from "./signals.ts"
 import { Transaction } from "./Transaction.ts"
 import { isPauseNear } from "./withoutYield.ts"
 
 type AnyEffect = Effect.Effect<any, any, any>
+
+/** A read passes through all branches around it. So many fit on the stack. */
+const maxNestingDepth = 1_000
 
 /**
  * Runs `self` as a branch of an attempt. The branch's writes are kept only if it succeeds. If the branch asks to wait
@@ -27,6 +31,7 @@ export const branch = (
 ): AnyEffect => {
   const refused = parent.transaction.guard.refuseUse(fiber, parent)
   if (refused !== undefined) return refused
+  if (parent.depth >= maxNestingDepth) return Exit.fail(nestedTooDeeply(parent.label, maxNestingDepth))
   const { context } = fiber
   const { external } = parent.transaction.options
   let attempt = parent

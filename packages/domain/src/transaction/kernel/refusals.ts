@@ -52,6 +52,13 @@ export const tooManyRestarts = (label: string | undefined, reason: string, max: 
     { code: "Contended" }
   )
 
+export const nestedTooDeeply = (label: string | undefined, max: number): StoreError =>
+  limitExceeded(
+    `The transaction ${label === undefined ? "" : `"${label}" `}nests more than ${max} transactions in each other (maxNestingDepth). ` +
+      "The innermost one has not run. Use a loop, or let the recursive function be a plain Effect inside one transaction.",
+    { limit: "maxNestingDepth", max, actual: max + 1 }
+  )
+
 export const writeInReadOnly = (label: string | undefined): StoreError =>
   invalidInput(
     `The transaction ${label === undefined ? "" : `"${label}" `}has tried to write under readOnly. Nothing was written. ` +
