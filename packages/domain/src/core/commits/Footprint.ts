@@ -131,11 +131,11 @@ export class Footprint {
     return this.ranges.some(({ end, start }) => other.overlaps(start, end))
   }
 
-  /** Encodes the read set and its client for a cell. */
-  toValue(client: string): Value {
+  /** Encodes the read set for a cell, with its client and the time that a commit of that client takes. */
+  toValue(client: string, commitMillis = 0): Value {
     const stored = this.coversAll
-      ? { client }
-      : { client, keys: [...this.keys], ranges: this.ranges.map(({ end, start }) => [start, end]) }
+      ? { client, commitMillis }
+      : { client, commitMillis, keys: [...this.keys], ranges: this.ranges.map(({ end, start }) => [start, end]) }
     return new Value(encodeString(JSON.stringify(stored), 0, codecBytes.json))
   }
 }
@@ -144,7 +144,9 @@ export class Footprint {
  * Decodes a stored read set. Returns `undefined` for an unreadable cell, which then delays no commit. That is safe,
  * because read sets only affect fairness.
  */
-export const fromValue = (value: Value): { readonly client: string; readonly footprint: Footprint } | undefined => {
+export const fromValue = (
+  value: Value
+): { readonly client: string; readonly commitMillis: number; readonly footprint: Footprint } | undefined => {
   try {
     const stored: unknown = JSON.parse(decodeString(value.bytes, codecBytes.json))
     if (!isStored(stored)) return undefined
@@ -152,7 +154,7 @@ export const fromValue = (value: Value): { readonly client: string; readonly foo
     if (stored.keys === undefined) footprint.coverAll()
     for (const key of stored.keys ?? []) footprint.addKey(key)
     for (const [start, end] of stored.ranges ?? []) footprint.addRange(start, end)
-    return { client: stored.client, footprint }
+    return { client: stored.client, commitMillis: Number(stored.commitMillis) || 0, footprint }
   } catch {
     return undefined
   }
@@ -160,6 +162,7 @@ export const fromValue = (value: Value): { readonly client: string; readonly foo
 
 interface Stored {
   readonly client: string
+  readonly commitMillis?: unknown
   readonly keys?: ReadonlyArray<Key>
   readonly ranges?: ReadonlyArray<readonly [Key, Key]>
 }

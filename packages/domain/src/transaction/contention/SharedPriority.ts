@@ -8,8 +8,8 @@
  * process commits after 193 ms. Without shared priority, it does not commit within 3 s.
  *
  * The cell of a dead process must not block the others for ever. So the owner renews its cell, and another process
- * removes a cell that has not changed for `priorityLeaseMillis` by its own clock. That removal conflicts with a renewal
- * in the meantime.
+ * removes a cell that has not changed for `priorityLeaseMillis` and two commits of its owner, by its own clock. That
+ * removal conflicts with a renewal in the meantime.
  *
  * An engine looks for cells only after another process has committed, so a process that is alone never pays for them.
  */
@@ -32,13 +32,15 @@ interface SeenCell {
   readonly key: Key
   readonly cell: Cell
   readonly client: string
+  /** How long a commit of that client takes. */
+  readonly commitMillis: number
   readonly footprint: Footprint
   /** When this engine first saw this version of the cell, by its monotonic clock. */
   readonly sinceNanos: bigint
 }
 
 interface Engine extends StoreClient {
-  readonly groupCommit: { noticeVersion(version: Version): void } | undefined
+  readonly groupCommit: { readonly batchMillis: number; noticeVersion(version: Version): void } | undefined
 }
 
 /** An attempt is slow from this time on: only a few of them fit into `maxPriorityMillis`. */
@@ -131,12 +133,16 @@ export class SharedPriority {
       this.engine.groupCommit?.noticeVersion(reply.version)
       const now = this.engine.clock.monotonicTimeNanosUnsafe()
       this.updateSeen(reply.ranges[0]!, now)
-      const overdue = [...this.seen.values()].filter(
-        ({ sinceNanos }) => now - sinceNanos > BigInt(this.engine.options.priorityLeaseMillis) * 1_000_000n
-      )
+      const overdue = [...this.seen.values()].filter((seen) => Number(now - seen.sinceNanos) / 1e6 > this.leaseOf(seen))
       return Effect.forEach(overdue, (other) => this.remove(other.key, other.cell), { discard: true })
     })
   )
+
+  /** Each renewal takes a commit. Without time for that, a process on a slow link would lose each priority, and starve. */
+  private leaseOf({ commitMillis }: SeenCell): number {
+    const { maxPriorityMillis, priorityLeaseMillis } = this.engine.options
+    return priorityLeaseMillis + Math.min(2 * commitMillis, maxPriorityMillis)
+  }
 
   private updateSeen(entries: ReadonlyArray<Entry>, now: bigint): void {
     const seen = new Map<Key, SeenCell>()
@@ -163,7 +169,8 @@ export class SharedPriority {
    * A user who may only read can't write the cell, and gets `undefined` and no priority.
    */
   acquire(footprint: Footprint, contested: Footprint = footprint): Effect.Effect<Key | undefined, StoreError> {
-    return Effect.matchEffect(this.write(footprint.toValue(this.engine.clientId)), {
+    const { clientId, groupCommit } = this.engine
+    return Effect.matchEffect(this.write(footprint.toValue(clientId, Math.floor(groupCommit?.batchMillis ?? 0))), {
       onSuccess: (key) =>
         Effect.onError(this.waitForEarlier(key, contested), () => Effect.sync(() => this.release(key))),
       onFailure: (error) => (error.reason._tag === "Denied" ? Effect.undefined : Effect.fail(error))
