@@ -142,9 +142,12 @@ export interface ReadCache {
   /**
    * Returns the keys of each commit after `from`, up to `to`. Returns none unless the cache knows all these commits. With
    * `channels`, the result may lack the keys of other channels. Optional. Without it, a result that was read here needs a
-   * second round trip in a busy store, and the clients of a server drop their caches at each commit.
+   * second round trip in a busy store, and the clients of a server drop their caches at each commit. `cells` is a hint: so
+   * many cells must be read again without an answer.
    */
-  readonly recentKeys?: ((from: Version, to: Version, channels?: ReadonlyArray<Channel>) => RecentKeys) | undefined
+  readonly recentKeys?:
+    | ((from: Version, to: Version, channels?: ReadonlyArray<Channel>, cells?: number) => RecentKeys)
+    | undefined
   /** Only for a cache that hears of some channels. Whether `recentKeys` will know these after the next read. */
   readonly willHear?: ((channels: ReadonlyArray<Channel>) => boolean) | undefined
 }

@@ -135,10 +135,10 @@ export class ReadCache implements Backend.ReadCache {
     return { since: this.log.version, channels: this.interest.ask(), valueChannels: this.interest.askValues() }
   }
 
-  recentKeys(from: Version, to: Version, channels?: ReadonlyArray<Channel>): RecentKeys {
+  recentKeys(from: Version, to: Version, channels?: ReadonlyArray<Channel>, cells = 0): RecentKeys {
     const { interest } = this
     // Each channel earns its credit, also after one that lacks keys.
-    const known = channels?.map((channel) => interest.hasSince(channel, from)) ?? [interest.hasAllSince(from)]
+    const known = channels?.map((channel) => interest.hasSince(channel, from, cells)) ?? [interest.hasAllSince(from)]
     return known.includes(false) ? [] : this.log.recentKeys(from, to)
   }
 

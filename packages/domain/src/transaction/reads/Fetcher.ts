@@ -249,12 +249,12 @@ export class Fetcher {
     if (typeof reply.changed === "object") return reply.changed
     const { fetched, version } = attempt.snapshot
     const channels = new Set([...attempt.journal.readChannels(), ...fetched.channels, ...channelsOfReads(request)])
-    const commits = this.recentKeys(version, reply.version, [...channels])
+    const commits = this.recentKeys(version, reply.version, [...channels], cellCount(attempt.journal))
     return commits.length === 0 ? "unknown" : [...new Set(commits.flat())]
   }
 
-  private recentKeys(from: Version, to: Version, channels: ReadonlyArray<Channel>): RecentKeys {
-    return to > from ? (this.engine.backend.readCache?.recentKeys?.(from, to, channels) ?? []) : []
+  private recentKeys(from: Version, to: Version, channels: ReadonlyArray<Channel>, cells?: number): RecentKeys {
+    return to > from ? (this.engine.backend.readCache?.recentKeys?.(from, to, channels, cells) ?? []) : []
   }
 
   /**
@@ -473,6 +473,10 @@ export const changedReads = (
 
 const readCount = ({ entries, ranges }: Journal): number =>
   entries.reduce((count, entry) => (entry.read ? count + 1 : count), ranges?.length ?? 0)
+
+/** About how many cells a `check` would read. */
+const cellCount = ({ entries, ranges = [] }: Journal): number =>
+  ranges.reduce((count, range) => count + range.entries.length + 1, entries.length)
 
 const readSetOf = ({ journal }: AsyncAttempt): Reads => ({
   keys: journal.reads().map(({ key }) => key),
