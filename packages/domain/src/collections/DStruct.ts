@@ -12,7 +12,7 @@ import { invalidInput, undecodable } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import { type Key, prefixEnd } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
-import { decodePart, format } from "../core/keys/KeyDecode.ts"
+import { decodePart, format, formatEntry } from "../core/keys/KeyDecode.ts"
 import { deepFreeze } from "../core/values/Sharing.ts"
 import { schemaNumberOf } from "../core/values/ValueCodec.ts"
 import type { Codec } from "../schema/Codec.ts"
@@ -220,7 +220,7 @@ const replacementOf = (items: Key, from: Schema.Constraint, fields: Fields): Rep
 
 const replacedFieldWasSet = (key: Key, added: ReadonlyArray<string>): StoreError =>
   undecodable(
-    `An old process has set ${format(key)} after the record was migrated, so ${added.join(", ")} may be out of date. Nothing was changed. Stop that process, then set these fields in one patch`,
+    `An old process has set ${formatEntry(key)} after the record was migrated, so ${added.join(", ")} may be out of date. Nothing was changed. Stop that process, then set these fields in one patch`,
     { key: format(key) }
   )
 

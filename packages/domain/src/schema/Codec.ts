@@ -17,7 +17,7 @@ import * as SchemaAST from "effect/SchemaAST"
 import * as SchemaBinary from "effect/encoding/SchemaBinary"
 import { hasMetadata, withoutMetadata } from "../core/values/ValueMetadata.ts"
 import type { Key } from "../core/keys/Key.ts"
-import { format } from "../core/keys/KeyDecode.ts"
+import { format, formatEntry } from "../core/keys/KeyDecode.ts"
 import { type Orderer, ordererOf } from "./fieldOrder.ts"
 import { findLoss, formatLoss, mayLose } from "./readBack.ts"
 import { withStrictRecords } from "./strictRecords.ts"
@@ -419,14 +419,14 @@ const formatInput = (input: unknown): string => {
 
 const invalid = (key: Key, why: string, input: unknown): StoreError =>
   invalidInput(
-    `The value for ${format(key)} does not fit its Schema: ${why} (given: ${formatInput(input)}). Nothing was written`,
+    `The value for ${formatEntry(key)} does not fit its Schema: ${why} (given: ${formatInput(input)}). Nothing was written`,
     { key: format(key) }
   )
 
 /** The error for stored bytes that do not decode. */
 export const undecodableValue = (key: Key, why: string): StoreError =>
   undecodable(
-    `The value of ${format(key)} does not decode with the collection's Schema: ${why}. It is unchanged. ` +
+    `The value of ${formatEntry(key)} does not decode with the collection's Schema: ${why}. It is unchanged. ` +
       "Read it with the Schema that it was written under, or add a migration",
     { key: format(key) }
   )

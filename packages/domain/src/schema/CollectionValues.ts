@@ -15,7 +15,7 @@ import { undecodable } from "../backend/errors.ts"
 import { StoreError } from "../backend/StoreError.ts"
 import type { Version } from "../core/commits/Version.ts"
 import { fromBytes, type Key } from "../core/keys/Key.ts"
-import { format } from "../core/keys/KeyDecode.ts"
+import { format, formatEntry } from "../core/keys/KeyDecode.ts"
 import { contains, type Shape } from "../core/values/Shape.ts"
 import { Value } from "../core/values/Value.ts"
 import { schemaNumberOf, withSchemaNumber } from "../core/values/ValueCodec.ts"
@@ -283,7 +283,7 @@ export class CollectionValues<A> {
    */
   decodeKnownField(tx: TxView, value: Value, key: Key, codec: Codec<any> | undefined): any {
     if (codec !== undefined) return this.decode(tx, value, key, codec)
-    const message = `This process does not know ${format(key)}, which a newer one has written. It is unchanged`
+    const message = `This process does not know ${formatEntry(key)}, which a newer one has written. It is unchanged`
     throw undecodable(message, { key: format(key) })
   }
 
@@ -371,6 +371,6 @@ const notMigrated = (key: Key, migrates: Migrates): StoreError => {
     migrates === "onRewrite"
       ? "Stop the old process, and run Migrations.migrate"
       : "A migration converts only the whole object, not this part alone. Set the part again, or reset the object"
-  const message = `The value of ${format(key)} was written by an old process. It is unchanged. ${advice}`
+  const message = `The value of ${formatEntry(key)} was written by an old process. It is unchanged. ${advice}`
   return undecodable(message, { key: format(key) })
 }

@@ -13,7 +13,7 @@
 import { schemaMismatch, undecodable } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import type { Key } from "../core/keys/Key.ts"
-import { format } from "../core/keys/KeyDecode.ts"
+import { format, formatEntry } from "../core/keys/KeyDecode.ts"
 import * as Lineage from "../core/values/Lineage.ts"
 import type { Shape } from "../core/values/Shape.ts"
 import { describe, differences } from "../core/values/ShapeDifference.ts"
@@ -474,7 +474,7 @@ const isSuccessor = (own: Description, stored: Description): boolean =>
 
 const newerValue = (key: Key, number: number, why: ReadonlyArray<string>, part: string | undefined): StoreError =>
   undecodable(
-    `The value of ${format(key)} was written under another schema (number ${number}), and this process cannot read it:\n${listOf(why)}` +
+    `The value of ${formatEntry(key)} was written under another schema (number ${number}), and this process cannot read it:\n${listOf(why)}` +
       "It is unchanged, and during a deploy it only waits for the new release. Read it with the application that wrote it, or add a Migrations.migrationBack from its Schema" +
       (part === undefined ? "" : ` to \`${part}Migrations\``),
     { key: format(key), newerSchema: number }
@@ -482,7 +482,7 @@ const newerValue = (key: Key, number: number, why: ReadonlyArray<string>, part: 
 
 const leftBehind = (key: Key, number: number, why: ReadonlyArray<string>, details: string): StoreError =>
   undecodable(
-    `An old process wrote the value of ${format(key)} after the others were migrated (schema number ${number}):\n${listOf(why)}${details}` +
+    `An old process wrote the value of ${formatEntry(key)} after the others were migrated (schema number ${number}):\n${listOf(why)}${details}` +
       "It is unchanged. Stop the old process, put the migration back, and run Migrations.migrate again. Or overwrite the value, or delete it with Migrations.removeUnreadable",
     { key: format(key) }
   )
@@ -492,7 +492,7 @@ const droppedReading: Reading = {
   isNewer: false,
   error: (key) =>
     undecodable(
-      `The value of ${format(key)} belongs to a dropped collection of the same name. ` +
+      `The value of ${formatEntry(key)} belongs to a dropped collection of the same name. ` +
         "It is unchanged. Overwrite the value, delete it with Migrations.removeUnreadable, or add a migration from its Schema",
       { key: format(key) }
     )

@@ -13,7 +13,7 @@ import type { StoreError } from "../backend/StoreError.ts"
 import type { Cell } from "../core/commits/Commit.ts"
 import { epochOf, type Version } from "../core/commits/Version.ts"
 import type { Key } from "../core/keys/Key.ts"
-import { format } from "../core/keys/KeyDecode.ts"
+import { format, formatEntry } from "../core/keys/KeyDecode.ts"
 import { isSame } from "../core/values/Lineage.ts"
 import { equal, type Shape } from "../core/values/Shape.ts"
 import { describe } from "../core/values/ShapeDifference.ts"
@@ -567,7 +567,7 @@ const cannotRecord = (name: string): StoreError =>
 
 const fromBeforeRestore = (key: Key): StoreError =>
   undecodable(
-    `This value of ${format(key)} is from before the store was restored, and its Schema is no longer known. Read the collection again`,
+    `This value of ${formatEntry(key)} is from before the store was restored, and its Schema is no longer known. Read the collection again`,
     { key: format(key) }
   )
 

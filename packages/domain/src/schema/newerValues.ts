@@ -7,7 +7,7 @@ import { sharedByCopies } from "../backend/copies.ts"
 import { undecodable } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import type { Key } from "../core/keys/Key.ts"
-import { format } from "../core/keys/KeyDecode.ts"
+import { format, formatEntry } from "../core/keys/KeyDecode.ts"
 import { fits, type Numbered, withoutNewFields } from "../core/values/Lineage.ts"
 import { equal, type Shape } from "../core/values/Shape.ts"
 import { Value } from "../core/values/Value.ts"
@@ -146,7 +146,7 @@ export const noteHalfOfMove = (seen: Sighting, half: "isRemoved" | "isCopied"): 
 
 const wouldLose = (key: Key, number: number, what: string, advice: string): StoreError =>
   undecodable(
-    `The value of ${format(key)} is of a newer version of the application (schema number ${number}). ${what}. Nothing was written. ${advice}`,
+    `The value of ${formatEntry(key)} is of a newer version of the application (schema number ${number}). ${what}. Nothing was written. ${advice}`,
     { key: format(key), newerSchema: number }
   )
 

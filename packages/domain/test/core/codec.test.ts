@@ -338,7 +338,7 @@ describe("value codec", () => {
     ] as const) {
       const reason = reasonOf(() => new Codec(schema, true).encode(value, 1, key))
       expect(reason._tag).toBe("InvalidInput")
-      expect(reason.message).toContain('("users", true, "ada")')
+      expect(reason.message).toContain('"users" (key "ada")')
       expect(reason.message).toContain(why)
       expect(reason.message).toContain("Nothing was written")
     }
@@ -357,7 +357,7 @@ describe("value codec", () => {
     ] as const) {
       const reason = reasonOf(() => new Codec(schema).decode(new Value(Uint8Array.from(Buffer.from(hex, "hex"))), key))
       expect(reason._tag).toBe("Undecodable")
-      expect(reason.message).toContain('("users", true, "ada")')
+      expect(reason.message).toContain('"users" (key "ada")')
       expect(reason.message).toContain("unchanged")
     }
   })

@@ -17,7 +17,7 @@ import type { Change, ChangesRequest, CommitRequest, RecentKeys, Reply } from "@
 import { type Channel, prefixOf } from "@weft/domain/core/keys/Channels"
 import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
-import { format } from "@weft/domain/core/keys/KeyDecode"
+import { format, formatEntry } from "@weft/domain/core/keys/KeyDecode"
 import type { Version } from "@weft/domain/core/commits/Version"
 import * as SystemKeys from "@weft/domain/core/SystemKeys"
 import { outsideTransactions } from "@weft/domain/internal"
@@ -268,7 +268,7 @@ const wholeRanges = new Map<Key, readonly [what: string, advice: string]>([
 
 const denied = (user: string, key: Key, right = "the right"): StoreError.Denied => {
   const [, ofSystem] = systemAdvice.find(([prefixes]) => prefixes.some((prefix) => key.startsWith(prefix))) ?? []
-  const [what, advice] = wholeRanges.get(key) ?? [format(key), ofSystem ?? `Ask an administrator for ${right}`]
+  const [what, advice] = wholeRanges.get(key) ?? [formatEntry(key), ofSystem ?? `Ask an administrator for ${right}`]
   return new StoreError.Denied({
     message: `User ${JSON.stringify(user)} may not use ${what}. Nothing was read or written. ${advice}`,
     key

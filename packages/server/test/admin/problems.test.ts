@@ -251,7 +251,7 @@ const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp
       ),
       left(stock.get("tea"))
     ],
-    /^Undecodable: The value of "stock: tea" .* cannot read it: value.* transaction "stock.get": has failed 1 time/
+    /^Undecodable: The value of "stock" \(key "tea"\) .* cannot read it: value.* transaction "stock.get": has failed 1 time/
   ],
   "no worker can read a job": [
     [

@@ -1,6 +1,6 @@
 /** Rewrites the old tuples of a space for `Migrations.migrate`, and moves their index entries. */
 import type { Key } from "@weft/domain/core/keys/Key"
-import { format } from "@weft/domain/core/keys/KeyDecode"
+import { format, formatEntry } from "@weft/domain/core/keys/KeyDecode"
 import { schemaNumberOf } from "@weft/domain/core/values/ValueCodec"
 import type { Item, TxView } from "@weft/domain/extension"
 import { entryValue } from "@weft/domain/internal"
@@ -38,6 +38,6 @@ export const prepareRewrite = (cells: SpaceCells<any>, tx: TxView, items: Readon
 
 const leased = (key: Key) =>
   undecodable(
-    `The tuple ${format(key)} is leased, and the migration changes its indexed fields. It is unchanged. Wait until the lease has ended`,
+    `The tuple ${formatEntry(key)} is leased, and the migration changes its indexed fields. It is unchanged. Wait until the lease has ended`,
     { key: format(key) }
   )

@@ -16,7 +16,7 @@ import type { Limits } from "../../core/commits/Limits.ts"
 import { epochOf, type Version } from "../../core/commits/Version.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
-import { format } from "../../core/keys/KeyDecode.ts"
+import { format, formatEntry } from "../../core/keys/KeyDecode.ts"
 import { claimOf } from "../../core/MoveCells.ts"
 import { cleanupPrefix, prefixes, sidOf } from "../../core/sessions/SessionCells.ts"
 import { identityOf, type Origin, originKey, originOf, type Seen } from "../../core/StoreIdentity.ts"
@@ -104,7 +104,7 @@ export const checkLimits = (records: ReadonlyArray<BackupRecord>, limits: Limits
 
 const tooLarge = (key: Key, limit: keyof Limits, limits: Limits, actual: number) => {
   const max = limits[limit]
-  const message = `${format(key)} is too large for the store that it is copied to: ${actual} bytes, and ${limit} is ${max}. Nothing was changed. Raise the limit, or use another store`
+  const message = `${formatEntry(key)} is too large for the store that it is copied to: ${actual} bytes, and ${limit} is ${max}. Nothing was changed. Raise the limit, or use another store`
   return Effect.fail(limitExceeded(message, { limit, max, actual, key: format(key) }))
 }
 

@@ -14,7 +14,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { Collection } from "../../collections/base/Collection.ts"
 import type { Entry } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
-import { format } from "../../core/keys/KeyDecode.ts"
+import { format, formatEntry } from "../../core/keys/KeyDecode.ts"
 import { isFenced, raiseGeneration } from "../../schema/generation.ts"
 import { readPage, type ValuePlaces } from "../../schema/valueCells.ts"
 import { scan } from "../../store/scan.ts"
@@ -273,7 +273,7 @@ export class Rewriter<E, R> {
 
   #failed(): StoreError {
     const [key, { reason }] = [...this.#failures][0]!
-    const keys = [...this.#failures.keys()].slice(0, 10).map((each) => format(each))
+    const keys = [...this.#failures.keys()].slice(0, 10).map((each) => formatEntry(each))
     const count = this.#failures.size < maxFailures ? String(this.#failures.size) : `${maxFailures} or more`
     const message =
       `The migration of ${JSON.stringify(this.#base.name)} is not finished: ${count} of its values could not be rewritten, first ${keys.join(", ")}. ` +
@@ -284,7 +284,7 @@ export class Rewriter<E, R> {
 
 const stillWritten = (name: string, key: Key): StoreError =>
   unavailable(
-    `The migration of ${JSON.stringify(name)} is not finished: after ${maxPasses} passes there are old values again, such as ${format(key)}. ` +
+    `The migration of ${JSON.stringify(name)} is not finished: after ${maxPasses} passes there are old values again, such as ${formatEntry(key)}. ` +
       "No data is lost. A process with the old Schema probably still writes. Stop it, and run the migration again",
     { code: "Contended" }
   )

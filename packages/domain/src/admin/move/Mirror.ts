@@ -9,7 +9,7 @@ import { makePair, makeRecord } from "../../core/commits/shortLived.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import * as InboxCells from "../../core/InboxCells.ts"
 import type { Key } from "../../core/keys/Key.ts"
-import { format } from "../../core/keys/KeyDecode.ts"
+import { format, formatEntry } from "../../core/keys/KeyDecode.ts"
 import { moves, restoreMarker, shared } from "../../core/SystemKeys.ts"
 import type { BackupRecord } from "../backup/backupFormat.ts"
 import { ChangeBuffer, copyStore, fellBehind, forEachPage, newEpoch, type Page } from "../backup/copyStore.ts"
@@ -134,7 +134,7 @@ export class Mirror {
         if (changed.has(key) || key.startsWith(InboxCells.all.start)) continue
         // Another mover may have emptied the target.
         yield* this.#source.confirm
-        const message = `The target of the move differs from the store at ${format(key)}. The store stays where it is. Check that nothing else writes to the target or evicts its keys, and run the move again`
+        const message = `The target of the move differs from the store at ${formatEntry(key)}. The store stays where it is. Check that nothing else writes to the target or evicts its keys, and run the move again`
         return yield* corrupt(message, { key: format(key) })
       }
       yield* onCells(page.records.length)

@@ -4,7 +4,7 @@ import type { Backend } from "../../backend/Backend.ts"
 import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { epochOf, maxEpoch } from "../../core/commits/Version.ts"
-import { format } from "../../core/keys/KeyDecode.ts"
+import { formatEntry } from "../../core/keys/KeyDecode.ts"
 import * as Cells from "../../core/MoveCells.ts"
 import * as SessionCells from "../../core/sessions/SessionCells.ts"
 import { restoreMarker } from "../../core/SystemKeys.ts"
@@ -64,7 +64,7 @@ export const sizeCheck = (from: Service, to: Service, force: boolean) => {
       )
       if (tight !== undefined)
         return yield* needsForce(
-          `${format(tight.key)} has little room to grow in the target, whose ${name} is ${limits[name]}`,
+          `${formatEntry(tight.key)} has little room to grow in the target, whose ${name} is ${limits[name]}`,
           "Raise that limit, or force the move if only maps and sets have such large entries"
         )
     }

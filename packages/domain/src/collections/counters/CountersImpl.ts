@@ -6,7 +6,7 @@ import { invalidInput, undecodable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
-import { format } from "../../core/keys/KeyDecode.ts"
+import { format, formatEntry } from "../../core/keys/KeyDecode.ts"
 import { toCounter } from "../../core/values/Value.ts"
 import { hasExpired } from "../../due/renewals.ts"
 import type { KeyOf } from "../../schema/Key.ts"
@@ -131,7 +131,7 @@ export class CountersImpl<K> implements ByKey<K, any> {
       const first = Option.getOrUndefined(yield* Effect.orElseSucceed(Effect.timeout(head, lostSumMillis), Option.none))
       const after = first?._tag === "Commit" && first.version === version ? first.changes[0]?.after : undefined
       if (after !== undefined) return toCounter(after.value)!
-      const message = `The addition to ${format(count)} was committed, but its response was lost, and the store does not tell the sum. Don't add again. \`get\` returns the present number`
+      const message = `The addition to ${formatEntry(count)} was committed, but its response was lost, and the store does not tell the sum. Don't add again. \`get\` returns the present number`
       return yield* undecodable(message, { key: format(count), code: "ResultOfWrite" })
     })
   }

@@ -15,7 +15,7 @@ import { invalidInput, undecodable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { checkLength, encodePart } from "../../core/keys/KeyCodec.ts"
-import { decodeFrom, decodePart, format } from "../../core/keys/KeyDecode.ts"
+import { decodeFrom, decodePart, format, formatEntry } from "../../core/keys/KeyDecode.ts"
 import { deepFreeze } from "../../core/values/Sharing.ts"
 import type { Value } from "../../core/values/Value.ts"
 import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
@@ -278,7 +278,7 @@ class Impl<A> implements DDoc<A, any> {
       if (leaves.length > 0) return leaves[0]!.value
       const implied = node.withoutCell()
       if (implied._tag === "Some") return implied.value
-      throw undecodable(`${this.#label} has no ${format(at)}, which its Schema requires`, { key: format(at) })
+      throw undecodable(`${this.#label} has no ${formatEntry(at)}, which its Schema requires`, { key: format(at) })
     }
     const parts = new Map<string, Array<{ readonly key: Key; readonly value: unknown }>>()
     // The cells are sorted by name, but the fields must come in their declared order.
@@ -311,7 +311,7 @@ class Impl<A> implements DDoc<A, any> {
     if (node.codec !== undefined)
       return node.isLeftOut(value) ? [] : [[at, this.#base.values.encode(tx, value, at, node.codec)]]
     if (typeof value !== "object" || value === null || Array.isArray(value)) {
-      throw this.#invalid(`expects an object at ${format(at)}, not ${JSON.stringify(value)}`)
+      throw this.#invalid(`expects an object at ${formatEntry(at)}, not ${JSON.stringify(value)}`)
     }
     const keys = new Set([...node.fields.keys(), ...(node.entry === undefined ? [] : Object.keys(value))])
     const leaves = this.#base.values.convertAll([...keys], (key) => {

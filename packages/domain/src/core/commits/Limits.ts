@@ -9,7 +9,7 @@ import type { CommitId, CommitRequest, Refused, Take, Write } from "./Commit.ts"
 import { sizeOf as sizeOfWrite } from "./Writes.ts"
 import type { Key } from "../keys/Key.ts"
 import { stampLength } from "../keys/KeyCodec.ts"
-import { format } from "../keys/KeyDecode.ts"
+import { formatEntry } from "../keys/KeyDecode.ts"
 
 /** Exceeding a limit fails with `StoreError` (`LimitExceeded`), and nothing is written. */
 export interface Limits {
@@ -83,7 +83,7 @@ const advice: Partial<Record<keyof Limits, string>> = {
 export const exceeded = (limit: keyof Limits, limits: Limits, actual: number, key?: Key): Refused => ({
   ...refused(
     "LimitExceeded",
-    `${key === undefined ? "The request" : format(key)} exceeds the limit ${limit}: ${actual} instead of at most ${limits[limit]}. ` +
+    `${key === undefined ? "The request" : formatEntry(key)} exceeds the limit ${limit}: ${actual} instead of at most ${limits[limit]}. ` +
       `Nothing was written. ${advice[limit] ?? "Split the transaction"}, or raise the limit`,
     key
   ),

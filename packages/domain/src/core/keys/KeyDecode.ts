@@ -167,15 +167,30 @@ const decodeTuple = (key: Key, at: number, depth: number): Decoded => {
   return { part: parts, next: offset + 1 }
 }
 
-/** Formats a key for a message: its parts, or its bytes in hexadecimal if it is not a tuple. Long strings are cut. */
-export const format = (key: Key): string => {
-  let text: string
+const partsIfTuple = (key: Key): ReadonlyArray<Part> | undefined => {
   try {
-    text = "(" + decode(key).map(formatPart).join(", ") + ")"
+    return decode(key)
   } catch {
-    text = "0x" + hex(key)
+    return undefined
   }
-  return text.length <= 200 ? text : text.slice(0, 199) + "…"
+}
+
+const cut = (text: string): string => (text.length <= 200 ? text : text.slice(0, 199) + "…")
+
+/** Formats a stored key: its parts, or its bytes in hexadecimal if it is not a tuple. Long strings are cut. */
+export const format = (key: Key): string => {
+  const parts = partsIfTuple(key)
+  return cut(parts === undefined ? "0x" + hex(key) : formatPart(parts))
+}
+
+/**
+ * Formats a key for the message of an error. An entry gets its collection and the user's key: `"lots" (key 100)` instead
+ * of `("lots", true, 100)`. Weft's own cells stay as `format` has them.
+ */
+export const formatEntry = (key: Key): string => {
+  const [name, isEntry, ...rest] = partsIfTuple(key) ?? []
+  if (typeof name !== "string" || isEntry !== true) return format(key)
+  return cut(formatPart(name)) + (rest.length === 0 ? "" : ` (key ${cut(rest.map(formatPart).join(", "))})`)
 }
 
 /** Formats one part for a message. */

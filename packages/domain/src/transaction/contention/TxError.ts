@@ -2,7 +2,7 @@
 import * as Schema from "effect/Schema"
 import { limitExceeded } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { format } from "../../core/keys/KeyDecode.ts"
+import { formatEntry } from "../../core/keys/KeyDecode.ts"
 import type { Conflict } from "../kernel/TransactOptions.ts"
 
 const ConflictSchema: Schema.Codec<Conflict, unknown> = Schema.Struct({
@@ -19,7 +19,7 @@ const ConflictSchema: Schema.Codec<Conflict, unknown> = Schema.Struct({
 /** Says what the last conflict was about. An end user gets no keys. */
 const describe = ({ cause, keys, ranges }: Conflict): string => {
   if (cause !== undefined) return `The last was in SQL: ${cause.message}. `
-  if (keys.length > 0) return `The last was on ${keys.map(({ key }) => format(key)).join(", ")}. `
+  if (keys.length > 0) return `The last was on ${keys.map(({ key }) => formatEntry(key)).join(", ")}. `
   return ranges.length > 0 ? `The last was on ${ranges.length} ranges. ` : ""
 }
 

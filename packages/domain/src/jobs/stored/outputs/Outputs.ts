@@ -12,7 +12,7 @@ import { invalidInput, undecodable } from "../../../backend/errors.ts"
 import { Collection } from "../../../collections/base/Collection.ts"
 import type { Key } from "../../../core/keys/Key.ts"
 import { encode, encodePart } from "../../../core/keys/KeyCodec.ts"
-import { format } from "../../../core/keys/KeyDecode.ts"
+import { format, formatEntry } from "../../../core/keys/KeyDecode.ts"
 import { murmur3 } from "../../../core/keys/murmur3.ts"
 import { Value } from "../../../core/values/Value.ts"
 import { codecBytes, decodeString, encodeString } from "../../../core/values/ValueCodec.ts"
@@ -100,7 +100,7 @@ class TypedOutputs<A> implements Outputs<A> {
     if (numbers.has(schema)) return new Value(toBytes(value, numbers.get(schema)!))
     const record = registration.schemaWithTag(tx, schema)
     if (record === undefined) {
-      const message = `The value of ${format(key)} has a Schema that this store does not know. It is unchanged. If its parent was imported, import ${JSON.stringify(registration.name)} from the same store, too`
+      const message = `The value of ${formatEntry(key)} has a Schema that this store does not know. It is unchanged. If its parent was imported, import ${JSON.stringify(registration.name)} from the same store, too`
       throw undecodable(message, { key: format(key) })
     }
     // A schema that this transaction has registered may get another number if the transaction fails.
