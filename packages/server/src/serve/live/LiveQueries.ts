@@ -30,8 +30,11 @@ import { Reader, type Surroundings } from "./Reader.ts"
 import { ServedQuery } from "./ServedQuery.ts"
 import { type Setting, SharedQuery } from "./SharedQuery.ts"
 
-/** No user has this name. Its lane takes the runs that several users share. */
-const severalUsers = "\0several users"
+/**
+ * No user has this name. Its lane takes the runs of one query that several users share. If all queries had one lane, 16
+ * slow runs would fill it, and stop the others for everybody.
+ */
+const severalUsersOf = (label: string): string => `\0several users of ${label}`
 
 /** The keys of Weft's and of Effect's own services. */
 const isKnownKey = (key: string): boolean => /^(@weft|[@~]?effect)\//.test(key)
@@ -166,7 +169,8 @@ export class LiveQueries {
     return reader?.user === user ? reader : undefined
   }
 
-  readonly #inCommonTurn: Setting["inCommonTurn"] = (label, query) => this.#guard.inTurn(label, query, severalUsers)
+  readonly #inCommonTurn: Setting["inCommonTurn"] = (label, query) =>
+    this.#guard.inTurn(label, query, severalUsersOf(label))
 
   #surroundingsOf(store: StoreKey<any>, call: Call, own: Context.Context<never>): Surroundings {
     const caller = callerOf({ context: own })

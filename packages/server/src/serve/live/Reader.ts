@@ -31,6 +31,9 @@ import type { Follower, Result, SharedQuery } from "./SharedQuery.ts"
 
 type Body = Effect.Effect<Outcome, StoreError, any>
 
+/** For whom a query runs. `withAuthorize`: for one reader, in one transaction with the step `authorize`. */
+type Way = "shared" | "personal" | "withAuthorize"
+
 /** What a reader needs of its server and its connection. */
 export interface Surroundings {
   readonly user: string | undefined
@@ -64,8 +67,11 @@ class Subscription implements Follower {
   query: SharedQuery | undefined
   /** The step `authorize` of the query, which runs for this reader alone. */
   authorization: SharedQuery | undefined
-  /** Sets `query`. If it has one, which has asked for the identity, the new one runs for this reader alone. */
-  join: (() => void) | undefined
+  /** Sets `query` and `way`. */
+  join: ((way: Way) => void) | undefined
+  way: Way = "shared"
+  /** The version of the last result of `query`, if that was older than the result of `authorization`. */
+  #missedVersion: number | undefined
   refusal: StoreError | undefined
   /** What the client has, and whether it takes that for the result at the version of its last frame. */
   text: ResultText | undefined
@@ -106,8 +112,32 @@ class Subscription implements Follower {
     return this.authorization !== undefined && results.get(this.authorization)?.text?.mark === valueMark
   }
 
-  mustJoin(agreement: Agreement): boolean {
-    return this.query?.readsIdentity ?? this.isAuthorized(agreement)
+  /** The result of a late run may be from before the reader was admitted. */
+  #isTooOld({ results }: Agreement): boolean {
+    if (this.way === "withAuthorize") return false
+    return (results.get(this.query!)?.until ?? -1) < results.get(this.authorization!)!.from
+  }
+
+  /**
+   * Returns how the query must run from now on, if that changes.
+   *
+   * What `authorize` reads may change during each run of a slow query. The reader would then never get a result. So after
+   * two such runs in a row, one transaction runs both.
+   */
+  nextWay(agreement: Agreement): Way | undefined {
+    const { query } = this
+    if (query === undefined) return this.isAuthorized(agreement) ? "shared" : undefined
+    if (query.readsIdentity) return "personal"
+    const result = agreement.results.get(query)
+    if (result === undefined || this.way === "withAuthorize" || !this.isAuthorized(agreement)) return undefined
+    const before = this.#missedVersion
+    this.#missedVersion = query.isSlow && this.#isTooOld(agreement) ? result.until : undefined
+    return (this.#missedVersion ?? -1) > (before ?? Number.POSITIVE_INFINITY) ? "withAuthorize" : undefined
+  }
+
+  /** Whether the result of a run with `authorize` is outdated. The next run is shared again. */
+  mayShareAgain({ behind }: Agreement): boolean {
+    return this.way === "withAuthorize" && behind.includes(this.query!)
   }
 
   /** Returns the query whose result the client may have, if any. */
@@ -115,10 +145,7 @@ class Subscription implements Follower {
     const { authorization, query } = this
     if (authorization === undefined) return query
     if (!this.isAuthorized(agreement)) return authorization
-    const { behind, results } = agreement
-    // The result of a late run may be from before the reader was admitted.
-    const isTooOld = (results.get(query!)?.until ?? -1) < results.get(authorization)!.from
-    return isTooOld || behind.includes(authorization) ? undefined : query
+    return this.#isTooOld(agreement) || agreement.behind.includes(authorization) ? undefined : query
   }
 
   updateBy(agreement: Agreement): Update | undefined {
@@ -256,13 +283,15 @@ export class Reader {
     const follow = (served: ServedQuery, body: Body, authorize: Body | undefined) => {
       const key = JSON.stringify([wanted.tag, wanted.payload])
       if (!isWanted()) return Effect.never
-      subscription.join = () => {
-        const isPersonal = subscription.query !== undefined
+      subscription.join = (way) => {
+        const run = way === "withAuthorize" ? ifAuthorized(authorize!, body) : body
         this.#leaveQuery(subscription)
-        if (isWanted()) subscription.query = this.#around.join(subscription, key, served, body, isPersonal)
+        subscription.way = way
+        if (isWanted())
+          subscription.query = this.#around.join(subscription, `${way} ${key}`, served, run, way !== "shared")
         if (subscription.query !== undefined) keep(subscription.query)
       }
-      if (authorize === undefined) subscription.join()
+      if (authorize === undefined) subscription.join("shared")
       else
         subscription.authorization = this.#around.join(
           subscription,
@@ -319,9 +348,7 @@ export class Reader {
       const agreement = yield* agree(queriesOf(subscriptions), this.#version, this.#around.runJointly)
       this.#version = agreement.version
       if (agreement.isOutdated) this.#wake()
-      const joining = subscriptions.filter((subscription) => subscription.mustJoin(agreement))
-      for (const subscription of joining) subscription.join!()
-      if (joining.length > 0) continue
+      if (joinAsNeeded(subscriptions, agreement)) continue
       for (const check of this.#checksOf(subscriptions, agreement)) yield* check
       if (this.#failure !== undefined) return yield* this.#failure
       withholdOlderResults(subscriptions, agreement, calls.length > 0)
@@ -333,6 +360,10 @@ export class Reader {
         const update =
           refusal === undefined ? subscription.updateBy(agreement) : [id, 1, (yield* failureText(refusal)).text]
         if (update !== undefined) updates.push(update)
+        if (subscription.mayShareAgain(agreement)) {
+          subscription.join!("shared")
+          this.#wake()
+        }
       }
       this.#countBacklog()
       return [agreement.version, updates, calls]
@@ -359,6 +390,23 @@ export class Reader {
     }
     return checks.length > 1 ? [Effect.all(checks, { concurrency: "unbounded", discard: true })] : checks
   }
+}
+
+/** If `authorize` refuses, the query has no result, as if it waited. The reader gets the refusal from its `authorization`. */
+const ifAuthorized = (authorize: Body, body: Body): Body =>
+  Effect.flatMap(authorize, (outcome) =>
+    Exit.isSuccess(outcome) && Option.isSome(outcome.value) ? body : Effect.succeed(Exit.succeed(Option.none()))
+  )
+
+/** Returns whether a subscription has got another query. */
+const joinAsNeeded = (subscriptions: ReadonlyArray<Subscription>, agreement: Agreement): boolean => {
+  let hasJoined = false
+  for (const subscription of subscriptions) {
+    const way = subscription.nextWay(agreement)
+    if (way !== undefined) subscription.join!(way)
+    hasJoined ||= way !== undefined
+  }
+  return hasJoined
 }
 
 const startsPerTurn = 32

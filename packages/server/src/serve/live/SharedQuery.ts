@@ -32,7 +32,10 @@ import { type Outcome, type ServedQuery } from "./ServedQuery.ts"
 /** A new reader gets no older result of a query that depends on the time, in milliseconds. A crowd still shares a run. */
 const maxAgeForNewReaderMillis = 1000
 
-/** A run that is late for so long starts again, in milliseconds. Each restart doubles the time, so a slow query still ends. */
+/**
+ * A run that is late for so long starts again, in milliseconds. Each restart doubles the time, so a slow query still ends.
+ * Its next run then has twice the time that it has needed.
+ */
 export const firstRestartMillis = 30_000
 
 /** An outage restarts a query for each of its payloads. So each query warns only once in so many milliseconds. */
@@ -112,6 +115,8 @@ export class SharedQuery {
   #timer: Fiber.Fiber<unknown> | undefined
   /** When the last run ended, by the monotonic clock. */
   #endedMillis = 0
+  /** How long the last run took, without the wait for its turn. */
+  #tookMillis = 0
 
   constructor(key: string, served: ServedQuery, body: SharedQuery["body"], setting: Setting) {
     this.key = key
@@ -129,6 +134,11 @@ export class SharedQuery {
   /** Whether a run has taken too long. Readers go on without it, and are woken when it ends. */
   get isLate(): boolean {
     return this.#inTime?.isOpen() === true
+  }
+
+  /** Whether the last run would have been late even without a wait for its turn. */
+  get isSlow(): boolean {
+    return this.#tookMillis > maxHoldMillis
   }
 
   /** Starts a run if the result is outdated. Returns the wait for that run, or `undefined` if there is no need to wait. */
@@ -228,12 +238,15 @@ export class SharedQuery {
     return first?.inTurn(label) ?? this.setting.inCommonTurn(label, this)
   }
 
-  #start(restartMillis = firstRestartMillis): void {
+  #start(restartMillis = Math.max(firstRestartMillis, 2 * this.#tookMillis)): void {
     this.#fiber?.interruptUnsafe()
     const inTime = (this.#inTime ??= Latch.makeUnsafe())
-    const once = Effect.suspend(() =>
-      this.#turn()(runQuery(this.body, this.setting.store, { label: this.served.name }))
-    )
+    let beganMillis = this.#nowMillis()
+    const timed = Effect.suspend(() => {
+      beganMillis = this.#nowMillis()
+      return runQuery(this.body, this.setting.store, { label: this.served.name })
+    })
+    const once = Effect.suspend(() => this.#turn()(timed))
     const retried = despiteOutages(this.setting.store, once, isOutage)
     const ended = Effect.flatMap(Effect.exit(retried), (exit) => {
       const run = Exit.isSuccess(exit) ? exit.value : undefined
@@ -250,6 +263,7 @@ export class SharedQuery {
         )
         this.result = this.readsIdentity ? undefined : result
         this.#endedMillis = this.#nowMillis()
+        this.#tookMillis = this.#endedMillis - beganMillis
         this.#inTime = undefined
         for (const follower of this.followers) follower.keep(this)
         if (!inTime.openUnsafe()) this.#wakeAll()
