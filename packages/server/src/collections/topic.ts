@@ -17,7 +17,7 @@ const From = Schema.Union([Schema.Literal("start"), StampWire, Last])
 
 /** What the handle has where its store is. */
 interface LocalTopic<A> extends DTopic<A, any> {
-  readonly subscription: (name: string) => Subscription<A, any>
+  readonly subscription: (name: string, keepsEpoch?: boolean) => Subscription<A, any>
   readonly messagesFrom: (
     from: Start | undefined
   ) => Effect.Effect<
@@ -50,14 +50,19 @@ const topicTable = <A>(h: LocalTopic<A>, value: Wire<A>) => {
     ),
     subscribe: rpc("write", { ...name, ...from }, Schema.Void, (p) => Effect.asVoid(h.subscribe(p.name, p))),
     next: rpc("wait", name, message, (p) => h.subscription(p.name).take),
-    // Moves on only if the message is still the next one.
-    done: rpc("write", { ...name, position: StampWire }, Schema.Void, (p, server) => {
-      // A branch that would wait changes nothing.
-      const taken = Effect.flatMap(h.subscription(p.name).take, ({ position }) =>
-        server.check(Equal.equals({ ...position }, { ...p.position }))
-      )
-      return Effect.asVoid(server.orNone(taken))
-    }),
+    // Moves on only if the message is still the next one. `hasMissed` is what the handler has got.
+    done: rpc(
+      "write",
+      { ...name, position: StampWire, hasMissed: Schema.optional(Schema.Boolean) },
+      Schema.Void,
+      (p, server) => {
+        // A branch that would wait changes nothing.
+        const taken = Effect.flatMap(h.subscription(p.name, p.hasMissed === false).take, ({ position }) =>
+          server.check(Equal.equals({ ...position }, { ...p.position }))
+        )
+        return Effect.asVoid(server.orNone(taken))
+      }
+    ),
     seek: rpc("write", { ...name, to: From }, Schema.Void, (p) => h.subscription(p.name).seek(p.to)),
     unsubscribe: rpc("write", name, Schema.Void, (p) => h.subscription(p.name).remove),
     subscriptions: rpc("read", {}, Schema.Array(Schema.String), () => h.subscriptions),
@@ -87,7 +92,7 @@ const topicHandle = <A>({ listen, name, send }: Stub<TopicTable<A>>): RemoteTopi
           Effect.suspend(() => withoutPromise("handler", handler(message))),
           // Idempotent, so it is also repeated after `CommitUnknown`.
           Effect.flatMap(currentRemote, ({ outages }) =>
-            outages.retry(send("done", { name, position: message.position }), isOutage)
+            outages.retry(send("done", { name, position: message.position, hasMissed: message.hasMissed }), isOutage)
           )
         )
       ),

@@ -4,7 +4,7 @@ import * as Fiber from "effect/Fiber"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import { expect, it } from "vitest"
-import { DMap, DTopic, type Store, Tx } from "@weft/domain"
+import { Backup, DMap, DTopic, type Store, Tx } from "@weft/domain"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
 import { until } from "@weft/domain/testing/until"
@@ -64,3 +64,19 @@ it.each(Object.entries(subjects))(
       })
     )
 )
+
+it("if the store begins an epoch during the handler of a subscription, the next message says so", () =>
+  run(
+    Effect.gen(function* () {
+      const { client, local } = yield* twoServers(all)
+      const { use } = yield* client()
+      const { process } = yield* use(topic.subscribe("mails"))
+      yield* local(all.topic.publishAll([1, 2, 3]))
+      yield* use(process(() => local(Backup.raiseEpoch())))
+      const next = use(process(({ hasMissed, value }) => Effect.succeed([value, hasMissed])))
+      expect([yield* next, yield* next]).toEqual([
+        [2, true],
+        [3, false]
+      ])
+    })
+  ))

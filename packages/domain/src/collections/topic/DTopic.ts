@@ -550,8 +550,11 @@ class Impl<A> implements DTopic<A, any> {
   /**
    * Returns the handle of a subscription without creating the subscription. A server uses this, because a client's call
    * has only the name.
+   *
+   * A client takes a message only after its handler, and the store may have lost commits meanwhile. With `keepsEpoch`,
+   * the take leaves it to the next message to say so.
    */
-  readonly subscription = (name: string): Subscription<A, any> => {
+  readonly subscription = (name: string, keepsEpoch = false): Subscription<A, any> => {
     const cursorIn = (tx: TxView): Cursor => {
       tx.prefetch([this.#subscriptionKey(name), this.#epochKey(name)], [])
       const cursor = tx.get(this.#subscriptionKey(name))
@@ -582,7 +585,7 @@ class Impl<A> implements DTopic<A, any> {
         this.#base.store,
         this.#base.operation("take", (tx) => {
           const message = readOne(tx, cursorIn(tx))
-          moveAfter(tx, message)
+          moveAfter(tx, message, keepsEpoch ? lastEpoch(tx) : tx.epoch)
           return message
         })
       ),
