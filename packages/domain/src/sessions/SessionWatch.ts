@@ -40,7 +40,7 @@ const defaultLeaseMillis = timeoutsOf().leaseMillis
 /** One in so many rounds also looks for leftovers. */
 const roundsPerSearch = 16
 
-/** Most suspects that a process watches at once. */
+/** Most suspects that a process watches at once, and most sessions of a user that it removes at once. */
 const maxSuspects = 64
 
 /**
@@ -156,7 +156,9 @@ class SessionWatch {
         const seen = Array.from(look.sessions, ([sid, each]) => [sid, each.heartbeat, each.leaseMillis] as const)
         const expired = observer.observe(look.atMillis, look.version, seen)
         for (const [user, ofUser] of Map.groupBy(expired, ([sid]) => Cells.userOf(sid))) {
-          const removeAll = Effect.forEach(ofUser, ([sid, count]) => Effect.ignore(remove(this.#store, sid, count)))
+          const removeAll = Effect.forEach(ofUser, ([sid, count]) => Effect.ignore(remove(this.#store, sid, count)), {
+            concurrency: maxSuspects
+          })
           yield* user === undefined ? removeAll : removeFor(user, removeAll)
         }
         if (round % roundsPerSearch === 0 || !isWanted()) yield* Effect.ignore(this.#searchLeftovers(look, cleanUpFor))

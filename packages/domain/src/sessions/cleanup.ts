@@ -130,6 +130,15 @@ const kindOf = <A extends Cells.CleanupAction>(action: A): Kind<A> | undefined =
   // The cast is right, because the table has each kind under its own name.
   Object.hasOwn(kinds, action.kind) ? (kinds[action.kind] as unknown as Kind<A>) : undefined
 
+/** Fetches the items and tuples that these actions return. Each would otherwise need a round trip of its own. */
+export const prefetchActions = (tx: TxView, cells: ReadonlyArray<{ readonly value: Value }>): void => {
+  const actions = cells.map(({ value }) => Cells.cleanupOf(value))
+  tx.prefetch(
+    actions.flatMap((action) => (action.kind === "giveBack" || action.kind === "restore" ? [action.inFlight] : [])),
+    []
+  )
+}
+
 /** Runs the action in a cell, and deletes it unless there is `"more"` to do. Leaves an `"unknown"` kind alone. */
 export const runAction = (tx: TxView, key: Key, value: Value, max: number): "done" | "more" | "unknown" => {
   const action = Cells.cleanupOf(value)

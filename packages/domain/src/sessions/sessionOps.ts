@@ -8,7 +8,7 @@ import * as TokenRules from "../core/locks/TokenRules.ts"
 import * as Cells from "../core/sessions/SessionCells.ts"
 import { restrictedTo } from "../transaction/kernel/refusals.ts"
 import { retry, type TxView } from "../transaction/kernel/TxView.ts"
-import { runAction } from "./cleanup.ts"
+import { prefetchActions, runAction } from "./cleanup.ts"
 
 /** Returns whether the session still exists. Adds it to the read set. */
 export const exists = (tx: TxView, sid: string): boolean => tx.get(Cells.existsKey(sid)) !== undefined
@@ -84,6 +84,7 @@ export const runCleanup = (tx: TxView, sid: string, max: number): number => {
   const end = prefixEnd(Cells.cleanupPrefix(sid))
   for (let start = Cells.cleanupPrefix(sid); ;) {
     const items = tx.range({ start, end, limit: max })
+    prefetchActions(tx, items)
     let unknown = 0
     for (const { key, value } of items) {
       const result = runAction(tx, key, value, max)

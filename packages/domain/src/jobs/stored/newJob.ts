@@ -77,7 +77,7 @@ export const jobLimitExceeded = (
   max: number,
   actual: number
 ): StoreError => {
-  const message = `${subject} ${actual} ${unit}, and at most ${max} are allowed. Nothing was done`
+  const message = `${subject} ${actual} ${unit}, and at most ${max} are allowed (${limit}). Nothing was done. Use fewer ${unit}`
   return limitExceeded(message, { limit, max, actual })
 }
 
