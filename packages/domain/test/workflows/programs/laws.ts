@@ -36,6 +36,14 @@ const hasCounted = (life: Life, { at, run }: Event): boolean =>
         life.all("does").some((it) => it.run === run && it.node === next.node && it.attempt === next.attempt)
     )
 
+/** Whether the message of a halt lists the work that has made an error among those that only `--step` repeats. */
+const offersSource = (life: Life, halt: string, error: string): boolean => {
+  const id = life.all("fails").find(({ value }) => value!.endsWith(error))?.node
+  const node = ownNodes(life.start.program).find((it) => it.id === id)
+  const name = node === undefined ? "child/" : is(node, "item") ? "DurableQueue/" : `${nameOf(node)}"`
+  return halt.split("--step NAME")[1]?.includes(`"${name}`) === true
+}
+
 const compensations: Record<string, Law> = {
   *"what has succeeded is undone"(life) {
     if (life.outcome !== "failure") return
@@ -95,16 +103,20 @@ const replays: Record<string, Law> = {
   },
   *"resume repeats what has failed"(life) {
     const interrupts = life.first("interrupting")
-    const errors = life.all("halted").flatMap(({ at, value }) => (at < interrupts ? wordsIn(value).slice(0, 1) : []))
-    // The operator has named no step, or perhaps a wrong one.
+    const halts = life.all("halted").flatMap(({ at, value }) => (at < interrupts ? value! : []))
+    // The operator has named a step, perhaps a wrong one.
     if (
-      (life.hasBelow("names") || life.all("halted").some(({ value }) => value!.includes("--step"))) &&
+      life.hasBelow("names") &&
       allNodes(life.start.program).some(
         (node) => isChild(node) || isRace(node) || is(node, "all", "catch", "catchCause")
       )
     )
       return
-    if (new Set(errors).size < errors.length) yield `it has halted with ${errors.join(", ")}`
+    for (const [i, halt] of halts.entries()) {
+      const [error] = wordsIn(halt)
+      const comesAgain = error !== undefined && halts.slice(i + 1).some((later) => wordsIn(later)[0] === error)
+      if (comesAgain && (life.has("names") || !offersSource(life, halt, error))) yield `it halts again with ${error}`
+    }
   },
   *"a child that has succeeded never starts again"(life) {
     for (const { node } of each(life, "child", "discarded", "detached"))
