@@ -25,6 +25,7 @@ import * as DMap from "../collections/map/DMap.ts"
 import * as Rules from "../core/effect/rateLimits.ts"
 import { nowMillisAfter } from "../due/FutureTimes.ts"
 import { Store } from "../store/Store.ts"
+import { refuseInWorkflow } from "../transaction/run/inWorkflow.ts"
 import * as Operation from "../transaction/run/Operation.ts"
 import { outsideContext } from "../transaction/run/outsideTransactions.ts"
 import { isExplained, withoutCommit } from "../transaction/run/ownCommits.ts"
@@ -113,7 +114,7 @@ export const layerStore = ({ name = "effect/rate-limits" }: Options = {}): Layer
       const run = <A>(self: Effect.Effect<A, StoreError, Store>, joining = () => self) =>
         Effect.withFiber((fiber) => {
           const taken = isExplained(fiber) ? withoutCommit(joining(), Store) : self
-          return Effect.mapError(Effect.updateContext(taken, ownContext), limiterError)
+          return refuseInWorkflow(fiber) ?? Effect.mapError(Effect.updateContext(taken, ownContext), limiterError)
         })
       return RateLimiter.RateLimiterStore.of({
         fixedWindow: ({ key, limit, refillRate, tokens }) => {

@@ -3,6 +3,7 @@ import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
+import * as Predicate from "effect/Predicate"
 import * as Struct from "effect/Struct"
 import { isStoreFailure } from "../backend/errors.ts"
 import { wholeNumber } from "../backend/input/numbers.ts"
@@ -66,7 +67,7 @@ import { countRun, countRunOfClient } from "./worker/countRuns.ts"
 import { Dispatcher } from "./worker/Dispatcher.ts"
 import { JobTaker, type TakeSettings } from "./worker/JobTaker.ts"
 import { Maintenance, type MaintenanceSettings } from "./worker/Maintenance.ts"
-import { type ObservedRun, RunObserver } from "./worker/observeRun.ts"
+import { HasAdvice, type ObservedRun, RunObserver } from "./worker/observeRun.ts"
 import { review } from "./worker/review.ts"
 import { runOf } from "./worker/runOf.ts"
 import { runWorker, type SharingOptions } from "./worker/runWorker.ts"
@@ -361,7 +362,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       if (isFailure) job.refusal = refusal
       if (isFailure && (isByItself || job.isPostponed || refusal !== undefined))
         yield* this.#observer.failed(observedOf(job), cause)
-      if (isOurs && isFailure && isDead) {
+      if (isOurs && isFailure && isDead && !Predicate.hasProperty(failed.error, HasAdvice)) {
         yield* Effect.logWarning(
           `${this.#label}: ${job.label} is dead after attempt ${attemptsOf(job.record)}. \`retry\` starts it again. ${reason.message}`
         )

@@ -38,6 +38,7 @@ import type { Transaction } from "./kernel/Transaction.ts"
 import type { Needs } from "./Needs.ts"
 import type { Policy } from "./RetryPolicy.ts"
 import { lifetimeOption, withLifetime } from "./run/lifetime.ts"
+import { InWorkflow } from "./run/inWorkflow.ts"
 import { outsideTransactions, withoutTransaction } from "./run/outsideTransactions.ts"
 import { attemptOf, transact as run } from "./run/runTransaction.ts"
 import { versionedOf } from "./run/withVersion.ts"
@@ -550,7 +551,9 @@ export const onCommit = <R>(effect: Effect.Effect<unknown, never, R>): Effect.Ef
 export const outside = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
   Effect.withFiber((fiber) => {
     const withoutSql = attemptOf(fiber)?.transaction.options.external?.contextAfterCommit(fiber.context)
-    return Effect.setContext(outsideTransactions(self), (withoutSql ?? fiber.context) as Context.Context<R>)
+    const inWorkflow = fiber.getRef(InWorkflow)
+    const checked = inWorkflow === undefined ? self : Effect.provideService(self, InWorkflow, inWorkflow)
+    return Effect.setContext(outsideTransactions(checked), (withoutSql ?? fiber.context) as Context.Context<R>)
   })
 
 /**

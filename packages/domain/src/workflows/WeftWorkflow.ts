@@ -131,8 +131,15 @@ const forCallers = (shared: Shared, closed: Effect.Effect<never>): Omit<Workflow
   const { executions, store } = shared
   const wait = <A, E>(self: Effect.Effect<A, E, Store>) =>
     guarded(shared, Effect.raceFirst(closed, asOwnSide(store.engine.outages.retry(self, isOutage))))
+  const resumeOrDie = Effect.fnUntraced(function* (ref: Ref, interrupt?: "safe" | "unsafe") {
+    // A workflow may replay this call after the other execution has expired, and a defect would undo its steps.
+    if ((yield* executions.resume(ref, interrupt)) || (yield* CurrentRun) || (yield* executions.results.has(ref)))
+      return
+    const text = `Workflow "${ref[0]}" has no execution ${JSON.stringify(ref[1])}, or it has expired. Nothing was ${interrupt ? "interrupted" : "resumed"}. Pass the id that execute or executionId returns, not the idempotency key`
+    return yield* Effect.die(new Error(text))
+  })
   const resume = (interrupt?: "safe" | "unsafe") => (workflow: Workflow.Any, id: string) =>
-    guarded(shared, change(executions.resume([workflow._tag, id], interrupt)))
+    guarded(shared, change(resumeOrDie([workflow._tag, id], interrupt)))
   const execute = Effect.fnUntraced(function* (workflow: Workflow.Any, id: string, given: object, discard: boolean) {
     const ref: Ref = [workflow._tag, id]
     const payload = yield* Effect.orDie(jsonCodec(workflow.payloadSchema).encode(given))

@@ -1,10 +1,12 @@
 /** Code that Weft knows to be wrong stops its execution. The advice mends it, and an interrupt ends it. */
 import { assert } from "@effect/vitest"
-import { Effect, Schedule, Schema } from "effect"
-import { Activity, Workflow } from "effect/workflow"
+import { Duration, Effect, Logger, Schedule, Schema } from "effect"
+import { RateLimiterStore } from "effect/persistence/RateLimiter"
+import { Activity, DurableDeferred, Workflow } from "effect/workflow"
 import * as DCounter from "../../src/collections/DCounter.ts"
 import * as DQueue from "../../src/collections/queue/DQueue.ts"
 import * as Coordination from "../../src/coordination/Coordination.ts"
+import * as WeftRateLimiter from "../../src/effect/WeftRateLimiter.ts"
 import * as LocalLock from "../../src/locks/LocalLock.ts"
 import * as Lock from "../../src/locks/Lock.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
@@ -17,6 +19,10 @@ const adds = counter.add(1)
 const twice = (part: Part) => all(part, part)
 const nothing = step("nothing", Effect.void)
 
+const takeToken = RateLimiterStore.use((it) =>
+  it.fixedWindow({ key: "key", tokens: 1, limit: 10, refillRate: Duration.seconds(1) })
+)
+
 const onlyInSteps: Record<string, Part> = {
   "a lock": Lock.write("/a").withLock(adds),
   "a lock in a scope": all(Lock.write("/a").scoped, adds),
@@ -27,6 +33,8 @@ const onlyInSteps: Record<string, Part> = {
   "a take": all(queue.take, adds),
   "a write": adds,
   "a transaction whose error is ignored": Effect.ignore(Tx.transact(adds)),
+  "Tx.outside": Tx.outside(adds),
+  "a rate limiter": all(Effect.provide(takeToken, WeftRateLimiter.layerStore()), adds),
   "a latch": all(Coordination.latch("latch", { count: 1 }).countDown(), adds)
 }
 for (const [what, part] of Object.entries(onlyInSteps))
@@ -44,10 +52,17 @@ for (const [what, part] of Object.entries(onlyInSteps))
 const mistakes: Record<string, readonly [Part, RegExp]> = {
   "a lock": [Lock.write("/a").withLock(nothing), /outside a step/],
   "a wait under the lock of a step": [step("outer", Lock.write("/a").withLock(signal("go"))), /which has taken/],
+  "a compensation inside a step": [
+    step(
+      "outer",
+      Workflow.withCompensation(nothing, () => Effect.void)
+    ),
+    /Move withCompensation out/
+  ],
   "a repeated step": [twice(nothing), /the step "nothing" twice/],
   "a step inside its namesake": [step("nothing", nothing), /twice/],
   "one step side by side": [beside(nothing, nothing), /twice/],
-  "Effect.retry": [Effect.retry(fails, { times: 1 }), /use Activity.retry/],
+  "Effect.retry": [Effect.retry(fails, { times: 1 }), /Effect.retry by Activity.retry/],
   "a repeated sleep": [twice(sleep("nap", 500)), /the sleep "nap" twice/],
   "a repeated race": [twice(race(Effect.void)), /the race "race" twice/],
   "a repeated time limit that loses": [all(sleep("nap", 100), Effect.raceFirst(nothing, sleep("nap", 100))), /twice/]
@@ -71,6 +86,49 @@ for (const first of ["charge", "charge 0"])
     yield* Effect.all([it.resume, aWhile])
     assert.deepStrictEqual([yield* it.state, log], first === "charge" ? ["ended", ["0", "1"]] : ["failed", ["0"]])
   })
+
+const insideRetry: Record<string, (index: string, work: Part) => Part> = {
+  "a time limit": (index, work) =>
+    DurableDeferred.raceAll({
+      name: `race${index}`,
+      success: Schema.Any,
+      error: Schema.Any,
+      effects: [step("work", work), Effect.andThen(sleep(`limit${index}`, 500), Effect.fail("late"))]
+    }),
+  "a retry": (index, work) => Activity.retry(step(`work${index}`, work), { schedule: Schedule.spaced(200), times: 1 })
+}
+for (const [what, inner] of Object.entries(insideRetry))
+  law(`the advice mends ${what} inside a retry`, function* () {
+    let [isMended, calls] = [false, 0]
+    const failures = what === "a retry" ? 3 : 2
+    const work = Effect.suspend(() => (++calls > failures ? Effect.void : Effect.fail("busy")))
+    const attempt = Activity.CurrentAttempt.use((n) => inner(isMended && n > 1 ? ` ${n}` : "", work))
+    const it = yield* scenario(() => Activity.retry(attempt, { times: 2 }))
+    yield* Effect.all([it.work, it.start, aWhile])
+    assert.match((yield* it.job)!.failure!, /twice.*Activity.CurrentAttempt/)
+    isMended = true
+    yield* Effect.all([it.resume, it.result])
+    assert.strictEqual(calls, failures + 1)
+  })
+
+law(
+  "an unknown id is a defect for a caller, but not in a workflow, whose replay may come after the expiry",
+  function* () {
+    const other = yield* scenario(() => nothing, { workflow: "Other" })
+    const it = yield* scenario(() => other.workflow.interrupt("a"))
+    for (const unknown of [other.resume, other.interrupt])
+      assert.match(String(yield* Effect.exit(unknown)), /has no execution/)
+    yield* Effect.all([it.work, it.result, it.resume, it.interrupt])
+  }
+)
+
+law("the log says once that a failed execution waits, and has no advice for jobs", function* ({ log }) {
+  const it = yield* scenario(() => fails, { halts: true })
+  const logger = Logger.layer([Logger.make(({ message }) => log.push(String(message)))])
+  yield* Effect.all([Effect.provide(it.work, logger), it.start, aWhile])
+  assert.lengthOf(log, 1)
+  assert.match(log[0]!, /waits to be resumed or interrupted/)
+})
 
 law("finalizers may share the names of their steps and backoffs", function* ({ log, note }) {
   const cancel = (i: number) =>

@@ -355,14 +355,7 @@ describe("what can't work is refused", () => {
   const refused = [
     [/can't wait for the signal "yes"/, transactional("asks", all(adds, signal("yes")))],
     [/NothingToWaitFor/, transactional("waits", Tx.retry)],
-    [/can't be retried inside one transaction/, transactional("outer", Activity.retry(all(adds, fails), { times: 1 }))],
-    [
-      /Move withCompensation out of that step/,
-      step(
-        "outer",
-        Workflow.withCompensation(step("adds", adds), () => Effect.void)
-      )
-    ]
+    [/can't be retried inside one transaction/, transactional("outer", Activity.retry(all(adds, fails), { times: 1 }))]
   ] as const
   for (const [message, part] of refused)
     law(`with a defect: ${message.source}`, function* () {

@@ -56,8 +56,9 @@ law("a detached fork starts no step during the undoing", function* ({ does, log,
 
 law("a long loop that waits for one signal is refused", function* () {
   const it = yield* scenario(() => Effect.forever(signal("go")), { maxJournalEntries: 20 })
-  yield* Effect.all([it.send("go"), it.work])
-  assert.match(String(yield* Effect.exit(it.result)), /add the index/)
+  yield* Effect.all([it.send("go"), it.work, it.start, aWhile])
+  assert.match((yield* it.job)!.failure!, /more than 20 times.*add the index/)
+  yield* Effect.all([it.interrupt, Effect.exit(it.result)])
 })
 
 for (const detached of [false, true])

@@ -87,6 +87,9 @@ export type OnEnd = (
   cause: Cause.Cause<unknown> | undefined
 ) => void
 
+/** Marks an error whose message says what an operator does next. If it makes its job dead, the log adds no other advice. */
+export const HasAdvice: unique symbol = Symbol.for("@weft/domain/HasAdvice")
+
 export class RunObserver {
   readonly #queue: string
   readonly #metrics: ReturnType<typeof metricsOf>

@@ -2,7 +2,7 @@
 import * as Context from "effect/Context"
 import { invalidInput } from "../../backend/errors.ts"
 import { isInEffectTx, writeInEffectTx } from "../../interop/effectTx.ts"
-import { IsOutside, refuseSharedWork } from "../../interop/sharedWork.ts"
+import { refuseSharedWork } from "../../interop/sharedWork.ts"
 import { writesData } from "../../interop/strayWrites.ts"
 import { supervise, withGuards } from "../../interop/supervisor.ts"
 import { engineIn } from "../engine/Engine.ts"
@@ -28,7 +28,7 @@ export const guard: Guard = {
     const error = isInEffectTx(transaction.context) ? writeInEffectTx() : engine.backend.external?.refuseWrite(context)
     if (error !== undefined) return writesData(journal) ? error : undefined
     const inWorkflow = Context.get(context, InWorkflow)
-    const why = inWorkflow && !Context.get(context, IsOutside) && writesData(journal) ? inWorkflow() : undefined
+    const why = inWorkflow && writesData(journal) ? inWorkflow() : undefined
     return why === undefined ? undefined : invalidInput(why)
   }
 }

@@ -5,6 +5,7 @@ import { withoutEffectTx } from "../../interop/effectTx.ts"
 import { IsOutside } from "../../interop/sharedWork.ts"
 import { hideForeignTransactions } from "../../interop/strayWrites.ts"
 import { Transaction } from "../kernel/Transaction.ts"
+import { InWorkflow } from "./inWorkflow.ts"
 
 /** Returns the context of a body without its transaction. `omit` would copy even a context that has none. */
 export const withoutTransaction = <R>(context: Context.Context<R>): Context.Context<R> =>
@@ -21,6 +22,8 @@ export const withoutTransaction = <R>(context: Context.Context<R>): Context.Cont
 export const outsideTransactions = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
   Effect.updateContext(self, outsideContext<R>)
 
-/** Returns the context in which `outsideTransactions` runs its effect. */
-export const outsideContext = <R>(context: Context.Context<R>): Context.Context<R> =>
-  Context.add(hideForeignTransactions(withoutTransaction(context)), IsOutside, true)
+/** Returns the context in which `outsideTransactions` runs its effect. A replay does upkeep no harm, so no workflow refuses it. */
+export const outsideContext = <R>(context: Context.Context<R>): Context.Context<R> => {
+  const outside = Context.add(hideForeignTransactions(withoutTransaction(context)), IsOutside, true)
+  return Context.get(context, InWorkflow) === undefined ? outside : Context.add(outside, InWorkflow, undefined)
+}

@@ -34,7 +34,7 @@ const enterRace = Effect.fnUntraced(function* (run: WorkflowRun, race: Signal) {
   const [id, winner] = [idOf(path), journal.get("signal", name)]
   // A race may be interrupted, and be decided only when a loop or a retry comes to it again.
   const wasInterrupted = history.hasTurnsInside(id) && history.turnOf(id) === undefined
-  if (run.used.has(label) || (winner !== undefined && winner.mustReplay !== true && !wasInterrupted)) {
+  if (run.uses.get(label) || (winner !== undefined && winner.mustReplay !== true && !wasInterrupted)) {
     history.passInside(id)
     return Option.some(yield* run.outcome({ kind: "signal", name }, race, path))
   }
@@ -99,7 +99,7 @@ export const signalItself = Effect.fnUntraced(function* (
     run.journal.put("signal", name, { at, value, ...(repair && { repair }), mustReplay }, "beforeWork")
   run.changed()
   if (race === undefined) return
-  run.used.add(label)
+  run.uses.set(label, 1)
   run.noteUndoing(label)
   run.history.noteGiven(label)
   if (stored === undefined && !mustReplay) run.noteTurn("given", race.path, "beforeWork")

@@ -81,8 +81,8 @@ export class WorkflowRun implements RunState {
   readonly resumed = new Map<string, HeadStart>()
   /** The labels of the new steps that the run has passed on the way to its compensations. */
   readonly skipped: Array<string> = []
-  /** The labels of the steps, sleeps and races that the run has used. Each may be used once. */
-  readonly used = new Set<string>()
+  /** How often branches have asked for each label. A step that was dropped does not count, and a race counts at its end. */
+  readonly uses = new Map<string, number>()
   /** The defects of the steps that this run has run. The journal keeps no stack. */
   readonly defects = new Map<string, unknown>()
   names: "unchecked" | "onTrial" | "checked" = "unchecked"
@@ -91,8 +91,6 @@ export class WorkflowRun implements RunState {
   nowMillis: number
   #lastTurn: { readonly millis: number; readonly headStart?: HeadStart | undefined }
   #reachedMillis = 0
-  /** How often branches have asked for each label. */
-  readonly #requests = new Map<string, number>()
   #alarm: { readonly millis: number; readonly fiber: AnyFiber } | undefined
   #sleeper: { readonly latch: Latch.Latch; readonly dispatcher: SchedulerDispatcher } | undefined
 
@@ -210,10 +208,6 @@ export class WorkflowRun implements RunState {
     return Effect.logWarning(`${this.label} ${text}`)
   }
 
-  hasAsked(label: string): boolean {
-    return this.#requests.has(label)
-  }
-
   /** A child that starts again must know what belongs to its undoing. */
   noteUndoing(label: string): void {
     const { journal, nowMillis: at, state } = this
@@ -232,8 +226,6 @@ export class WorkflowRun implements RunState {
       // Only a replay asks for the stored winner of a race. As a debt, it would differ from those of the first run.
       const owesNothing = isTimer(request.name) || request.name.startsWith(prefixes.race)
       const compensations = owesNothing ? [] : this.debts.around(branch)
-      const refusal = this.#refusal(labelOf(request.kind, request.name), branch, compensations.length > 0)
-      if (refusal !== undefined) return Effect.die(new Error(`${this.label} ${refusal}`))
       return Effect.callback<Entry>((resume) => {
         if (this.state._tag === "closed") return resume(suspendFiber)
         const wait = this.#add(request, { branch, compensations, resume }, path)
@@ -247,23 +239,19 @@ export class WorkflowRun implements RunState {
     })
   }
 
-  /** Counts a request, and says why it can't work, if so. */
-  #refusal(label: string, { step }: Branch, hasCompensation: boolean): string | undefined {
+  /** Counts a request, and says why a person must mend the code before its wait can end, if so. */
+  #faultOf({ kind, name }: Request, { step }: Branch, hasCompensation: boolean): string | undefined {
+    const label = labelOf(kind, name)
     if (step !== undefined && hasCompensation)
-      return `has a compensation inside ${describe(step.label)}. No replay would find it, so its work was not started. Move withCompensation out of that step`
-    const count = (this.#requests.get(label) ?? 0) + 1
-    this.#requests.set(label, count)
-    if (count <= this.shared.maxJournalEntries) return undefined
-    return `has asked for ${describe(label)} more than ${this.shared.maxJournalEntries} times (maxJournalEntries), and always gets its first outcome. In a loop, add the index to the name`
-  }
-
-  /** Says why a person must mend the code before this wait can end, if so. */
-  #faultOf({ kind, name }: Request, label: string, { step }: Branch): string | undefined {
+      return `It has a compensation inside ${describe(step.label)}. No replay would find it, so its work was not started. Move withCompensation out of that step, deploy, and resume`
     if (step?.holds !== undefined && !(kind === "step" && isTimer(name)))
       return `It waits for ${describe(label)} inside ${describe(step.label)}, which has taken ${step.holds}. A suspension or a crash would give that away between the two. Move the wait out of that step, deploy, and resume`
+    const count = (this.uses.get(label) ?? 0) + 1
+    this.uses.set(label, count)
     const isOnce = kind === "step" || isTimer(name) || name.startsWith(prefixes.race)
-    if (!isOnce || this.used.size < this.used.add(label).size) return undefined
-    return `It comes to ${describe(label)} twice, and the second would get the outcome of the first. Keep that name for the first, and add the index of the loop or the attempt to the later ones. To retry a step, use Activity.retry. Then deploy, and resume`
+    if (count <= (isOnce ? 1 : this.shared.maxJournalEntries)) return undefined
+    const often = isOnce ? "twice" : `more than ${count - 1} times (maxJournalEntries)`
+    return `It comes to ${describe(label)} ${often}, and would get the first outcome again. Keep that name for the first, and add the index of the loop to the later ones. Replace an Effect.retry by Activity.retry. For a sleep, a race or a retry inside Activity.retry, the index is the outer Activity.CurrentAttempt. Then deploy, and resume`
   }
 
   #add(
@@ -273,7 +261,7 @@ export class WorkflowRun implements RunState {
   ): Wait {
     const label = labelOf(kind, name)
     const path = given ?? this.history.newPath(branch.path, label)
-    const fault = this.#faultOf({ kind, name }, label, branch)
+    const fault = this.#faultOf({ kind, name }, branch, compensations.length > 0)
     // A backoff belongs to its failure. A finalizer is uninterruptible, and handles no failure.
     const goesOn = !name.includes(prefixes.retry) && branch.lineage.every(({ fiber }) => isInterruptible(fiber))
     const follows = goesOn ? this.failures.before(branch) : []
@@ -399,7 +387,7 @@ export class WorkflowRun implements RunState {
     const isNew = this.history.turnOf(wait.id) === undefined
     this.noteTurn("dropped", wait.path, isLogged ? "beforeWork" : "never")
     this.#remove(wait, this.#lastTurn.headStart)
-    if (wait.kind === "step") this.used.delete(wait.label)
+    if (wait.kind === "step") this.uses.set(wait.label, 0)
     if (isNew && wait.kind === "step") this.giveUp(wait)
     if (isNew && wait.work?._tag === "outside") this.owned.release(wait.name, wait.interruption)
     const entry = this.journal.get(wait.kind, wait.name)

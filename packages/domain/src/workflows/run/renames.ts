@@ -34,7 +34,7 @@ const suspectOf = (run: WorkflowRun, wait: Wait): Suspect | undefined => {
   const ahead = [...journal.all("step")].flatMap(([name, entry]) => {
     const label = labelOf("step", name)
     const counts = entry.at >= wait.afterMillis && (!mayBeHandler(entry) || journal.has("debt", label))
-    return counts && !run.hasAsked(label) && !isTimer(name) && !isFailure(entry) ? [[wait, label, entry] as const] : []
+    return counts && !run.uses.has(label) && !isTimer(name) && !isFailure(entry) ? [[wait, label, entry] as const] : []
   })
   if (ahead.length === 0 || journal.has("begun", wait.name) || journal.hasForgotten(wait.label)) return undefined
   const places = new Map(journal.paths.map((path) => [path.at(-1)!, path.slice(0, -1).join()]))
@@ -53,7 +53,7 @@ const trial = Effect.fnUntraced(function* (run: WorkflowRun, make: (move: Move) 
     const move = run.branches.isQuiet ? nextMove(run) : undefined
     const waits = move?._tag === "start" ? move.waits : []
     // The deploy that has added one step may have renamed a later one.
-    if (suspect === undefined || run.hasAsked(suspect[1])) suspect = suspectAmong(run, waits)
+    if (suspect === undefined || run.uses.has(suspect[1])) suspect = suspectAmong(run, waits)
     const stored = suspect?.[2]
     const wait = stored && waits.find((it) => isNewStep(it) && it.afterMillis <= stored.at)
     if (stored && wait?.work !== undefined && wait.work._tag !== "outside") {

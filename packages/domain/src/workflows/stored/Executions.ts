@@ -13,6 +13,7 @@ import { storeNow } from "../../backend/time/storeTime.ts"
 import * as DMap from "../../collections/map/DMap.ts"
 import * as DJobs from "../../jobs/DJobs.ts"
 import { withoutInbox } from "../../jobs/inbox/handles.ts"
+import { HasAdvice } from "../../jobs/worker/observeRun.ts"
 import { Store } from "../../store/Store.ts"
 import {
   childSignal,
@@ -52,7 +53,9 @@ const maxDeleted = 500
 export class WorkflowFailed extends Schema.TaggedError<WorkflowFailed>()("WorkflowFailed", {
   message: Schema.String,
   cause: Schema.optionalKey(Schema.Defect())
-}) {}
+}) {
+  readonly [HasAdvice] = true
+}
 
 /** The longest backoff of a stalled execution, in milliseconds. */
 export const maxBackoffMillis = 60_000
