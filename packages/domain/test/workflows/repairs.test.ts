@@ -2,7 +2,7 @@
 import { assert, describe } from "@effect/vitest"
 import { Cause, Effect, Schema } from "effect"
 import { Activity, DurableDeferred, Workflow } from "effect/workflow"
-import { scenario, signal, step } from "../../testing/workflows/support.ts"
+import { race, scenario, signal, step } from "../../testing/workflows/support.ts"
 import { all, asChild, aWhile, beside, fails, law, type Part, resumeWith } from "./laws.ts"
 
 /** A step that fails so many times, with a new object. */
@@ -84,6 +84,18 @@ describe("the resume of a parent", () => {
     assert.match((yield* child.job)!.failure!, /which of its steps are undone, after the step "cancel"/)
     yield* Effect.all([resumeWith(child, "book"), parent.result])
     assert.deepStrictEqual(log, ["charge", "book", "ship", "cancel", "book", "ship"])
+  })
+
+  law("asks if it can tell the cause for only one side of a race", function* ({ does }) {
+    let card: Part = Effect.fail("declined")
+    const charge = Effect.suspend(() => step("charge", card))
+    const wrapped = Effect.catch(charge, () => all(does("alert"), Effect.fail("no payment")))
+    const child = yield* scenario(() => race(wrapped, Effect.delay(fails, 500)), { workflow: "Child" })
+    const it = yield* scenario(() => asChild(child), { halts: true })
+    yield* Effect.all([it.work, child.work, it.start, aWhile, it.resume, aWhile])
+    assert.match((yield* child.job)!.failure!, /--step NAME.*"charge"/)
+    card = Effect.void
+    yield* Effect.all([resumeWith(child, "charge"), it.result])
   })
 
   law("does not start a child that has expired", function* ({ does, log }) {

@@ -70,7 +70,11 @@ export class Failures {
     const isOnlyOne = (error: unknown) => all.filter(({ errors }) => errors.includes(error)).length === 1
     const named = all.filter(({ errors }) => errors.some((error) => contents?.has(error) && isOnlyOne(error)))
     const isLast = ({ isFollowed }: Failed) => !isFollowed
-    const causes = [named.filter(isLast), named, all.filter(isLast)].find(({ length }) => length > 0) ?? []
+    // A race fails with an error of each branch. A failure that is left out may be behind one of these.
+    const count = Math.max(1, cause ? errorsOf(cause).length : 0)
+    const explainsAll = (some: Array<Failed>) =>
+      some.length === all.length || some.reduce((sum, { errors }) => sum + (errors.length || 1), 0) >= count
+    const causes = [named.filter(isLast), named, all.filter(isLast)].find(explainsAll) ?? []
     return {
       forget: causes.some(({ needsOperator }) => needsOperator) ? [] : causes.flatMap(({ labels }) => labels),
       choices: Object.fromEntries(inside.slice(-maxChoices).map(([name, { labels }]) => [name, labels]))
