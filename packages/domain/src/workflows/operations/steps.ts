@@ -90,6 +90,8 @@ const runTransactional = Effect.fnUntraced(function* (step: Step, transactor: Tr
   const isAlone = !run.hasRivals
   // The step's code comes first. The reads of the engine would hide that a wait has read nothing, and can never end.
   const attempt = Effect.gen(function* () {
+    // Its data may come after an interrupt, while another step is still running.
+    if (!allowsWork(run, wait)) return yield* Effect.fail(refused)
     enter({ _tag: "running" })
     const entry = yield* probe.step
     const writes = [storage.record("step", wait.name, entry), storage.write(isAlone ? storage.unsaved : [])]

@@ -13,9 +13,9 @@ const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 20_000 : 15
 const first = chooseSeed()
 /**
  * 1701: after a resume, each replay started a child anew, and stopped it. 3103: broken code decides a race. 293026612: an
- * outage cuts off a step before it asks for its signal.
+ * outage cuts off a step before it asks for its signal. 6251: data comes for a step while an interrupt waits for another.
  */
-const knownSeeds = process.env["WEFT_HISTORIES"] === undefined ? [1701, 3103, 293026612] : []
+const knownSeeds = process.env["WEFT_HISTORIES"] === undefined ? [1701, 3103, 293026612, 6251] : []
 
 it(`${count} random programs keep the laws`, { timeout: 7_200_000 }, async () => {
   for (const seed of [...knownSeeds, ...Array.from({ length: count }, (_, i) => first + i)]) {
