@@ -307,9 +307,9 @@ const isCompensated = (life: Life, id: number | undefined) =>
 /** New code may do work to which the old code never comes. After the rollback, the execution must then stall. */
 const mayStall = (life: Life) =>
   life.all("stalled").some(({ value }) => /must undo|another result/.test(value!)) &&
-  life
-    .all("differs")
-    .some((it) => (it.value === "add" ? isCompensated(life, it.node) : life.all("begins").some(({ at }) => at > it.at)))
+  // A child that starts again still owes the added step of an earlier life.
+  (life.ever("differs").some(({ node, value }) => value === "add" && isCompensated(life, node)) ||
+    life.all("differs").some((it) => it.value !== "add" && life.all("begins").some(({ at }) => at > it.at)))
 
 export interface Fault {
   readonly law: string
