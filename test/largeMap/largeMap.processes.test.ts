@@ -2,12 +2,13 @@
  * A map gets an index and a migration beside a steady writer of the old release. The build and the migration are each killed
  * once. In the end no write is lost, and each index equals the data.
  *
- * The short form has 2,000 entries. `WEFT_SCALE=full` has 500,000, or `WEFT_ENTRIES`. It also prints and limits the longest
- * write and the memory of each process, so it needs a quiet machine.
+ * The short form has 2,000 entries. `WEFT_SCALE=full` has 500,000, or `WEFT_ENTRIES`. It also prints the time of each phase.
+ * And it limits the longest write and the memory of each process, so it needs a quiet machine.
  */
 import { type ChildProcess, fork } from "node:child_process"
 import { rmSync } from "node:fs"
 import { join } from "node:path"
+import { isDeepStrictEqual } from "node:util"
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Stream } from "effect"
 import * as Backends from "@weft/backends/Backends"
@@ -28,8 +29,6 @@ const start = (task: Task) =>
   Effect.acquireRelease(
     Effect.sync(() =>
       fork(join(import.meta.dirname, "worker.ts"), [JSON.stringify(task)], {
-        // Node chooses this in a container of 512 MB. On a large machine it collects later, and `migrate` reaches 600 MB.
-        execArgv: [...process.execArgv, "--max-old-space-size=256"],
         stdio: ["ignore", "ignore", "inherit", "ipc"]
       })
     ),
@@ -55,7 +54,9 @@ const compare = Effect.fnUntraced(function* (writes: Report["writes"]) {
   yield* Stream.runForEach(Stream.zipWithIndex(packages.stream()), ([[key, record], i]) =>
     Effect.sync(() => {
       const [id, revision] = expected[i]!
-      assert.deepEqual([key, record], [keyOf(id), up(recordOf(id, revision!))], replay)
+      const written = [keyOf(id), up(recordOf(id, revision!))]
+      // `deepEqual` explains a difference, but is much slower.
+      if (!isDeepStrictEqual([key, record], written)) assert.deepEqual([key, record], written, replay)
       cells.sha256.push(`${record.sha256}\0${key}`)
       cells.section.push(`${record.section}\0${String(record.size).padStart(5, "0")}\0${key}`)
       cells.maintainer.push(`${record.maintainer}\0${key}`)
@@ -68,33 +69,47 @@ const compare = Effect.fnUntraced(function* (writes: Report["writes"]) {
     assert.isTrue(isSame, `${name}; ${replay}`)
   }
   assert.lengthOf(yield* DMap.storedIndexes(packages), 3)
-  assert.deepEqual(yield* Migrations.check([packages]), [])
+  assert.deepEqual(yield* Migrations.check([packages], { maxIndexEntries: 2_000 }), [])
 })
 
 const deploy = Effect.fnUntraced(function* (address: string) {
-  const peaks: Array<readonly [string, number]> = []
+  const began = Date.now()
+  const secondsUntil = (millis: number) => Math.round((millis - began) / 1_000)
+  // The console of a test that passes is not shown.
+  const print = (line: string) => isFullScale && process.stdout.write(`after ${secondsUntil(Date.now())} s: ${line}\n`)
+  const peaks = new Map<string, number>()
+  const record = (what: string, { peakMegabytes }: Report) => {
+    peaks.set(what, peakMegabytes)
+    print(`${what}, ${Math.round(peakMegabytes)} MB`)
+  }
   const run = Effect.fnUntraced(function* (role: Task["role"], stopAt?: number) {
-    const [began, child] = [performance.now(), yield* start({ role, address, count, seed, ...(stopAt && { stopAt }) })]
-    const { peakMegabytes } = yield* nextMessage<Report>(child)
-    const seconds = Math.round((performance.now() - began) / 1_000)
-    if (role !== "load") peaks.push([`${role}${stopAt ? " until the kill" : ""}: ${seconds} s`, peakMegabytes])
+    const child = yield* start({ role, address, count, seed, ...(stopAt && { stopAt }) })
+    record(stopAt ? `${role} until the kill` : role, yield* nextMessage<Report>(child))
   }, Effect.scoped)
   yield* run("load")
+  // The load only prepares the test.
+  peaks.clear()
   const writer = yield* start({ role: "write", address, count, seed })
   yield* nextMessage(writer)
-  const written = yield* Effect.forkChild(nextMessage<Report>(writer), { startImmediately: true })
+  const recordWriter = (report: Report) => {
+    const { endMillis, millis } = report.longest
+    const longest = `the longest took ${Math.round(millis)} ms, after ${secondsUntil(endMillis)} s`
+    record(`${report.writes.length} writes until the fence (${longest})`, report)
+    return report
+  }
+  const written = yield* Effect.forkChild(Effect.map(nextMessage<Report>(writer), recordWriter), {
+    startImmediately: true
+  })
   for (const role of ["build", "migrate"] as const) {
     yield* run(role, Math.floor(count / 2))
     assert.isUndefined(written.pollUnsafe(), "the writer has stopped before its fence")
     yield* run(role)
   }
-  const { longestMillis, peakMegabytes, writes } = yield* Fiber.join(written)
-  peaks.push([`writer: ${writes.length} writes, the longest in ${Math.round(longestMillis)} ms`, peakMegabytes])
-  // The console of a test that passes is not shown.
-  if (isFullScale) for (const [what, peak] of peaks) process.stdout.write(`${what}, ${Math.round(peak)} MB\n`)
+  const { longest, writes } = yield* Fiber.join(written)
   yield* Effect.provide(compare(writes), Store.layer(Backends.layer(address)))
+  print("each index equals the data")
   if (!isFullScale) return
-  assert.isBelow(longestMillis, 1_000)
+  assert.isBelow(longest.millis, 1_000)
   for (const [what, peak] of peaks) assert.isBelow(peak, 500, what)
 }, Effect.scoped)
 

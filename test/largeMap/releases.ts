@@ -45,6 +45,9 @@ export const recordOf = (id: number, revision: number): typeof Before.Type => {
   }
 }
 
+/** Loads the map. Indexes are much cheaper to build afterwards. */
+export const unindexed = DMap.make("packages", { key, value: Before })
+
 const indexes = { sha256: { fields: ["sha256"], unique: true }, section: { fields: ["section", "size"] } } as const
 
 /** Step 1 of the guide: it can read and update what the new release writes. */

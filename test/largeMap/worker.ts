@@ -3,7 +3,7 @@ import { Effect, Logger } from "effect"
 import * as Backends from "@weft/backends/Backends"
 import { Migrations, Store } from "@weft/domain"
 import { Prng } from "@weft/domain/testing/Prng"
-import { keyOf, newRelease, oldRelease, recordOf } from "./releases.ts"
+import { keyOf, newRelease, oldRelease, recordOf, unindexed } from "./releases.ts"
 
 export interface Task {
   readonly role: "load" | "write" | "build" | "migrate"
@@ -18,21 +18,23 @@ export interface Report {
   readonly peakMegabytes: number
   /** The acknowledged writes: the id of an entry, and its revision, or `null` for a removal. */
   readonly writes: ReadonlyArray<readonly [number, number | null]>
-  readonly longestMillis: number
+  /** The longest write, and when it ended by `Date.now`. */
+  readonly longest: { readonly millis: number; readonly endMillis: number }
 }
 
 const { address, count, role, seed, stopAt = Infinity } = JSON.parse(process.argv[2]!) as Task
 const writes: Array<Report["writes"][number]> = []
-let longestMillis = 0
+let longest: Report["longest"] = { millis: 0, endMillis: 0 }
 
 const report = () =>
-  void process.send!({ peakMegabytes: process.resourceUsage().maxRSS / 1024, writes, longestMillis } satisfies Report)
+  void process.send!({ peakMegabytes: process.resourceUsage().maxRSS / 1024, writes, longest } satisfies Report)
 
 const load = Effect.gen(function* () {
   for (let from = 0; from < count; from += 1_000) {
     const ids = Array.from({ length: Math.min(1_000, count - from) }, (_, i) => from + i)
-    yield* oldRelease.setMany(ids.map((id) => [keyOf(id), recordOf(id, 0)]))
+    yield* unindexed.setMany(ids.map((id) => [keyOf(id), recordOf(id, 0)]))
   }
+  yield* oldRelease.by.section.keys({ limit: 1 })
 })
 
 /** Adds, replaces and removes entries, until `migrate` fences this release off. */
@@ -45,7 +47,10 @@ const write = Effect.gen(function* () {
     const [id, isRemoval] = [random.below(Math.ceil(1.1 * count)), random.chance(0.2)]
     const change = isRemoval ? oldRelease.removeMany([keyOf(id)]) : oldRelease.set(keyOf(id), recordOf(id, revision))
     const start = performance.now()
-    const measure = Effect.sync(() => (longestMillis = Math.max(longestMillis, performance.now() - start)))
+    const measure = Effect.sync(() => {
+      const millis = performance.now() - start
+      if (millis > longest.millis) longest = { millis, endMillis: Date.now() }
+    })
     yield* Effect.ensuring(Effect.asVoid(change), measure)
     writes.push([id, isRemoval ? null : revision])
     yield* Effect.sleep(20)

@@ -146,6 +146,10 @@ export class ReadCache implements Backend.ReadCache {
     return !channels.map((channel) => this.interest.willHear(channel)).includes(false)
   }
 
+  evict(keys: ReadonlyArray<Key>): void {
+    this.cells.evict(keys)
+  }
+
   /** All keys that have changed after version `from`, up to `to`. */
   changedKeys(from: Version, to: Version): ReadonlySet<Key> | "unknown" {
     return this.interest.hasAllSince(from) ? this.log.changedKeys(from, to) : "unknown"

@@ -7,12 +7,17 @@ import * as Migrations from "../../src/admin/migrate/Migrations.ts"
 import type { ReadRequest } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
+import * as Description from "../../src/collections/base/Description.ts"
 import * as DMap from "../../src/collections/map/DMap.ts"
+import { encode } from "../../src/core/keys/KeyCodec.ts"
+import { indexCellsPrefix } from "../../src/core/commits/Generations.ts"
+import { prefixEnd } from "../../src/core/keys/Key.ts"
 import type { Store } from "../../src/store/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import * as FarStore from "../../testing/FarStore.ts"
 import { Sim } from "../../testing/Sim.ts"
 import { until } from "../../testing/until.ts"
+import { farStore } from "../transaction/verify/support/farStore.ts"
 
 const count = 3_000
 const [key, text] = [Schema.Int, Schema.String]
@@ -141,5 +146,47 @@ it("many entries that another release has changed cost a unique index only a few
         yield* run(step)
         expect(reads, name).toBeLessThan(30)
       }
+    })
+  ))
+
+it("a migration with a new index leaves no entries and no index cells in the read cache", () =>
+  inSim(
+    Effect.gen(function* () {
+      const server = MemoryBackend.make()
+      const open = farStore(server)
+      const entries = Array.from({ length: 600 }, (_, i) => [i, { email: `${i}` }] as const)
+      yield* (yield* open()).run(DMap.make("users", { key, value: Before }).setMany(entries))
+      const { engine, run } = yield* open({ hasCache: true })
+      const users = DMap.indexed("users", { key, value: After, indexes: indexesOf(original), migrations })
+      const cached = () =>
+        [encode(["users", true]), indexCellsPrefix(encode(["users", null]))]
+          .flatMap((start) => server.sync!.range({ start, end: prefixEnd(start) }))
+          .filter((entry) => engine.backend.readCache!.cell(entry.key) !== "unknown").length
+      yield* run(Migrations.migrate(users))
+      expect(cached()).toBe(0)
+      yield* run(users.get(1))
+      expect(cached()).toBe(1)
+    })
+  ))
+
+it("a catch-up does not lose to a writer that keeps adding other entries", () =>
+  inSim(
+    Effect.gen(function* () {
+      const far = FarStore.remote(MemoryBackend.make())
+      let lost = 0
+      const commit: typeof far.commit = (requests) =>
+        Effect.tap(far.commit(requests), (replies) =>
+          Effect.sync(() => (lost += Number(replies[0]!._tag === "Conflict")))
+        )
+      const [old, current] = [yield* FarStore.openProcess(far), yield* FarStore.openProcess({ ...far, commit })]
+      const plain = DMap.make("users", { key, value: After })
+      const users = DMap.indexed("users", { key, value: After, indexes: { email: { fields: ["email"] } } })
+      const user = { email: "", plan: "free" }
+      yield* current.run(users.by.email.count())
+      yield* old.run(plain.setMany(Array.from({ length: 600 }, (_, i) => [1_000 * i, user] as const)))
+      let id = 0
+      yield* Effect.forkScoped(old.run(Effect.forever(Effect.suspend(() => plain.set(++id, user)))))
+      yield* current.run(Description.of(users)!.indexUpkeep!.prepare)
+      expect([id > 3, lost]).toEqual([true, 0])
     })
   ))

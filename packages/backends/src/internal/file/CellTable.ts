@@ -118,6 +118,10 @@ export class CellTable {
     this.noticeWrites([{ key, cell: undefined }])
   }
 
+  evict(keys: ReadonlyArray<Key>): void {
+    this.cells.evict(keys)
+  }
+
   clear(): void {
     this.cells.clear()
     this.blocks.clear()

@@ -123,7 +123,8 @@ export class FileStore implements Apply.View {
         return found
       },
       confirmations: () => confirmations,
-      recentKeys: (from, to) => this.recent.recentKeys(from, to)
+      recentKeys: (from, to) => this.recent.recentKeys(from, to),
+      evict: (keys) => this.table.evict(keys)
     }
   }
 

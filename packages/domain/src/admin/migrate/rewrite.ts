@@ -17,6 +17,7 @@ import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { format } from "../../core/keys/KeyDecode.ts"
 import { isFenced, raiseGeneration } from "../../schema/generation.ts"
 import { readPage, type ValuePlaces } from "../../schema/valueCells.ts"
+import { evictAtEnd } from "../../store/evictAtEnd.ts"
 import { scan } from "../../store/scan.ts"
 import { thenPause } from "../../store/thenPause.ts"
 import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
@@ -265,6 +266,8 @@ export class Rewriter<E, R> {
       const value = tx.get(key)
       return value !== undefined && this.#isOld.get(places.tagIn({ key, value })) === true ? [{ key, value }] : []
     })
+    const own = new Set(keys)
+    evictAtEnd(tx, (key) => own.has(key))
     if (old.length === 0) return 0
     this.#base.prepareRewrite(tx, old)()
     tx.add(this.#base.migratedKey, 1)

@@ -15,12 +15,19 @@ import { isDenial, isTooLarge } from "../../backend/errors.ts"
 import { wholeOption } from "../../backend/input/numbers.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { inBackground } from "../../backend/time/timers.ts"
-import { cellKindsOf, cellPrefix, type Generation, markStale } from "../../core/commits/Generations.ts"
+import {
+  cellKindsOf,
+  cellPrefix,
+  type Generation,
+  entryCellPrefixes,
+  markStale
+} from "../../core/commits/Generations.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import * as Shape from "../../core/values/Shape.ts"
 import type { Value } from "../../core/values/Value.ts"
 import type { KeyOf } from "../../schema/Key.ts"
 import { sortable } from "../../schema/keyOrder.ts"
+import { evictAtEnd } from "../../store/evictAtEnd.ts"
 import { inSmallSteps } from "../../store/StepLimit.ts"
 import { thenPause } from "../../store/thenPause.ts"
 import { engineIn } from "../../transaction/engine/Engine.ts"
@@ -199,10 +206,17 @@ export class MapIndexes<K, V> {
 
   /**
    * Makes an operation that checks the map's Schema first, but does not open its indexes. Opening the indexes consists
-   * of such operations.
+   * of such operations, and so do all passes. They leave no entries and no index cells in the read cache.
    */
   operation<A>(run: (tx: TxView) => A): Effect.Effect<A, StoreError, any> {
-    return Operation.make(this.base.store, "index", run, this.base.registration)
+    const { items, meta, registration, store } = this.base
+    const prefixes = [items, ...entryCellPrefixes(meta)]
+    const step = (tx: TxView) => {
+      const result = run(tx)
+      evictAtEnd(tx, (key) => prefixes.some((prefix) => key.startsWith(prefix)))
+      return result
+    }
+    return Operation.make(store, "index", step, registration)
   }
 
   // Writes -----------------------------------------------------------------------------------------------------------

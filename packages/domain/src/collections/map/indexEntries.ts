@@ -183,14 +183,25 @@ const addChangedEntries = (index: Index, tx: TxView, entries: ReadonlyArray<Inde
   }
 }
 
-const suffixesIn = (tx: TxView, prefix: Key, after: Key | undefined, limit: number | undefined): ReadonlyArray<Key> =>
-  tx
-    .range({ start: after === undefined ? prefix : successor(prefix + after), end: prefixEnd(prefix), limit })
-    .map(({ key }) => key.slice(prefix.length))
+const suffixesIn = (
+  tx: TxView,
+  prefix: Key,
+  after: Key | undefined,
+  limit?: number,
+  read: "range" | "peek" = "range"
+) =>
+  tx[read]({ start: after === undefined ? prefix : successor(prefix + after), end: prefixEnd(prefix), limit }).map(
+    ({ key }) => key.slice(prefix.length)
+  )
 
-/** Indexes up to `limit` changed entries after a suffix. Returns where to go on, if there may be more. */
+/**
+ * Indexes up to `limit` changed entries after a suffix. Returns where to go on, if there may be more.
+ *
+ * A writer without the index keeps adding notes. If their range were in the read set, the step would lose until it got
+ * priority, and then stop that writer. So it only peeks at the notes, and conflicts with the writers of their entries.
+ */
 export const catchUpStep = (index: Index, tx: TxView, after: Key | undefined, limit: number): Key | undefined => {
-  const entrySuffixes = suffixesIn(tx, index.changedEntries, after, limit)
+  const entrySuffixes = suffixesIn(tx, index.changedEntries, after, limit, "peek")
   const entries = readEntries(index, tx, entrySuffixes, maxIndexWrites)
   addChangedEntries(index, tx, entries)
   return entrySuffixes.length === limit || entries.length < entrySuffixes.length

@@ -6,16 +6,18 @@
  * notes and marks in it. A verification compares an entry again, in a transaction, before it calls that entry missing.
  */
 import * as Effect from "effect/Effect"
+import * as Iterable from "effect/Iterable"
 import * as Result from "effect/Result"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import type { KeyOf } from "../../schema/Key.ts"
-import { inSmallSteps } from "../../store/StepLimit.ts"
+import { inSmallSteps, StepLimit } from "../../store/StepLimit.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { type Collection, presenceMarker } from "../base/Collection.ts"
 import type { IndexCells } from "./IndexCells.ts"
 import { maxBuildItems } from "./indexEntries.ts"
 import { type IndexRecords, jsonOf, jsonValue } from "./IndexRecords.ts"
+import { SortedRun } from "./SortedRun.ts"
 
 type Index = IndexCells<any, any>
 export type Work<A> = Effect.Effect<A, StoreError, any>
@@ -33,26 +35,14 @@ export type Pace = <A>(step: Work<A>) => Work<A>
 
 export const thenYield: Pace = (step) => Effect.tap(step, Effect.yieldNow)
 
-/** Most bytes of the records of a run. Each also counts `recordOverheadBytes`. */
-const maxRunBytes = 16 * 1024 * 1024
-const recordOverheadBytes = 32
+/** Most bytes of the records of a run. */
+const maxRunBytes = 8 * 1024 * 1024
 
 /** Records that one transaction writes or looks for. */
 const recordsPerStep = 1_000
 
 /** Most entries of a run of a build, which records and logs its progress after each. */
 const maxRunEntries = 50_000
-
-/** What some entries ask of one index. */
-interface Expected {
-  readonly index: Index
-  readonly records: Array<Key>
-  /** The suffixes of the entries whose cells this process can't compute. */
-  readonly failed: Array<Key>
-}
-
-const expectedOf = (indexes: ReadonlyArray<Index>) =>
-  indexes.map((index): Expected => ({ index, records: [], failed: [] }))
 
 const readPage = (
   tx: TxView,
@@ -62,7 +52,8 @@ const readPage = (
   limit: number
 ) => {
   const entries = tx.range({ start: successor(items + after), end: prefixEnd(items), limit })
-  const expected = expectedOf(indexes)
+  // `failed` has the suffixes of the entries whose cells this process can't compute.
+  const expected = indexes.map((index) => ({ index, records: Array<Key>(), failed: Array<Key>() }))
   for (const { key, value } of entries) {
     const entrySuffix = key.slice(items.length)
     for (const { failed, index, records } of expected) {
@@ -83,37 +74,39 @@ export const readRun = Effect.fnUntraced(function* (
   maxEntries: number,
   pace: Pace
 ) {
-  const run = { expected: expectedOf(indexes), last: after, count: 0, hasMore: true }
+  const expected = indexes.map((index) => ({ index, records: new SortedRun(), failed: new SortedRun() }))
+  const run = { expected, last: after, count: 0, hasMore: true }
   const nextPage = inSmallSteps(maxBuildItems, (limit) =>
     map.operation((tx) => readPage(tx, map, indexes, run.last, limit))
   )
-  for (let bytes = 0; run.hasMore && run.count < maxEntries && bytes < maxRunBytes;) {
-    const { count, expected, hasMore, last } = yield* pace(nextPage)
-    for (const [i, own] of run.expected.entries()) {
-      for (const kind of ["records", "failed"] as const) {
-        // Sorted pages leave only a merge for the end, which blocks the process for less time.
-        for (const each of expected[i]![kind].sort()) own[kind].push(each)
-        bytes += expected[i]![kind].reduce((sum, { length }) => sum + length + recordOverheadBytes, 0)
-      }
+  const bytes = () => expected.reduce((sum, { failed, records }) => sum + failed.bytes + records.bytes, 0)
+  while (run.hasMore && run.count < maxEntries && bytes() < maxRunBytes) {
+    const page = yield* pace(nextPage)
+    for (const [i, { failed, records }] of page.expected.entries()) {
+      expected[i]!.records.add(records)
+      expected[i]!.failed.add(failed)
     }
-    Object.assign(run, { count: run.count + count, hasMore, last })
+    Object.assign(run, { count: run.count + page.count, hasMore: page.hasMore, last: page.last })
   }
-  for (const { records } of run.expected) yield* pace(Effect.sync(() => records.sort()))
   return run
 })
 
 /** Calls `use` for some strings at a time, each in a transaction, until it returns `false`. */
 export const inSteps = Effect.fnUntraced(function* (
   map: Indexes,
-  all: ReadonlyArray<Key>,
+  all: Iterable<Key>,
   pace: Pace,
   use: (tx: TxView, some: ReadonlyArray<Key>) => boolean
 ) {
-  let at = 0
-  const step = inSmallSteps(recordsPerStep, (limit) =>
-    map.operation((tx) => (use(tx, all.slice(at, at + limit)) ? at + limit : all.length))
-  )
-  while (at < all.length) at = yield* pace(step)
+  const limits = new StepLimit(recordsPerStep)
+  for (const chunk of Iterable.chunksOf(all, recordsPerStep)) {
+    while (chunk.length > 0) {
+      const step = (limit: number) => map.operation((tx) => (use(tx, chunk.slice(0, limit)) ? limit : undefined))
+      const used = yield* pace(limits.run(step))
+      if (used === undefined) return
+      chunk.splice(0, used)
+    }
+  }
 })
 
 /** How far a build is. `began` is the version at which it did. */
@@ -160,7 +153,7 @@ export const build = Effect.fnUntraced(function* (map: Indexes, indexes: Readonl
     const building = builds.map(({ index }) => index)
     const run = yield* readRun(map, building, first.after, Math.min(maxEntries, maxRunEntries), thenYield)
     for (const [i, { failed, index, records }] of run.expected.entries()) {
-      const write = (all: ReadonlyArray<Key>, add: (tx: TxView, some: ReadonlyArray<Key>) => void) =>
+      const write = (all: Iterable<Key>, add: (tx: TxView, some: ReadonlyArray<Key>) => void) =>
         inSteps(map, all, thenYield, (tx, some) => {
           const isValid = builds[i]!.isValid(tx)
           if (isValid) add(tx, some)

@@ -45,7 +45,7 @@ export interface IndexProgress {
 
 /** Options of the comparison of indexes with their maps. */
 export interface VerificationOptions<E, R> {
-  /** Runs for each index after the first 500 entries, and then after ever more, up to 16 MiB of index cells. */
+  /** Runs for each index after the first 500 entries, and then after ever more, up to 8 MiB of index cells. */
   readonly onIndexProgress?: ((progress: IndexProgress) => Effect.Effect<unknown, E, R>) | undefined
   /**
    * The last `cursor` of each index, from an earlier call with the same code. That index is compared from there on. A
@@ -115,8 +115,7 @@ export const findDifferences = Effect.fnUntraced(function* <E, R>(
   for (; open.length > 0 && compared < maxEntries; length *= runGrowth) {
     const run = yield* readRun(map, open, after, Math.min(length, maxEntries - compared), pace)
     for (const { failed, index, records } of run.expected) {
-      const own = sums.get(index)
-      if (own !== undefined) for (const record of records) own.add(record)
+      const summed = sums.get(index)?.adding(records) ?? records
       const compareAgain = (tx: TxView, suspects: ReadonlyArray<Key>) => {
         if (!isReady(tx, index)) return false
         const missing = suspects.length === 0 ? [] : index.missingAmong(tx, suspects)
@@ -124,7 +123,7 @@ export const findDifferences = Effect.fnUntraced(function* <E, R>(
         return missing.length === 0
       }
       yield* inSteps(map, failed, pace, compareAgain)
-      yield* inSteps(map, records, pace, (tx, some) => compareAgain(tx, [...new Set(index.lacking(tx, some))]))
+      yield* inSteps(map, summed, pace, (tx, some) => compareAgain(tx, [...new Set(index.lacking(tx, some))]))
     }
     compared += run.count
     after = run.last

@@ -80,6 +80,14 @@ export class Checksums {
     this.#sums[hash >>> 16]! += sign * hash
   }
 
+  /** Adds records as they are read. */
+  *adding(records: Iterable<Key>): Iterable<Key> {
+    for (const record of records) {
+      this.add(record)
+      yield record
+    }
+  }
+
   differsAt(record: Key): boolean {
     return this.#sums[hashOf(record) >>> 16] !== 0
   }

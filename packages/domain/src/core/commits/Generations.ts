@@ -52,6 +52,12 @@ export const cellPrefix = (meta: Key, kind: CellKind | "build", { id, name }: Pi
 /** The key with which the index cells of all generations begin. */
 export const indexCellsPrefix = (meta: Key): Key => meta + String.fromCharCode(typeBytes.bigint)
 
+/** The keys with which those cells of all generations begin that belong to single entries. */
+export const entryCellPrefixes = (meta: Key): ReadonlyArray<Key> => [
+  indexCellsPrefix(meta),
+  ...(["todo", "stale", "totalShare"] satisfies Array<CellKind>).map((kind) => meta + encodePart(kind))
+]
+
 /** Makes the value of a cell of a unique index. It names the *owner*, the entry that has this index key. */
 export const ownerValue = (entrySuffix: Key): Value => new Value(withHeader(codecBytes.binary, 0, toBytes(entrySuffix)))
 

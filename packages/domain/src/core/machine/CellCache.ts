@@ -10,6 +10,9 @@ import type { Key } from "../keys/Key.ts"
 /** Estimated memory of an entry besides its key and value, in bytes. */
 const entryBytes = 200
 
+/** `evict` copies at most so many cells for each of its keys. */
+const maxCopiedPerKey = 32
+
 const bytesOf = (key: Key, cell: Cell | undefined): number => entryBytes + key.length + (cell?.value.size ?? 0)
 
 export class CellCache<C extends Cell = Cell> {
@@ -45,6 +48,18 @@ export class CellCache<C extends Cell = Cell> {
     const replaced = young.get(key)
     young.set(key, cell)
     this.youngBytes += bytesOf(key, cell) - (young.size === size ? bytesOf(key, replaced) : 0)
+  }
+
+  evict(keys: ReadonlyArray<Key>): void {
+    const { old, young } = this
+    for (const key of keys) {
+      const cell = young.get(key)
+      if (young.delete(key)) this.youngBytes -= bytesOf(key, cell)
+      old.delete(key)
+    }
+    // V8 links each outgrown table of a map to the next. Once one is in the old generation, all later ones get there, with
+    // their evicted cells. A copy ends that chain.
+    if (young.size <= maxCopiedPerKey * keys.length) this.young = new Map(young)
   }
 
   clear(): void {

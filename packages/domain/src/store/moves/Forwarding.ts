@@ -213,7 +213,8 @@ const readCacheOf = (where: Whereabouts): ReadCache => {
     range: (range) => cache()?.range(range),
     confirmations: () => cache()?.confirmations?.() ?? 0,
     recentKeys: (from, to, channels) => cache()?.recentKeys?.(from, to, channels) ?? [],
-    willHear: (channels) => cache()?.willHear?.(channels) ?? true
+    willHear: (channels) => cache()?.willHear?.(channels) ?? true,
+    evict: (keys) => cache()?.evict?.(keys)
   }
 }
 
