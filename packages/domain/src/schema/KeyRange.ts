@@ -27,8 +27,9 @@ export type Prefix<K> = unknown extends K
 /**
  * Selects keys by their value. Without bounds it selects all. The bounds mean the same in `reverse`.
  *
- * Weft doesn't know the order of other types that encode to text, such as `SemVerFromString`. For these, `reverse` and the
- * bounds that need an order fail with `InvalidInput`, unless `prefix` fixes all such parts.
+ * Weft doesn't know the order of other types that encode to text, such as `SemVerFromString`. And a union of numbers, bigints
+ * or decimals sorts by type first. For these, `reverse` and the bounds that need an order fail with `InvalidInput`, unless
+ * `prefix` fixes all such parts.
  */
 export interface Bounds<K> {
   /** Selects only this key. In an index, that may be many entries. `undefined` fails with `InvalidInput`. */
@@ -71,8 +72,8 @@ const checkOrder = <K>({ label, unorderedParts }: KeyOf<K>, range: Range<K>): vo
   if (reverse !== true && [after, from, through, until].every((bound) => bound === undefined)) return
   if (inAnyOrder in range || "equals" in range || (Array.isArray(prefix) && prefix.length >= unorderedParts)) return
   throw invalidInput(
-    `The keys of ${label} have a part that is stored as text, whose order may not be that of its values. Nothing was read or written. ` +
-      "Select with `equals` or `prefix`, or encode that part to numbers or a tuple"
+    `The keys of ${label} have a part that may not sort by value: it is stored as text, or mixes numbers, bigints and decimals. Nothing was read or written. ` +
+      "Select with `equals` or `prefix`, or encode that part to numbers of one type, or to a tuple"
   )
 }
 

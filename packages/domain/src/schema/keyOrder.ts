@@ -127,10 +127,53 @@ const isUnordered = (ast: AST, seen = new Set<AST>()): boolean => {
   return isUnordered(to, seen) || (typeIdOf(ast) !== "effect/schema/Option" && membersOf(to).some(isString))
 }
 
+/** Returns the members of a union in the form that decides their order. */
+const sortedMembersOf = (ast: AST): ReadonlyArray<AST> =>
+  membersOf(ast).flatMap((member) => {
+    if (member.encoding === undefined) return [member]
+    return sortedMembersOf(hasOrder(member) ? SchemaAST.toType(member) : member.encoding.at(-1)!.to)
+  })
+
+const numericTypeOf = (ast: AST): string | undefined => {
+  const literal = ast._tag === "Literal" ? typeof ast.literal : undefined
+  if (ast._tag === "Enum") return ast.enums.some(([, value]) => typeof value === "number") ? "number" : undefined
+  if (ast._tag === "Number" || literal === "number") return "number"
+  if (ast._tag === "BigInt" || literal === "bigint") return "bigint"
+  return typeIdOf(ast) === "effect/schema/BigDecimal" ? "decimal" : undefined
+}
+
+/**
+ * The store sorts by type first, so 5 comes before 1n. Returns how many parts a prefix needs, so that no two keys of these
+ * Schemas can differ in this way. `outer` has the pairs of tuples around them, which ends a recursion.
+ */
+const mixedParts = (first: AST, second: AST, outer: ReadonlyArray<readonly [AST, AST]> = []): number => {
+  const between = (a: AST, b: AST): number => {
+    if (a._tag !== "Arrays" || b._tag !== "Arrays") {
+      const types = [numericTypeOf(a), numericTypeOf(b)]
+      return types.includes(undefined) || types[0] === types[1] ? 0 : Infinity
+    }
+    if (outer.some((pair) => pair[0] === a && pair[1] === b)) return 0
+    const length = Math.max(a.elements.length, b.elements.length)
+    let parts = 0
+    for (let i = 0; i <= length; i++) {
+      const [p, q] = [a, b].map(({ elements, rest }) => elements[i] ?? Schema.Union(rest.map(schemaOf)).ast) as [
+        AST,
+        AST
+      ]
+      if (mixedParts(p, q, [...outer, [a, b]]) > 0) parts = i < length ? i + 1 : Infinity
+      // Different tags decide the order of two tuples.
+      if (p._tag === "Literal" && q._tag === "Literal" && p.literal !== q.literal) break
+    }
+    return parts
+  }
+  const others = sortedMembersOf(second)
+  return sortedMembersOf(first).reduce((most, a) => others.reduce((n, b) => Math.max(n, between(a, b)), most), 0)
+}
+
 /** Returns how many parts a prefix needs, so that the keys with it sort by value. Usually 0, and at most `Infinity`. */
 export const unorderedParts = (ast: AST): number =>
   Math.max(
-    0,
+    mixedParts(ast, ast),
     ...membersOf(ast).map((member) => {
       if (!isUnordered(member)) return 0
       if (member._tag !== "Arrays" || member.encoding !== undefined) return Infinity

@@ -140,6 +140,38 @@ export const orderLaws: ReadonlyArray<Law> = [
     })
   },
   {
+    name: "a range that needs the order of a part is refused, if that part mixes numbers, bigints and decimals",
+    run: Effect.gen(function* () {
+      const { BigInt: big, Literal, Number: number, Tuple, Union } = Schema
+      const mixed = Union([number, big])
+      const Nested: Schema.Codec<any> = Union([number, Schema.Array(Schema.suspend(() => Nested))])
+      const rows: ReadonlyArray<readonly [Schema.Codec<any, any>, isRefused: boolean, prefix?: unknown]> = [
+        [mixed, true],
+        [Union([Schema.FiniteFromString, Schema.BigDecimal]), true],
+        [Schema.Literals([5, 1n]), true],
+        [Schema.OptionFromNullOr(mixed), true],
+        [Union([Tuple([number]), Tuple([big])]), true],
+        [Schema.Array(mixed), true, [1]],
+        [Tuple([Schema.String, mixed, number]), true, ["a"]],
+        [Tuple([Schema.String, mixed, number]), false, ["a", 1n]],
+        [Union([Tuple([Literal("small"), number]), Tuple([Literal("large"), big])]), false],
+        [Tuple([number, big]), false],
+        [Union([number, Schema.String, Schema.Null]), false],
+        [Nested, false]
+      ]
+      for (const [i, [value, isRefused, prefix]] of rows.entries()) {
+        const read = DSet.make(`mixed-${i}`, { value }).values({ prefix: prefix as any, reverse: true })
+        const outcome = yield* Effect.match(read, { onFailure: ({ message }) => message, onSuccess: () => "" })
+        assert.match(outcome, isRefused ? /InvalidInput.*mixes numbers/ : /^$/, `row ${i}`)
+      }
+      const indexes = { size: { fields: ["size"] } } as const
+      const files = DMap.indexed("mixed", { key: mixed, value: Schema.Struct({ size: mixed }), indexes })
+      yield* files.set(5, { size: 1n })
+      assert.deepEqual(yield* files.by.size.keys({ equals: 1n }), [5])
+      assert.match((yield* Effect.flip(files.by.size.keys({ through: 3 }))).message, /mixes numbers/)
+    })
+  },
+  {
     name: "a prefix has the types of the first parts of its key",
     run: Effect.gen(function* () {
       const visits = DSet.make("typed-prefix", { value: Schema.Tuple([Schema.DateTimeUtcFromMillis, Schema.String]) })
