@@ -147,8 +147,8 @@ export interface ReadCache {
   readonly recentKeys?: ((from: Version, to: Version, channels?: ReadonlyArray<Channel>) => RecentKeys) | undefined
   /** Only for a cache that hears of some channels. Whether `recentKeys` will know these after the next read. */
   readonly willHear?: ((channels: ReadonlyArray<Channel>) => boolean) | undefined
-  /** Frees the memory of some cells that a pass has used, and that are unlikely to be read again. Optional. */
-  readonly evict?: ((keys: ReadonlyArray<Key>) => void) | undefined
+  /** Frees the memory of some cells and ranges that a pass has used, and that are unlikely to be read again. Optional. */
+  readonly evict?: ((used: ReadRequest) => void) | undefined
 }
 
 /** Offered by a store in a database in which the application also runs transactions of its own. */

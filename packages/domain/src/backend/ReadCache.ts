@@ -146,7 +146,8 @@ export class ReadCache implements Backend.ReadCache {
     return !channels.map((channel) => this.interest.willHear(channel)).includes(false)
   }
 
-  evict(keys: ReadonlyArray<Key>): void {
+  evict({ keys, ranges }: ReadRequest): void {
+    for (const range of ranges) this.ranges.delete(rangeName(range))
     this.cells.evict(keys)
   }
 

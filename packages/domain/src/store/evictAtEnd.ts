@@ -6,12 +6,17 @@ import type { Key } from "../core/keys/Key.ts"
 import { engineIn } from "../transaction/engine/Engine.ts"
 import { asAttempt } from "../transaction/kernel/Attempt.ts"
 import type { TxView } from "../transaction/kernel/TxView.ts"
+import { isAsync } from "../transaction/reads/AsyncSnapshot.ts"
 
-/** Selects among the keys that an attempt has read or written so far. They leave the cache when the transaction ends. */
+/**
+ * Selects among the keys that an attempt has read or written so far, and among its ranges by their start. They leave the
+ * cache when the transaction ends.
+ */
 export const evictAtEnd = (tx: TxView, isUsedOnce: (key: Key) => boolean): void => {
   const { readCache } = engineIn(tx).backend
-  if (readCache === undefined) return
-  const { journal, transaction } = asAttempt(tx)
-  const keys = journal.entries.map(({ key }) => key).filter(isUsedOnce)
-  if (keys.length > 0) transaction.join({ afterEnd: () => readCache.evict?.(keys) })
+  const attempt = asAttempt(tx)
+  if (readCache === undefined || !isAsync(attempt)) return
+  const keys = attempt.journal.entries.map(({ key }) => key).filter(isUsedOnce)
+  const ranges = attempt.snapshot.rangesAsked?.filter(({ start }) => isUsedOnce(start)) ?? []
+  if (keys.length + ranges.length > 0) attempt.transaction.join({ afterEnd: () => readCache.evict?.({ keys, ranges }) })
 }

@@ -160,7 +160,10 @@ export const orderLaws: ReadonlyArray<Law> = [
         [Nested, false]
       ]
       for (const [i, [value, isRefused, prefix]] of rows.entries()) {
-        const read = DSet.make(`mixed-${i}`, { value }).values({ prefix: prefix as any, reverse: true })
+        const read = DSet.make(`mixed-${i}`, { value: value as Schema.Codec<unknown, string> }).values({
+          prefix: prefix as any,
+          reverse: true
+        })
         const outcome = yield* Effect.match(read, { onFailure: ({ message }) => message, onSuccess: () => "" })
         assert.match(outcome, isRefused ? /InvalidInput.*mixes numbers/ : /^$/, `row ${i}`)
       }

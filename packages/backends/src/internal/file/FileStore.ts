@@ -124,7 +124,7 @@ export class FileStore implements Apply.View {
       },
       confirmations: () => confirmations,
       recentKeys: (from, to) => this.recent.recentKeys(from, to),
-      evict: (keys) => this.table.evict(keys)
+      evict: ({ keys }) => this.table.evict(keys)
     }
   }
 

@@ -214,7 +214,7 @@ const readCacheOf = (where: Whereabouts): ReadCache => {
     confirmations: () => cache()?.confirmations?.() ?? 0,
     recentKeys: (from, to, channels) => cache()?.recentKeys?.(from, to, channels) ?? [],
     willHear: (channels) => cache()?.willHear?.(channels) ?? true,
-    evict: (keys) => cache()?.evict?.(keys)
+    evict: (used) => cache()?.evict?.(used)
   }
 }
 
