@@ -160,6 +160,7 @@ export const orderLaws: ReadonlyArray<Law> = [
         [Nested, false]
       ]
       for (const [i, [value, isRefused, prefix]] of rows.entries()) {
+        // The casts are right, because each row has a Schema of keys, and a prefix of these.
         const read = DSet.make(`mixed-${i}`, { value: value as Schema.Codec<unknown, string> }).values({
           prefix: prefix as any,
           reverse: true

@@ -2,11 +2,11 @@
  * Keeps a pass over a collection out of the read cache. Its cells are used once. They would push out those of the application,
  * and live long enough to reach V8's old generation. With them, `migrate` of a large map needed 600 MB.
  */
-import type { Key } from "../core/keys/Key.ts"
-import { engineIn } from "../transaction/engine/Engine.ts"
-import { asAttempt } from "../transaction/kernel/Attempt.ts"
-import type { TxView } from "../transaction/kernel/TxView.ts"
-import { isAsync } from "../transaction/reads/AsyncSnapshot.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import { engineIn } from "../engine/Engine.ts"
+import { asAttempt } from "../kernel/Attempt.ts"
+import type { TxView } from "../kernel/TxView.ts"
+import { isAsync } from "../reads/AsyncSnapshot.ts"
 
 /**
  * Selects among the keys that an attempt has read or written so far, and among its ranges by their start. They leave the
