@@ -214,7 +214,7 @@ const readCacheOf = (where: Whereabouts): ReadCache => {
     confirmations: () => cache()?.confirmations?.() ?? 0,
     recentKeys: (from, to, channels, cells) => cache()?.recentKeys?.(from, to, channels, cells) ?? [],
     willHear: (channels) => cache()?.willHear?.(channels) ?? true,
-    evict: (keys) => cache()?.evict?.(keys)
+    evict: (used) => cache()?.evict?.(used)
   }
 }
 
