@@ -82,7 +82,8 @@ export const signalItself = Effect.fnUntraced(function* (
   const race = name.startsWith(prefixes.race) ? branch.race : undefined
   const stored = run.journal.get("signal", name)
   const cause = Exit.isFailure(exit) ? exit.cause : undefined
-  const repair = race && cause && run.failures.take(cause, race.path)
+  // A race that has a winner keeps it, so no resume may repeat what has failed inside.
+  const repair = race && run.failures.take(cause, race.path)
   if (cause !== undefined) {
     // A signal that has only passed on a failure is forgotten with it.
     if (race === undefined) run.failures.before(branch).at(-1)?.labels.push(label)
@@ -96,7 +97,7 @@ export const signalItself = Effect.fnUntraced(function* (
         (stored === undefined && run.debts.missing.length > 0) ||
         countFinalizers(run.instance.scope) > race.finalizersBefore
   if (stored === undefined)
-    run.journal.put("signal", name, { at, value, ...(repair && { repair }), mustReplay }, "beforeWork")
+    run.journal.put("signal", name, { at, value, ...(cause && repair && { repair }), mustReplay }, "beforeWork")
   run.changed()
   if (race === undefined) return
   run.uses.set(label, 1)

@@ -123,13 +123,10 @@ const storeOutcome = Effect.fnUntraced(function* (
 ) {
   for (const child of run.owned.takeFrom(branch)) wait.children.add(child)
   const entry = yield* entryOf(yield* encodeExit(activity, exit))
-  const repair = Exit.isFailure(exit) ? run.failures.take(exit.cause, wait.path) : undefined
-  run.journal.put(
-    "step",
-    wait.name,
-    repair && Object.keys(repair.choices).length > 0 ? { ...entry, repair } : entry,
-    "now"
-  )
+  const cause = Exit.isFailure(exit) ? exit.cause : undefined
+  const repair = run.failures.take(cause, wait.path)
+  const needsRepair = cause !== undefined && Object.keys(repair.choices).length > 0
+  run.journal.put("step", wait.name, needsRepair ? { ...entry, repair } : entry, "now")
   run.journal.remove("begun", wait.name, "later")
   return idle
 })
