@@ -25,15 +25,16 @@ const startOwned = Effect.fnUntraced(function* (
 ) {
   const [name, at] = [childSignal(child), yield* now]
   const owned = storage.record("owned", name, { at, value: { state: "running", child } })
-  const started = shared.executions.startChild(child, payload, ref, journal.has("owned", name))
+  const started = shared.executions.startChild(child, payload, ref, journal.get("owned", name)?.value)
   const [value] = yield* Effect.all([started, owned], { concurrency: 2 })
   if (value !== undefined) yield* storage.record("signal", name, { at, value })
 })
 
 const startDetached = Effect.fnUntraced(function* (run: WorkflowRun, child: Ref, payload: Schema.Json) {
-  const { owned, ref, shared, storage } = run
+  const { journal, owned, ref, shared, storage } = run
   // Only its owner can start a child again.
-  if (owned.stateOf(childSignal(child)) === "stopped") yield* shared.executions.startChild(child, payload, ref, true)
+  if (owned.stateOf(childSignal(child)) === "stopped")
+    yield* shared.executions.startChild(child, payload, ref, journal.get("owned", childSignal(child))?.value)
   if (!(yield* shared.executions.start(child, payload))) yield* shared.executions.disown(child)
   yield* storage.record("detached", childSignal(child), { at: yield* now, value: child })
 })

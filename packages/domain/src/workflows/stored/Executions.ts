@@ -176,19 +176,19 @@ export class Executions {
 
   /**
    * Starts a child that the journal of `parent` does not have. Returns its outcome if it has one. Otherwise the parent gets
-   * that as a signal. With `isAgain`, the parent has stopped the child before, or has forgotten its outcome.
+   * that as a signal. With `earlier`, the parent has stopped the child before, or has forgotten its outcome.
    */
   readonly startChild = Effect.fnUntraced(
     { self: this },
-    function* (ref: Ref, payload: Schema.Json, parent: Ref, isAgain: boolean) {
+    function* (ref: Ref, payload: Schema.Json, parent: Ref, earlier: Owned | undefined) {
       const [{ result }, before] = yield* Effect.all([this.find(ref), this.parents(ref)], together)
       // The cast is right, because each result is an outcome.
       if (result !== undefined && !isSameRef(before.owner, parent)) return result.value as Outcome
-      if (isAgain && !(yield* this.journal.has([...ref, "start", ""]))) {
+      if (earlier && !(yield* this.journal.has([...ref, "start", ""]))) {
         const defect = `${ref[0]}.execute: execution "${ref[1]}" has expired, so a new start would repeat its steps. Interrupt its parent. To run all its steps again, give the child another idempotency key`
         return { cause: [{ defect }] } satisfies Outcome
       }
-      if (result !== undefined && isAgain) yield* this.#reopen(ref, payload, result)
+      if (result !== undefined && earlier) yield* this.#reopen(ref, payload, result, earlier)
       // This child is that of an earlier execution with the parent's key.
       else if (result !== undefined) while (yield* this.deleteSome([ref[0], result.at, ref[1]]));
       if (yield* this.start(ref, payload)) return yield* Effect.as(this.#setParents(ref, [parent], parent), undefined)
@@ -202,15 +202,18 @@ export class Executions {
   )
 
   /** Takes back the end of a child. Its next run does the rest. A success is forgotten only if the parent has undone it. */
-  readonly #reopen = Effect.fnUntraced({ self: this }, function* (ref: Ref, payload: Schema.Json, result: Entry) {
-    const [at, round] = [yield* now, Option.getOrUndefined(yield* this.journal.get([...ref, "round", ""]))]
-    const value = { isUndone: !isFailure(result), round: Number(round?.value ?? 0) + 1 }
-    const interrupts = ["", "unsafe"].map((name) => [...ref, "interrupt", name] as const)
-    yield* Effect.all([this.journal.removeMany(interrupts), this.inbox.removeMany(interrupts)], together)
-    yield* Effect.all([this.results.remove(ref), this.ended.remove([ref[0], result.at, ref[1]])], together)
-    yield* this.journal.set([...ref, "reopened", ""], { at, value })
-    yield* this.journal.set([...ref, "start", ""], { at, value: payload })
-  })
+  readonly #reopen = Effect.fnUntraced(
+    { self: this },
+    function* (ref: Ref, payload: Schema.Json, result: Entry, earlier: Owned) {
+      const [at, round] = [yield* now, Option.getOrUndefined(yield* this.journal.get([...ref, "round", ""]))]
+      const value = { isUndone: earlier.isUndone ?? !isFailure(result), round: Number(round?.value ?? 0) + 1 }
+      const interrupts = ["", "unsafe"].map((name) => [...ref, "interrupt", name] as const)
+      yield* Effect.all([this.journal.removeMany(interrupts), this.inbox.removeMany(interrupts)], together)
+      yield* Effect.all([this.results.remove(ref), this.ended.remove([ref[0], result.at, ref[1]])], together)
+      yield* this.journal.set([...ref, "reopened", ""], { at, value })
+      yield* this.journal.set([...ref, "start", ""], { at, value: payload })
+    }
+  )
 
   /** Whether `ref` is `other`, or one of its ancestors. */
   readonly #isAbove = Effect.fnUntraced({ self: this }, function* (ref: Ref, other: Ref) {

@@ -37,8 +37,9 @@ export type Halt = Repair & {
  * Work outside the execution: a child, or an item of a `DurableQueue`. Its outcome is the signal with the same name.
  *
  * `released`: no branch needs it any more. `stopping`: it has been told so, and its outcome will come. `stopped`: none will.
+ * `isUndone`: a compensation has covered it as a whole, although it may not have succeeded.
  */
-export type Owned = { readonly state: "running" | "released" | "stopping" | "stopped" } & (
+export type Owned = { readonly state: "running" | "released" | "stopping" | "stopped"; readonly isUndone?: true } & (
   | { readonly child: Ref }
   | { readonly item: readonly [queue: string, id: string] }
 )

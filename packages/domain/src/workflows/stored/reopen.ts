@@ -89,6 +89,9 @@ export const reopen = (journal: Journal, answer: ReadonlyArray<string> | undefin
   const named = doubts.length === 0 ? [] : withRelatives(journal, answer ?? stay)
   const undone = new Set([...named, ...gone, ...undoing.keys()])
   if (undone.size > 0) beginRound(journal, undone)
+  for (const [name, entry] of journal.all("owned"))
+    if (gone.has(labelOf("owned", name)))
+      journal.put("owned", name, { ...entry, value: { ...entry.value, isUndone: true } }, "now")
   const failed = [...repair.forget, ...(answer ?? []), labelOf("interrupt", "")]
   journal.forget([...new Set([...[...failed, ...undone].filter(isWork), ...unfinished(journal)])])
   for (const label of [...paid, ...named]) journal.remove("debt", label, "now")

@@ -14,9 +14,10 @@ const first = chooseSeed()
 /**
  * 1701: after a resume, each replay started a child anew, and stopped it. 3103: broken code decides a race. 293026612: an
  * outage cuts off a step before it asks for its signal. 6251: data comes for a step while an interrupt waits for another.
- * 12110, 12874: a resume repeated a failure inside a race that had a winner.
+ * 12110, 12874: a resume repeated a failure inside a race that had a winner. 15939: a compensation around the
+ * start of a child has undone its steps.
  */
-const knownSeeds = process.env["WEFT_HISTORIES"] === undefined ? [1701, 3103, 293026612, 6251, 12110, 12874] : []
+const knownSeeds = process.env["WEFT_HISTORIES"] === undefined ? [1701, 3103, 293026612, 6251, 12110, 12874, 15939] : []
 
 it(`${count} random programs keep the laws`, { timeout: 7_200_000 }, async () => {
   for (const seed of [...knownSeeds, ...Array.from({ length: count }, (_, i) => first + i)]) {
