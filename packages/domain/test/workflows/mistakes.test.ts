@@ -34,7 +34,6 @@ const onlyInSteps: Record<string, Part> = {
   "a write": adds,
   "a transaction whose error is ignored": Effect.ignore(Tx.transact(adds)),
   "Tx.outside": Tx.outside(adds),
-  "a rate limiter": all(Effect.provide(takeToken, WeftRateLimiter.layerStore()), adds),
   "a latch": all(Coordination.latch("latch", { count: 1 }).countDown(), adds)
 }
 for (const [what, part] of Object.entries(onlyInSteps))
@@ -51,6 +50,7 @@ for (const [what, part] of Object.entries(onlyInSteps))
 
 const mistakes: Record<string, readonly [Part, RegExp]> = {
   "a lock": [Lock.write("/a").withLock(nothing), /outside a step/],
+  "a rate limiter": [Effect.provide(takeToken, WeftRateLimiter.layerStore()), /writes to a store/],
   "a wait under the lock of a step": [step("outer", Lock.write("/a").withLock(signal("go"))), /which has taken/],
   "a compensation inside a step": [
     step(
