@@ -29,6 +29,7 @@ const tokenize = (text) => {
     .replace(/\b(log|sign)(?:s|ged|ed)?[ -]in\b/g, "login")
     .replace(/\bpub\W?sub\b/g, "pubsub")
     .replace(/\bat the same time\b/g, "concurrent")
+    .replace(/\bat once\b/g, "many")
     .split(/[^\p{L}\p{N}]+/u)
     .filter((word) => !filler.test(word) && !vague.test(word) && !/^\d\d?$/.test(word))
 }
@@ -49,10 +50,13 @@ const processTerm = (word, field) => {
     cancel: /^(abort|cancellation)$/,
     chang: /^(modify|alter|edit)$/,
     choos: /^(pick|choic|recommend)$/,
+    compatibl: /^compatibility$/,
     concurrent: /^(concurrency|parallel|simultaneou)$/,
     config: /^configur(ation)?$/,
     conflict: /^(contention|contend|collid|collision|clash)$/,
     consistent: /^consistency$/,
+    connect: /^connection$/,
+    corrupt: /^corruption$/,
     crash: /^(die|died|dying|kil|oom)$/,
     cron: /^(recurr|periodic|periodical|crontab|cronjob|repeatabl|night|daily|hourly|weekly)$/,
     customer: /^(buyer|shopper)$/,
@@ -60,6 +64,7 @@ const processTerm = (word, field) => {
     delay: /^defer(r)?$/,
     deploy: /^(deployment|rollout)$/,
     duplicat: /^dedup/,
+    durabl: /^durability$/,
     encrypt: /^encryption$/,
     entry: /^(row|record)$/,
     error: /^exception$/,
@@ -88,10 +93,14 @@ const processTerm = (word, field) => {
     prevent: /^avoid$/,
     process: /^(instanc|pod)$/,
     remov: /^(delet|deletion|eras|purg|del)$/,
+    retain: /^(retention|kept)$/,
     singl: /^singleton$/,
     slow: /^(slower|sluggish|latency)$/,
+    starv: /^starvation$/,
+    subscrib: /^(subscriber|subscription)$/,
     tls: /^ssl$/,
     transaction: /^(txn|transactional)$/,
+    validat: /^validation$/,
     wait: /^await$/
   }
   const common = Object.keys(synonyms).find((term) => synonyms[term].test(stem))
@@ -105,7 +114,7 @@ const boostDocument = (id) => {
   // These pages name nearly everything, but only to translate or to list it.
   if (/\/(from-python|from-bullmq|comparison|first-service)\.|\/#|#promises/.test(id)) return 0.6
   // The short path has the common cases.
-  if (/\/guide\/(transactions|modelling|hot-keys|migrations|stores|rpc|locks|jobs)\./.test(id)) return 1.3
+  if (/\/guide\/(transactions|modelling|hot-keys|migrations|stores|rpc|locks|jobs)\./.test(id)) return 1.15
   return /\/(guide|operations)\//.test(id) ? 1 : 0.35
 }
 
@@ -114,7 +123,7 @@ const boostTerm = (term) =>
   /^(add|after|all|another|befor|call|chang|customer|data|dur|each|every|keep|key|mail|many|never|new|not|one|only|order|other|own|process|run|sam|see|set|shop|show|stop|stor|tak|tim|two|user|valu|without)$/.test(
     term
   )
-    ? 0.4
+    ? 0.6
     : 1
 
 /** The last word may be unfinished. A short one before it would match too much: "run" also finds "runtime". */
@@ -130,9 +139,9 @@ export const search = {
     miniSearch: {
       options: { fields: ["title", "titles", "text", "aliases"], extractField, tokenize, processTerm },
       searchOptions: {
-        boost: { title: 1.2, titles: 0.5, text: 0.8, aliases: 2 },
+        boost: { title: 1.4, titles: 0.7, text: 0.8, aliases: 1.7 },
         // `d` rewards any match, which favours a long section that mentions each word in passing.
-        bm25: { k: 1.2, b: 0.5, d: 0 },
+        bm25: { k: 0.8, b: 0.3, d: 0 },
         weights: { prefix: 0.2, fuzzy: 0.15 },
         boostDocument,
         boostTerm,
