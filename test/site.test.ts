@@ -50,8 +50,8 @@ it("llms.txt has the ten rules, and the pages of the guide and the manual", () =
   expect(text).toContain("- [Deployment](operations/deployment.md)\n")
 })
 
-it("each alias of the search belongs to a section that exists", () => {
-  const aliases = readFileSync(new URL("../scripts/site/tools/vitepress/aliases.json", import.meta.url), "utf8")
+it.each(["aliases", "keywords"])("the search has %s only for sections that exist", (name) => {
+  const hints = readFileSync(new URL(`../scripts/site/tools/vitepress/${name}.json`, import.meta.url), "utf8")
   const sections = new Set(pages.flatMap(sectionsOf).map(({ id }) => id.slice(1).replace(".html", "")))
-  expect(Object.keys(JSON.parse(aliases)).filter((section) => !sections.has(section))).toEqual([])
+  expect(Object.keys(JSON.parse(hints)).filter((section) => !sections.has(section))).toEqual([])
 })

@@ -4,12 +4,19 @@
  */
 import { readFileSync } from "node:fs"
 
-/** What people call the subject of a section, if its heading does not: the words of the field, SQL, Redis and BullMQ. */
-const aliases = JSON.parse(readFileSync(new URL("aliases.json", import.meta.url), "utf8"))
+const read = (name) => JSON.parse(readFileSync(new URL(name, import.meta.url), "utf8"))
 
-/** Only the build of the index calls this, so it may use `aliases`. */
+/** Fields that a section has beside its own text. */
+const hints = {
+  // What people call its subject, if its heading does not: the words of the field, SQL, Redis and BullMQ.
+  aliases: read("aliases.json"),
+  // The everyday words of questions that it answers. As a part of `aliases`, they would drown those.
+  keywords: read("keywords.json")
+}
+
+/** Only the build of the index calls this, so it may use `hints`. */
 const extractField = (section, field) =>
-  field === "aliases" ? aliases[section.id.slice(1).replace(".html", "")] : section[field]
+  field in hints ? hints[field][section.id.slice(1).replace(".html", "")] : section[field]
 
 /**
  * People type questions, so this drops filler words. MiniSearch measures a heading before `processTerm`. If they were
@@ -137,9 +144,9 @@ export const search = {
   options: {
     detailedView: true,
     miniSearch: {
-      options: { fields: ["title", "titles", "text", "aliases"], extractField, tokenize, processTerm },
+      options: { fields: ["title", "titles", "text", ...Object.keys(hints)], extractField, tokenize, processTerm },
       searchOptions: {
-        boost: { title: 1.4, titles: 0.7, text: 0.8, aliases: 1.7 },
+        boost: { title: 1.4, titles: 0.7, text: 0.8, aliases: 1.7, keywords: 2 },
         // `d` rewards any match, which favours a long section that mentions each word in passing.
         bm25: { k: 0.8, b: 0.3, d: 0 },
         weights: { prefix: 0.2, fuzzy: 0.15 },
