@@ -129,13 +129,18 @@ export const throughCuts = <E, R>(
   Effect.suspend(() => {
     let cuts = 0
     let peace = 0
-    const cutAll = Effect.gen(function* () {
-      while (true) {
-        yield* Effect.sleep(random.between(1, 15))
-        if (cuts >= peace) continue
+    // The last round may end while the proxy drops answers. Only the cut lets the answers to later calls through again.
+    const cutOnce = Effect.uninterruptible(
+      Effect.gen(function* () {
         if (random.chance(0.5)) swallowAnswers()
         yield* Effect.sleep(random.between(1, 10))
         cuts += cut()
+      })
+    )
+    const cutAll = Effect.gen(function* () {
+      while (true) {
+        yield* Effect.sleep(random.between(1, 15))
+        if (cuts < peace) yield* cutOnce
       }
     })
     const work = Effect.gen(function* () {
