@@ -43,7 +43,7 @@ import { runStep } from "./operations/steps.ts"
 import { DataWaits } from "./run/DataWaits.ts"
 import type { Shared } from "./run/RunState.ts"
 import { asEngine, CurrentRun, type WorkflowRun } from "./run/WorkflowRun.ts"
-import { type Halt, prefixes, type Ref } from "./stored/entries.ts"
+import { prefixes, type Ref } from "./stored/entries.ts"
 import { Executions } from "./stored/Executions.ts"
 import { startExpiry } from "./stored/expiry.ts"
 import { takenItems } from "./stored/items.ts"
@@ -109,9 +109,8 @@ const poll = Effect.fnUntraced(function* ({ executions }: Shared, workflow: Work
   if (result !== undefined) return new Workflow.Complete({ exit: yield* decodeExit(workflow, result.value) })
   if (job?.state === "delayed" && job.failure === undefined) return new Workflow.Suspended({})
   if (job?.state !== "dead" && job?.state !== "cancelled") return undefined
-  const halt = Option.getOrUndefined(yield* executions.journal.get([...ref, "halt", ""]))
-  // The cast is right, because the kind of an entry says what it has.
-  const defect = halt ? yield* defects.decode((halt.value as Halt).defect) : new Error(job.failure ?? "Cancelled")
+  const halt = yield* executions.entry(ref, "halt")
+  const defect = halt ? yield* defects.decode(halt.value.defect) : new Error(job.failure ?? "Cancelled")
   return new Workflow.Suspended({ cause: Cause.die(defect), failed: true })
 }, Tx.transact)
 

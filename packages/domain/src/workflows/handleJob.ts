@@ -64,8 +64,7 @@ const load = Effect.fnUntraced(function* (
     wait ? dataWaits.forget(wait) : Effect.void
   ] as const
   const [stored, arrivals, isInterrupted] = yield* Tx.transact(Effect.all(reads, together))
-  const journal = new Journal()
-  for (const [[, , kind, name], entry] of stored) journal.learn(kind, name, entry)
+  const journal = new Journal(stored)
   if (stored.length > 0 && (arrivals.length > 0 || wait !== undefined)) {
     const tally = (yield* Store).engine.reporter?.tally("signal", job.queue)
     tally?.call()

@@ -5,10 +5,10 @@ import * as Option from "effect/Option"
 import type * as DJobs from "../jobs/DJobs.ts"
 import { innermostOf } from "../observe/faults.ts"
 import * as Tx from "../transaction/Tx.ts"
-import { type Halt, type Ref, unnamedDebts } from "./stored/entries.ts"
-import { Executions, maxBackoffMillis, now, type Suspension, together } from "./stored/Executions.ts"
+import { type Ref, unnamedDebts } from "./stored/entries.ts"
+import { Executions, inCommitOrder, maxBackoffMillis, now, type Suspension, together } from "./stored/Executions.ts"
 import { Journal } from "./stored/Journal.ts"
-import { awaited, describe, type Entries, resultOf, timelineOf, unpaid } from "./stored/timeline.ts"
+import { awaited, describe, resultOf, timelineOf, unpaid } from "./stored/timeline.ts"
 
 /**
  * `ready`: it waits for a worker. `stalled`: its last run has failed, and is retried. `failed`: it waits for `resume` or
@@ -110,11 +110,9 @@ export const recentDefects = Effect.fnUntraced(function* ({ executions, tag }: F
   if (Option.isNone(result)) return undefined
   const last = innermostOf(resultOf(result.value.value).value)
   const steps = yield* executions.journal.entries({ prefix: [tag, ids[0]!, "step"], limit: maxSteps })
-  const step = timelineOf(
-    steps.map(([[, , kind, name], entry]) => [kind, name, entry]),
-    [],
-    0
-  ).findLast(({ outcome, value }) => outcome === "defect" && innermostOf(value) === last)
+  const step = timelineOf(steps, [], 0).findLast(
+    ({ outcome, value }) => outcome === "defect" && innermostOf(value) === last
+  )
   const streak = Arr.takeWhile(latest, ([, ending]) => ending === "defect").length
   return { count: ids.length, among: latest.length, streak, id: ids[0]!, last, step: step?.name }
 })
@@ -191,22 +189,8 @@ export const ended = Effect.fnUntraced(function* (found: Found, page: { cursor: 
   return { rows: yield* withStarts(found, rows), next }
 })
 
-/** Several steps may end within one millisecond. Their versions tell their order, unless a restore has written them. */
-const entriesOf = Effect.fnUntraced(function* ({ inbox, journal }: Executions, ref: Ref) {
-  const [keys, unread] = yield* Effect.all([journal.keys({ prefix: ref }), inbox.entries({ prefix: ref })], together)
-  const found = yield* Effect.forEach(keys, journal.getVersioned, together)
-  const stored = found
-    .flatMap((entry, i) => (Option.isSome(entry) ? [{ ...entry.value, key: keys[i]! }] : []))
-    .sort((a, b) => a.version - b.version)
-    .map(({ key, value }) => [key, value] as const)
-  return [...stored, ...unread].map(([[, , kind, name], entry]): Entries[number] => [kind, name, entry])
-})
-
-const journalOf = (entries: Entries): Journal => {
-  const journal = new Journal()
-  for (const entry of entries) journal.learn(...entry)
-  return journal
-}
+const entriesOf = ({ inbox, journal }: Executions, ref: Ref) =>
+  Effect.map(Effect.all([inCommitOrder(journal, ref), inbox.entries({ prefix: ref })], together), (both) => both.flat())
 
 /** Returns an execution with its time line and its failed runs, all of one moment. `undefined` if there is none. */
 export const show = Effect.fnUntraced(function* ({ executions, tag }: Found, id: string) {
@@ -215,7 +199,7 @@ export const show = Effect.fnUntraced(function* ({ executions, tag }: Found, id:
     [executions.find(ref), entriesOf(executions, ref), executions.queue(tag).failures(id)],
     together
   )
-  const journal = journalOf(entries)
+  const journal = new Journal(entries)
   const start = journal.get("start")
   if (start === undefined && result === undefined) return undefined
   const end = result && resultOf(result.value)
@@ -252,7 +236,7 @@ export const change = Effect.fnUntraced(function* (
   const reads = [executions.results.has(ref), executions.journal.has([...ref, "start", ""])] as const
   const [hasEnded, exists] = yield* Effect.all(reads, together)
   if (!exists || hasEnded) return false
-  const journal = journalOf(yield* entriesOf(executions, ref))
+  const journal = new Journal(yield* entriesOf(executions, ref))
   for (const [name, { value }] of journal.all("owned"))
     if (value.state !== "stopped" && !journal.has("signal", name)) yield* executions.release(ref, name, value)
   if (journal.has("unsettled")) yield* executions.unsettled.remove(ref)
@@ -269,15 +253,14 @@ export const choose = Effect.fnUntraced(function* (
   id: string,
   steps: ReadonlyArray<string>
 ) {
-  const key = [tag, id, "halt", ""] as const
-  const [{ job }, entry] = yield* Effect.all([executions.find([tag, id]), executions.journal.get(key)], together)
-  if (job?.state !== "dead" || Option.isNone(entry)) return []
-  // The cast is right, because the kind of an entry says what it has.
-  const halt = entry.value.value as Halt
+  const ref: Ref = [tag, id]
+  const [{ job }, entry] = yield* Effect.all([executions.find(ref), executions.entry(ref, "halt")], together)
+  if (job?.state !== "dead" || entry === undefined) return []
+  const halt = entry.value
   const names = Object.keys(halt.choices)
   if (steps.every((step) => names.includes(step))) {
     const value = { ...halt, forget: steps.flatMap((step) => halt.choices[step]!), isChosen: true }
-    yield* executions.journal.set(key, { ...entry.value, value })
+    yield* executions.journal.set([...ref, "halt", ""], { ...entry, value })
   }
   return names
 }, Tx.transact)

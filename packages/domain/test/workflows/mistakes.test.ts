@@ -15,6 +15,7 @@ import { all, aWhile, beside, fails, law, type Part } from "./laws.ts"
 
 const counter = DCounter.make("counter")
 const queue = DQueue.make("queue", { value: Schema.Int })
+const latch = Coordination.latch("latch", { count: 1 })
 const adds = counter.add(1)
 const twice = (part: Part) => all(part, part)
 const nothing = step("nothing", Effect.void)
@@ -34,7 +35,7 @@ const onlyInSteps: Record<string, Part> = {
   "a write": adds,
   "a transaction whose error is ignored": Effect.ignore(Tx.transact(adds)),
   "Tx.outside": Tx.outside(adds),
-  "a latch": all(Coordination.latch("latch", { count: 1 }).countDown(), adds)
+  "a latch": all(latch.countDown(), adds)
 }
 for (const [what, part] of Object.entries(onlyInSteps))
   law(`${what} stops the execution, until it is in a step`, function* () {
@@ -43,6 +44,7 @@ for (const [what, part] of Object.entries(onlyInSteps))
     yield* Effect.all([queue.offer(1), it.work, it.start, aWhile])
     assert.match((yield* it.job)!.failure!, /lock|permit|election|leased/.test(what) ? /asks for/ : /writes to a store/)
     assert.deepStrictEqual([yield* it.state, yield* counter.get], ["failed", 0])
+    assert.deepStrictEqual([yield* queue.size, yield* latch.count], [1, 1])
     code = step("inside", Effect.asVoid(part))
     yield* Effect.all([it.resume, it.result])
     assert.strictEqual(yield* counter.get, 1)

@@ -4,7 +4,6 @@ import * as ClusterSchema from "effect/cluster/ClusterSchema"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import * as Option from "effect/Option"
 import type * as Activity from "effect/workflow/Activity"
 import * as Workflow from "effect/workflow/Workflow"
 import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
@@ -104,8 +103,8 @@ const runTransactional = Effect.fnUntraced(function* (step: Step, transactor: Tr
   if (Cause.hasInterruptsOnly(exit.cause) || run.stalls(exit.cause)) return yield* stall(step, exit.cause)
   if (wait.state._tag !== "committing") return yield* exit
   // A transactor may fail after its commit. The step has then succeeded.
-  const stored = yield* run.guard(shared.executions.journal.get([...run.ref, "step", wait.name]))
-  return Option.isSome(stored) ? journal.learn("step", wait.name, stored.value) : yield* exit
+  const stored = yield* run.guard(shared.executions.entry(run.ref, "step", wait.name))
+  return stored === undefined ? yield* exit : journal.learn("step", wait.name, stored)
 })
 
 /** The step has taken effect. A stored failure would hide that from its compensation, so the execution waits for a person. */

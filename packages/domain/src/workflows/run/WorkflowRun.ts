@@ -10,6 +10,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
+import * as Option from "effect/Option"
 import type { SchedulerDispatcher } from "effect/Scheduler"
 import * as Workflow from "effect/workflow/Workflow"
 import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
@@ -91,7 +92,6 @@ export class WorkflowRun implements RunState {
   nowMillis: number
   #lastTurn: { readonly millis: number; readonly headStart?: HeadStart | undefined }
   #reachedMillis = 0
-  #alarm: { readonly millis: number; readonly fiber: AnyFiber } | undefined
   #sleeper: { readonly latch: Latch.Latch; readonly dispatcher: SchedulerDispatcher } | undefined
 
   constructor(
@@ -136,21 +136,11 @@ export class WorkflowRun implements RunState {
     sleeper?.dispatcher.scheduleTask(() => sleeper.latch.openUnsafe(), 0)
   }
 
-  /** Returns an effect that waits for the first change after this call. */
-  nextChange({ currentDispatcher: dispatcher }: AnyFiber): Effect.Effect<void> {
+  /** Returns an effect that waits for the first change after this call, but at most `millis`. It says whether one came. */
+  nextChange({ currentDispatcher: dispatcher }: AnyFiber, millis = Infinity): Effect.Effect<boolean> {
     this.#sleeper = { latch: Latch.makeUnsafe(), dispatcher }
-    return this.#sleeper.latch.await
-  }
-
-  /** Wakes the run at a time of the store, or before. An earlier alarm stays, so that short steps need no timer each. */
-  wakeBy({ context }: AnyFiber, millis: number): void {
-    if (millis >= (this.#alarm?.millis ?? Infinity)) return
-    this.#alarm?.fiber.interruptUnsafe()
-    const ring = Effect.map(Effect.sleep(Math.max(1, millis - this.nowMillis)), () => {
-      this.#alarm = undefined
-      this.changed()
-    })
-    this.#alarm = { millis, fiber: Effect.runForkWith(context)(ring) }
+    const change = Effect.as(this.#sleeper.latch.await, true)
+    return millis === Infinity ? change : Effect.map(Effect.timeoutOption(change, Math.max(1, millis)), Option.isSome)
   }
 
   /** Ends the run, so that its job fails with this cause. Nothing that the workflow does from then on is its outcome. */
@@ -415,8 +405,6 @@ export class WorkflowRun implements RunState {
 
   *#close() {
     if (this.state._tag !== "closed") this.state = { _tag: "closed" }
-    this.#alarm?.fiber.interruptUnsafe()
-    this.#alarm = undefined
     const waits = [...this.waits.values()]
     this.waits.clear()
     for (const areSteps of [true, false]) {

@@ -88,8 +88,7 @@ const wait = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action =>
     return Effect.forkScoped(storage.watchInbox)
   }
   if (storage.inbox === "read") storage.inbox = "unknown"
-  run.wakeBy(fiber, Math.min(untilMillis, lasts ? Infinity : listenMillis))
-  return run.nextChange(fiber)
+  return run.nextChange(fiber, Math.min(untilMillis, lasts ? Infinity : listenMillis) - nowMillis)
 }
 
 const interruptFunction = (run: WorkflowRun): void => {

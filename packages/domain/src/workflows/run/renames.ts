@@ -7,7 +7,6 @@
  */
 import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
-import * as Option from "effect/Option"
 import * as Predicate from "effect/Predicate"
 import { choiceOf, type Entry, isFailure, isTimer, labelIn, labelOf } from "../stored/entries.ts"
 import type { Question } from "../stored/reopen.ts"
@@ -65,7 +64,7 @@ const trial = Effect.fnUntraced(function* (run: WorkflowRun, make: (move: Move) 
       const [{ label }, old] = suspect
       const text = `This code has ${describe(label)} instead of ${describe(old)}, which has run. If that is a new name, it would run twice. Deploy the old name, and resume. If it is other work, name it`
       return new Tried({ question: { text, choices: { [choiceOf(label)]: [label] } } })
-    } else if (Option.isNone(yield* Effect.timeoutOption(run.nextChange(fiber), patienceMillis))) break
+    } else if (!(yield* run.nextChange(fiber, patienceMillis))) break
   }
   return new Tried({})
 })

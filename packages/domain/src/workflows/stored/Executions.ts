@@ -8,7 +8,6 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
-import type { StoreError } from "../../backend/StoreError.ts"
 import { storeNow } from "../../backend/time/storeTime.ts"
 import * as DMap from "../../collections/map/DMap.ts"
 import * as DJobs from "../../jobs/DJobs.ts"
@@ -21,11 +20,13 @@ import {
   Entry,
   isFailure,
   isSameRef,
+  type Key,
   Kind,
   type Outcome,
   type Owned,
   type Parents,
-  Ref
+  Ref,
+  type Stored
 } from "./entries.ts"
 import { itemQueue } from "./items.ts"
 import type { Change } from "./Journal.ts"
@@ -42,9 +43,6 @@ const Suspension = Schema.Struct({
   wait: Schema.optionalKey(DataWait)
 })
 export type Suspension = typeof Suspension.Type
-
-type Key = readonly [workflow: string, id: string, Kind, name: string]
-export type Stored = ReadonlyArray<readonly [Key, Entry]>
 
 /** Most entries of a journal that one transaction deletes. */
 const maxDeleted = 500
@@ -71,6 +69,15 @@ type Queue = DJobs.DJobs<Suspension, unknown, Store, unknown, number>
 export const together = { concurrency: "unbounded" } as const
 
 export const now: Effect.Effect<number, never, Store> = Effect.flatMap(Store, ({ engine }) => storeNow(engine.backend))
+
+/** Several entries may be of one millisecond. Their versions tell their order, unless a restore has written them. */
+export const inCommitOrder = Effect.fnUntraced(function* (map: DMap.DMap<Key, Entry>, ref: Ref) {
+  const keys = yield* map.keys({ prefix: ref })
+  return (yield* Effect.forEach(keys, (key) => map.getVersioned(key), together))
+    .flatMap((entry, i) => (Option.isSome(entry) ? [{ ...entry.value, key: keys[i]! }] : []))
+    .sort((a, b) => a.version - b.version)
+    .map(({ key, value }) => [key, value] as const)
+})
 
 /** The methods that change something must run inside a transaction. */
 export class Executions {
@@ -112,13 +119,8 @@ export class Executions {
 
   /** Returns the job and the result of an execution. It has one of them, or does not exist. */
   find(ref: Ref) {
-    return Effect.map(
-      Effect.all([this.queue(ref[0]).get(ref[1]), this.results.get(ref)], together),
-      ([job, result]) => ({
-        job: Option.getOrUndefined(job),
-        result: Option.getOrUndefined(result)
-      })
-    )
+    const job = Effect.map(this.queue(ref[0]).get(ref[1]), Option.getOrUndefined)
+    return Effect.all({ job, result: Effect.map(this.results.get(ref), Option.getOrUndefined) }, together)
   }
 
   #itemQueue(name: string): DJobs.DJobs<unknown> {
@@ -131,11 +133,8 @@ export class Executions {
   readonly arrivals = Effect.fnUntraced({ self: this }, function* (ref: Ref) {
     const all: Stored = yield* this.inbox.entries({ prefix: ref })
     if (new Set(all.map(([, { at }]) => at)).size === all.length) return all
-    const found = yield* Effect.forEach(all, ([key]) => this.inbox.getVersioned(key), together)
-    return all
-      .map(([key, entry], i) => ({ key, entry, version: Option.getOrUndefined(found[i]!)?.version ?? 0 }))
-      .sort((a, b) => a.version - b.version)
-      .map(({ entry, key }, i) => [key, { ...entry, at: entry.at + i / all.length }] as const)
+    const ordered = yield* inCommitOrder(this.inbox, ref)
+    return ordered.map(([key, entry], i) => [key, { ...entry, at: entry.at + i / all.length }] as const)
   })
 
   readonly write = Effect.fnUntraced({ self: this }, function* (ref: Ref, changes: ReadonlyArray<Change>) {
@@ -151,11 +150,14 @@ export class Executions {
     if (taken.length > 0) yield* this.inbox.removeMany(taken)
   })
 
-  parents(ref: Ref): Effect.Effect<Parents, StoreError, Store> {
+  /** Returns an entry of a journal. */
+  entry<K extends Kind>(ref: Ref, kind: K, name = "") {
     // The cast is right, because the kind of an entry says what it has.
-    return Effect.map(this.journal.get([...ref, "parents", ""]), (entry) =>
-      Option.isSome(entry) ? (entry.value.value as Parents) : { all: [] }
-    )
+    return Effect.map(this.journal.get([...ref, kind, name]), (it) => Option.getOrUndefined(it) as Entry<K> | undefined)
+  }
+
+  parents(ref: Ref) {
+    return Effect.map(this.entry(ref, "parents"), (entry): Parents => entry?.value ?? { all: [] })
   }
 
   #setParents(ref: Ref, all: Parents["all"], owner: Ref | undefined) {
@@ -205,8 +207,8 @@ export class Executions {
   readonly #reopen = Effect.fnUntraced(
     { self: this },
     function* (ref: Ref, payload: Schema.Json, result: Entry, earlier: Owned) {
-      const [at, round] = [yield* now, Option.getOrUndefined(yield* this.journal.get([...ref, "round", ""]))]
-      const value = { isUndone: earlier.isUndone ?? !isFailure(result), round: Number(round?.value ?? 0) + 1 }
+      const [at, round] = [yield* now, yield* this.entry(ref, "round")]
+      const value = { isUndone: earlier.isUndone ?? !isFailure(result), round: (round?.value ?? 0) + 1 }
       const interrupts = ["", "unsafe"].map((name) => [...ref, "interrupt", name] as const)
       yield* Effect.all([this.journal.removeMany(interrupts), this.inbox.removeMany(interrupts)], together)
       yield* Effect.all([this.results.remove(ref), this.ended.remove([ref[0], result.at, ref[1]])], together)

@@ -1,6 +1,6 @@
 /** The journal of an execution as its run sees it: what is stored, and the changes that the next commit takes along. Pure. */
 import { isAscii } from "../../core/values/ValueCodec.ts"
-import { type Entry, type Kind, labelIn, labelOf, partsOf, type Turn } from "./entries.ts"
+import { type Entry, type Kind, labelIn, labelOf, partsOf, type Stored, type Turn } from "./entries.ts"
 
 /** When a change must be stored: before the function gets another outcome, before more work starts, or with any commit. */
 export type Urgency = "now" | "beforeWork" | "later"
@@ -38,16 +38,14 @@ export class Journal {
   #turnsUrgency: Urgency = "later"
   #bytes = 0
 
+  constructor(stored: Stored) {
+    for (const [[, , kind, name], entry] of stored) this.learn(kind, name, entry)
+  }
+
   /** Returns the entries of a kind by their names. */
   all<K extends Kind>(kind: K): ReadonlyMap<string, Entry<K>> {
     // The cast is right, because the kind of an entry says what it has.
     return (this.#kinds.get(kind) ?? noEntries) as ReadonlyMap<string, Entry<K>>
-  }
-
-  #ofKind(kind: Kind): Map<string, Entry> {
-    let entries = this.#kinds.get(kind)
-    if (entries === undefined) this.#kinds.set(kind, (entries = new Map()))
-    return entries
   }
 
   get<K extends Kind>(kind: K, name = ""): Entry<K> | undefined {
@@ -84,8 +82,8 @@ export class Journal {
   /** Takes an entry that the store has. */
   learn(kind: Kind, name: string, entry: Entry | undefined): void {
     this.#bytes += bytesOf(entry) - bytesOf(this.get(kind, name))
-    if (entry === undefined) this.#ofKind(kind).delete(name)
-    else this.#ofKind(kind).set(name, entry)
+    if (entry === undefined) this.#kinds.get(kind)?.delete(name)
+    else this.#kinds.set(kind, (this.#kinds.get(kind) ?? new Map()).set(name, entry))
   }
 
   put<K extends Kind>(kind: K, name: string, entry: Entry<K>, urgency: Urgency): void {

@@ -136,6 +136,9 @@ export const Entry = Schema.Struct({
 })
 export type Entry<K extends Kind = Kind> = Omit<typeof Entry.Type, "value"> & { readonly value: Values[K] }
 
+export type Key = readonly [workflow: string, id: string, Kind, name: string]
+export type Stored = ReadonlyArray<readonly [Key, Entry]>
+
 /** Names an entry within its journal. */
 export const labelOf = (kind: Kind, name: string): string => `${kind} ${name}`
 

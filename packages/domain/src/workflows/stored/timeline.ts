@@ -2,15 +2,14 @@
 import type * as Schema from "effect/Schema"
 import {
   type Ending,
-  type Entry,
   isFailure,
-  type Kind,
   labelOf,
   type Outcome,
   type Owned,
   partsOf,
   prefixes,
-  type Ref
+  type Ref,
+  type Stored
 } from "./entries.ts"
 import type { Journal } from "./Journal.ts"
 
@@ -30,9 +29,6 @@ export interface Event {
   readonly value?: Schema.Json | undefined
   readonly child?: { readonly workflow: string; readonly id: string } | undefined
 }
-
-/** The entries of one execution, in the order of their commits. */
-export type Entries = ReadonlyArray<readonly [Kind, name: string, Entry]>
 
 const { child: ofChild, clock: ofClock, item: ofItem, race: ofRace, retry: ofRetry } = prefixes
 
@@ -98,69 +94,41 @@ export const unpaid = (journal: Journal): Array<string> =>
     return hasBegun ? label : []
   })
 
-const ofStep = (key: string, { at, took = 0, value }: Entry): Event | undefined => {
+const ofStep = (key: string, what: Omit<Event, "kind" | "name">): Event | undefined => {
   const [name, attempt] = splitLast(key)
-  const times = { startMillis: at - took, endMillis: at }
   // `Activity.retry` reads the time in a step, and a short sleep is a step.
   if (name.startsWith(ofRetry)) return undefined
-  if (name.startsWith(ofClock)) return { kind: "sleep", name: sleepName(name), outcome: "none", ...times }
-  return { kind: "step", name, attempt: Number(attempt), ...times, ...resultOf(value) }
+  if (name.startsWith(ofClock)) return { kind: "sleep", name: sleepName(name), ...what, outcome: "none" }
+  return { kind: "step", name, attempt: Number(attempt), ...what }
 }
 
-/** `waitsFor`: the labels of what the execution has been waiting for, since `sinceMillis`. */
-export const timelineOf = (
-  journal: Entries,
-  waitsFor: ReadonlyArray<string>,
-  sinceMillis: number
-): ReadonlyArray<Event> => {
-  const signals = new Map(journal.flatMap(([kind, name, entry]) => (kind === "signal" ? [[name, entry] as const] : [])))
+/** `journal` is in the order of its commits. `waitsFor` has the labels of what it has waited for since `sinceMillis`. */
+export const timelineOf = (journal: Stored, waitsFor: ReadonlyArray<string>, sinceMillis: number): Array<Event> => {
+  const signals = new Map(journal.flatMap(([[, , kind, name], entry]) => (kind === "signal" ? [[name, entry]] : [])))
   const left = new Set(waitsFor)
   const waitingOrNone = (signal: string) => (left.delete(labelOf("signal", signal)) ? "waiting" : "none")
-  const eventOf = ([kind, name, entry]: Entries[number]): Event | undefined => {
-    const { at, value } = entry
-    if (kind === "step") return ofStep(name, entry)
-    if (kind === "begun") {
-      const [step, attempt] = splitLast(name)
-      return {
-        kind: "step",
-        name: step,
-        attempt: Number(attempt),
-        outcome: value === "lost" ? "interrupted" : "waiting",
-        startMillis: at
-      }
-    }
+  const ofChildRef = (name: string, [workflow, id]: Ref, startMillis: number, isStopped: boolean): Event => {
+    const end = signals.get(name)
+    const result = end ? resultOf(end.value) : ({ outcome: isStopped ? "interrupted" : waitingOrNone(name) } as const)
+    return { kind: "child", name: workflow, child: { workflow, id }, startMillis, endMillis: end?.at, ...result }
+  }
+  const eventOf = ([[, , kind, name], { at, took = 0, value }]: Stored[number]): Event | undefined => {
+    const times = { startMillis: at - took, endMillis: at }
+    if (kind === "step") return ofStep(name, { ...times, ...resultOf(value) })
+    if (kind === "begun")
+      return ofStep(name, { outcome: value === "lost" ? "interrupted" : "waiting", startMillis: at })
     if (kind === "clock")
-      return {
-        kind: "sleep",
-        name: sleepName(name),
-        outcome: waitingOrNone(name),
-        startMillis: at,
-        endMillis: Number(value)
-      }
+      return { kind: "sleep", name: sleepName(name), outcome: waitingOrNone(name), ...times, endMillis: Number(value) }
     if (kind === "signal" && !name.startsWith(ofChild)) {
       const isRace = name.startsWith(ofRace)
       const named = isRace ? ({ kind: "race", name: name.slice(ofRace.length) } as const) : { kind, name }
-      return { ...named, startMillis: at, endMillis: at, ...resultOf(value) }
+      return { ...named, ...times, ...resultOf(value) }
     }
-    if ((kind === "owned" || kind === "detached") && name.startsWith(ofChild)) {
-      // The casts are right, because the kind and the name of an entry say what it has.
-      const { child: ref, state } =
-        kind === "owned" ? (value as Owned & { child: Ref }) : { child: value as Ref, state: "" }
-      const end = signals.get(name)
-      const result = end
-        ? resultOf(end.value)
-        : ({ outcome: state === "stopped" ? "interrupted" : waitingOrNone(name) } as const)
-      return {
-        kind: "child",
-        name: ref[0],
-        child: { workflow: ref[0], id: ref[1] },
-        startMillis: at,
-        endMillis: end?.at,
-        ...result
-      }
-    }
-    const isInterrupt = kind === "interrupt" && name === ""
-    return isInterrupt ? { kind, name, outcome: "none", startMillis: at, endMillis: at } : undefined
+    // The casts are right, because the kind of an entry says what it has.
+    if (kind === "detached") return ofChildRef(name, value as Ref, at, false)
+    const owned = kind === "owned" ? (value as Owned) : undefined
+    if (owned && "child" in owned) return ofChildRef(name, owned.child, at, owned.state === "stopped")
+    return kind === "interrupt" && name === "" ? { kind, name, outcome: "none", ...times } : undefined
   }
   const stored = journal.flatMap((each) => eventOf(each) ?? []).sort((a, b) => a.startMillis - b.startMillis)
   return [
