@@ -29,7 +29,7 @@ export default defineConfig({
       reporter: ["text-summary", "html", "json"],
       reportOnFailure: true
     },
-    // More than ten times as long as the slowest test without a limit of its own, because a machine can be busy.
+    // More than ten times as long as the slowest quick test without a limit of its own, because a machine can be busy.
     testTimeout: 180_000,
     hookTimeout: 180_000
   }

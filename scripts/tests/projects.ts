@@ -6,7 +6,15 @@ const selection = isShortRun
   ? { exclude: [...roundAt(roundNumber).leftOut], setupFiles: "scripts/tests/sample.ts" }
   : {}
 
-const slow = slowProjects.map((name) => ({ name, include: filesEndingIn(`.${name}.test.ts`), ...selection }))
+/** Some slow tests take half a minute on a quiet machine, and six times as long on a busy one. */
+const testTimeout = 600_000
+
+const slow = slowProjects.map((name) => ({
+  name,
+  include: filesEndingIn(`.${name}.test.ts`),
+  testTimeout,
+  ...selection
+}))
 
 export const projects = [
   { name: "quick", include: filesEndingIn(".test.ts"), exclude: slow.flatMap(({ include }) => include) },

@@ -7,7 +7,7 @@ import { type Round, roundsOf } from "./rotation.ts"
 import { isSlow } from "./slowFiles.ts"
 
 /** Raise it by one with each pull request. `WEFT_ROUND` rehearses another round. */
-const round = 3
+const round = 2
 
 /** For the sum of the slow files of a round. On two cores three files run at once, so they take a third of it. */
 export const budgetSeconds = 780
