@@ -2,6 +2,7 @@
  * Measures time for a running Raft node. Time during which the machine was suspended counts, too: otherwise a leader
  * would wake up and still believe that no other node can lead.
  */
+import * as Context from "effect/Context"
 import type { ClockPort } from "./driver/Ports.ts"
 
 /** Two clocks in milliseconds: one that never goes back, and the time of day. */
@@ -11,6 +12,11 @@ export interface ClockSources {
 }
 
 const systemSources: ClockSources = { monotonic: () => performance.now(), wall: () => Date.now() }
+
+/** The clocks of the nodes that start in this context. Only tests replace them. */
+export const NodeClockSources = Context.Reference<ClockSources>("@weft/raft/NodeClockSources", {
+  defaultValue: () => systemSources
+})
 
 /** Smaller jumps of the wall clock are ignored, because the two clocks are not read at the same moment. */
 const jitterMillis = 5

@@ -27,7 +27,7 @@ import * as Predicate from "effect/Predicate"
 import * as Random from "effect/Random"
 import * as Scope from "effect/Scope"
 import type * as Stream from "effect/Stream"
-import { systemClock } from "./Clock.ts"
+import { NodeClockSources, systemClock } from "./Clock.ts"
 import { membersOf, normalConfiguration } from "./core/membership/Configurations.ts"
 import { maxIdentity } from "./core/membership/Identity.ts"
 import {
@@ -374,7 +374,7 @@ const open = Effect.fnUntraced(function* (
 ): Effect.fn.Return<Omit<RaftNode, "step" | "stop">, RaftError | LogStorageError, Scope.Scope> {
   const { cluster = "weft", id, leaderWaitMillis = 10_000, machine, members, tickMillis = defaultTickMillis } = options
   if (!(tickMillis > 0 && tickMillis < Infinity)) return yield* startError(id, `tickMillis cannot be ${tickMillis}`)
-  const clock = systemClock(tickMillis)
+  const clock = systemClock(tickMillis, yield* NodeClockSources)
   const now = clock.ticks()
   const seed = yield* Random.nextIntBetween(0, 2 ** 32, { halfOpen: true })
   const running: Running = {}

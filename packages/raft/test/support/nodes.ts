@@ -7,6 +7,7 @@ import type { RaftError } from "../../src/RaftError.ts"
 import * as RaftNode from "../../src/RaftNode.ts"
 import * as TcpTransport from "../../src/TcpTransport.ts"
 import type { Transport } from "../../src/Transport.ts"
+import { ignoringStalls } from "./stalls.ts"
 
 /** Shorter than the default, so that tests need not wait long for an election. */
 export const tickMillis = 20
@@ -50,7 +51,7 @@ export const startNode = (
       leaderWaitMillis: 60_000,
       ...options,
       limits: { requestTicks: 1000, transferTicks: 500, ...options.limits }
-    })
+    }).pipe(ignoringStalls)
     const add = (number: number) =>
       Effect.map(node.propose(Buffer.from(String(number))), (bytes) => Number(Buffer.from(bytes).toString()))
     // After a stall of the machine, the leader has not heard from the others recently, and refuses until it has.

@@ -3,6 +3,7 @@ import { Effect, Exit, Scope } from "effect"
 import { LocalNetwork } from "../../src/LocalNetwork.ts"
 import { layer, MemoryDisk } from "../../src/MemoryLogStorage.ts"
 import * as Replicated from "../../src/Replicated.ts"
+import { ignoringStalls } from "./stalls.ts"
 
 export const ids = ["a", "b", "c"]
 
@@ -42,7 +43,7 @@ export const startThree = <const Objects extends Replicated.Definitions>(
   options: Partial<Options> & { readonly transport?: LocalNetwork } = {}
 ) => {
   const transport = new LocalNetwork()
-  return Effect.forEach(ids, (id) => startNode(id, objects, { transport, ...options }))
+  return ignoringStalls(Effect.forEach(ids, (id) => startNode(id, objects, { transport, ...options })))
 }
 
 /** A node that a test can stop and start again from its disk. */
