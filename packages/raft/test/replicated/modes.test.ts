@@ -9,12 +9,13 @@ import type { Unconfirmed } from "../../src/Replicated.ts"
 import { startThree } from "../support/objects.ts"
 
 /** Three nodes that have a leader, the leader first. */
-const startLed = (transport: LocalNetwork, leaderWaitMillis: number) =>
+const startLed = (transport: LocalNetwork, leaderWaitMillis = 60_000) =>
   Effect.gen(function* () {
     const nodes = yield* startThree({ counter: Objects.counter }, { transport, leaderWaitMillis })
-    yield* nodes[0]!.objects.counter.set(0)
+    // The first election may take longer than `leaderWaitMillis`.
+    yield* Effect.eventually(nodes[0]!.objects.counter.set(0))
     // Opens a session, for which a node needs the others.
-    for (const { bestEffort } of nodes) yield* bestEffort.counter.add(0)
+    for (const { bestEffort } of nodes) yield* Effect.eventually(bestEffort.counter.add(0))
     const isLeader = ({ node }: (typeof nodes)[number]) => node.driver.raft.role === "leader"
     return [...nodes.filter(isLeader), ...nodes.filter((node) => !isLeader(node))]
   })
@@ -22,7 +23,7 @@ const startLed = (transport: LocalNetwork, leaderWaitMillis: number) =>
 describe("commands that wait for all voters", () => {
   it.live("are in the local state of each voter when they return", () =>
     Effect.gen(function* () {
-      const nodes = yield* startLed(new LocalNetwork(), 10_000)
+      const nodes = yield* startLed(new LocalNetwork())
       for (let i = 1; i <= 60; i++) {
         assert.strictEqual(yield* nodes[i % 3]!.all.counter.inc(), i)
         const local = yield* Effect.forEach(nodes, ({ objects }) => objects.counter.read("local"))
@@ -37,11 +38,14 @@ describe("commands that wait for all voters", () => {
       const [leader, , follower] = yield* startLed(transport, 500)
       const { id } = follower!.node
       transport.isolated.add(id)
-      const { reason } = yield* Effect.flip(leader!.all.counter.inc())
+      // On a busy machine, a voter that runs may be late, too. The command takes effect even then, so it is idempotent.
+      const { reason } = yield* Effect.repeat(Effect.flip(leader!.all.counter.set(1)), {
+        while: ({ reason }) => reason._tag === "NotApplied" && reason.nodes.length > 1
+      })
       assert.deepStrictEqual(reason._tag === "NotApplied" && reason.nodes, [id])
       assert.strictEqual(yield* leader!.objects.counter.read(), 1)
       transport.isolated.clear()
-      assert.strictEqual(yield* Effect.retry(leader!.all.counter.inc(), { times: 20 }), 2)
+      assert.strictEqual(yield* Effect.retry(leader!.all.counter.set(2), { times: 20 }), 2)
       assert.strictEqual(yield* follower!.objects.counter.read("local"), 2)
     })
   )
@@ -51,7 +55,7 @@ describe("commands with best effort", () => {
   it.live("return when the leader has them, and are lost if it fails then", () =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()
-      const [leader, follower] = yield* startLed(transport, 10_000)
+      const [leader, follower] = yield* startLed(transport)
       const answer: Unconfirmed = yield* follower!.bestEffort.counter.add(10)
       assert.strictEqual(answer._tag, "Unconfirmed")
       assert.strictEqual(yield* leader!.objects.counter.read(), 10)

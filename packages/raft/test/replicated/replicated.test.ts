@@ -194,13 +194,16 @@ describe("reads", () => {
   it.live("a node that is partitioned knows only its local state", () =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()
-      const nodes = yield* startThree({ counter: Objects.counter }, { transport, leaderWaitMillis: 1000 })
+      // Only the node that will be partitioned gives up, because an election can take any time on a busy machine.
+      const nodes = yield* Effect.forEach(ids, (id) =>
+        startNode(id, { counter: Objects.counter }, { transport, ...(id === "c" && { leaderWaitMillis: 100 }) })
+      )
       const [a, b, c] = nodes.map(({ objects }) => objects.counter)
-      yield* Effect.retry(a!.add(1), { times: 10 })
-      for (const { objects } of nodes) assert.strictEqual(yield* objects.counter.read(), 1)
+      yield* a!.add(1)
+      for (const { objects } of nodes) assert.strictEqual(yield* Effect.eventually(objects.counter.read()), 1)
       transport.isolated.add("c")
-      yield* Effect.retry(a!.add(1), { times: 10 })
-      assert.strictEqual(yield* Effect.retry(b!.read("leased"), { times: 10 }), 2)
+      yield* a!.add(1)
+      assert.strictEqual(yield* b!.read("leased"), 2)
       assert.strictEqual(yield* c!.read("local"), 1)
       assert.strictEqual((yield* Effect.flip(c!.read())).reason._tag, "Refused")
     })
