@@ -81,9 +81,9 @@ export class PromptNetwork extends LocalNetwork {
 
 /**
  * A cluster whose leader does not change. A busy machine may stop for a second, so its nodes wait much longer for each
- * other.
+ * other, and for their disks.
  */
 export const steady = ({ nodes, ...place }: Place, limits: RaftBackend.Options["raftLimits"] = {}) => {
-  const raftLimits = { electionTicks: 500, requestTicks: 5000, ...limits }
+  const raftLimits = { electionTicks: 500, diskHangTicks: 5000, requestTicks: 5000, ...limits }
   return start({ ...place, nodes }, { raftLimits, ...(nodes > 1 && { transport: new PromptNetwork(nodes) }) })
 }

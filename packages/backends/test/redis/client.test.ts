@@ -1,7 +1,7 @@
 /** What the npm client and blocked readers do that the obvious design does not expect, and what the store does instead. */
 import { execFile } from "node:child_process"
 import { promisify } from "node:util"
-import { createClient } from "redis"
+import { createClient, SocketTimeoutError } from "redis"
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Stream } from "effect"
 import { keysOf } from "../../src/internal/redis/keys.ts"
@@ -120,7 +120,8 @@ onRedis("surprises of the client", ({ fresh, server: shared }) => {
     Effect.scoped(
       Effect.gen(function* () {
         const raw = createClient({ url: shared().url, socket: { socketTimeout: 100 } }).on("error", () => {})
-        yield* Effect.promise(() => raw.connect())
+        // On a busy machine, the time limit may already end the handshake.
+        yield* Effect.promise(() => raw.connect().catch((error) => assert.instanceOf(error, SocketTimeoutError)))
         const client = yield* open({ ...fresh(), replyMillis: 300 })
         yield* Effect.promise(() => until("a closed client", async () => (raw.isOpen ? undefined : true)))
         yield* Effect.sleep(700)

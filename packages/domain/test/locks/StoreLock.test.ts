@@ -38,7 +38,8 @@ for (const [name, backend, settle] of [
       for (let i = 0; i < 10; i++) yield* tree.write("/a/b").withLock(Effect.void)
       assert.strictEqual(stats.commits - before.commits, 20)
       assert.strictEqual(stats.readOnly - before.readOnly, 0)
-    }).pipe(Effect.provide(Store.layer(backend)))
+      // A heartbeat would count, too.
+    }).pipe(Effect.provide(Store.layer(backend)), Effect.provideService(Sessions.Lease, "1 hour"))
   )
 
   it.live(`64 waiting writers in ${name}: a release wakes at most two`, () =>
