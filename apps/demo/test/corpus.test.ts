@@ -5,6 +5,7 @@ import * as NodeServices from "@effect/platform-node/NodeServices"
 import { afterAll, assert, beforeAll, describe, it, layer } from "@effect/vitest"
 import * as Effect from "effect/Effect"
 import * as FileSystem from "effect/FileSystem"
+import { TestClock } from "effect/testing"
 import * as Corpus from "../src/Corpus.ts"
 
 let root = ""
@@ -24,8 +25,10 @@ beforeAll(() => {
 afterAll(() => Fs.rmSync(root, { recursive: true, force: true }))
 
 describe("corpus", () => {
-  it.live("reading and listing give the same stamp, unless the file has just changed", () =>
+  it.effect("reading and listing give the same stamp, unless the file has just changed", () =>
     Effect.gen(function* () {
+      // The clock stands still, so a change stays recent however slow the test is.
+      yield* TestClock.setTime(Date.now())
       const stampInList = Effect.map(Corpus.list(root, ["a.md"]), ({ files }) => files[0]!.stamp)
       Fs.utimesSync(join(root, "a.md"), 1000, 1000)
       const first = yield* Corpus.read(root, "a.md")
@@ -33,6 +36,8 @@ describe("corpus", () => {
       Fs.writeFileSync(join(root, "a.md"), "two")
       assert.deepStrictEqual(yield* Corpus.read(root, "a.md"), { text: "two", stamp: "" })
       Fs.utimesSync(join(root, "a.md"), 1000, 1000)
+      // The new file may get the inode of the old one. Then only its time of birth differs, which has ticks of up to 10 ms.
+      yield* TestClock.withLive(Effect.sleep(20))
       Fs.rmSync(join(root, "a.md"))
       Fs.writeFileSync(join(root, "a.md"), "six")
       Fs.utimesSync(join(root, "a.md"), 1000, 1000)

@@ -356,7 +356,8 @@ describe("the expiry", () => {
         const nobody = yield* visit(port, { headers: () => ({ cookie: `jwt=${second}` }) })
         for (const { on } of [ada, nobody]) yield* on(remote.count({}))
         first = second = yield* sign("bob")
-        for (const { sockets } of [ada, nobody]) sockets.at(-1)!.terminate()
+        // After a slow handshake a client has opened two sockets, and may use either.
+        for (const socket of [...ada.sockets, ...nobody.sockets]) socket.terminate()
         expect((yield* ada.on(reasonOf(remote.name({})))).message).toContain("Another user")
         expect(yield* nobody.on(remote.count({}))).toBe(0)
         expect(yield* nobody.on(reasonOf(remote.name({})))).toMatchObject(needsLogin)
@@ -370,10 +371,12 @@ describe("the limits of end users", () => {
       Effect.gen(function* () {
         const { port } = yield* start({ maxRequestBytes: 100_000 })
         const { on, sockets } = yield* visit(port, cookie(yield* sign("ada")))
+        yield* on(remote.count({}))
+        const opened = sockets.length
         const reason = yield* on(reasonOf(remote.myNote({ text: "€".repeat(40_000) })))
         expect(reason).toMatchObject({ _tag: "LimitExceeded", limit: "maxRequestBytes" })
         for (let i = 0; i < 3; i++) yield* on(remote.myNote({ text: "€".repeat(30_000) }))
-        expect(sockets).toHaveLength(1)
+        expect(sockets).toHaveLength(opened)
         const link = new WebSocketLink(new WebSocket(`ws://127.0.0.1:${port}`))
         yield* link.opened
         const read = Effect.orDie(Effect.map(link.pull, ([line]) => new TextDecoder().decode(line)))

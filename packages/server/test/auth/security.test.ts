@@ -47,7 +47,8 @@ describe("who may use a served store", () => {
       Effect.gen(function* () {
         const port = yield* serve({ token })
         const sent: Array<Buffer> = []
-        yield* version({ url: `weft://127.0.0.1:${yield* recorder(port, sent)}`, token })
+        // A slow handshake would otherwise begin again on a second connection, and the recorder would mix the two.
+        yield* version({ url: `weft://127.0.0.1:${yield* recorder(port, sent)}`, token, failoverMillis: 120_000 })
         expect(Buffer.concat(sent).toString("latin1")).not.toContain("sesame")
 
         const thief = yield* connect(port)

@@ -10,6 +10,7 @@ import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as Redacted from "effect/Redacted"
 import * as RpcClient from "effect/rpc/RpcClient"
+import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import { SocketServer } from "effect/socket/SocketServer"
 import * as Stream from "effect/Stream"
@@ -95,7 +96,8 @@ describe.each(Object.entries(clients))("over %s", (_, client) => {
           yield* remote.letters.offer("hello")
           expect(yield* Fiber.join(taking)).toBe("hello")
           expect(yield* remote.letters.size).toBe(0)
-        }).pipe(Effect.provide(client([line.port, port])))
+          // By default, the calls of this server's clients would have only 3 seconds.
+        }).pipe(Effect.provide(client([line.port, port], { timeout: "1 minute" })))
       })
     ))
 })
@@ -169,7 +171,7 @@ it("a client says what is wrong if its Layer lacks a member, or the server has n
     Effect.gen(function* () {
       const port = yield* serve()
       const messageOf = (call: Effect.Effect<unknown, Error, Collections.Remote>, url: string) =>
-        Effect.provide(call, Client.layer({ letters: shop.letters }, url, { timeout: "2 seconds" })).pipe(
+        Effect.provide(call, Client.layer({ letters: shop.letters }, url, { retry: Schedule.recurs(0) })).pipe(
           Effect.flip,
           Effect.map(({ message }) => message)
         )
