@@ -21,7 +21,7 @@ import {
   Owner,
   RemoteFailure,
   runWhileLeased,
-  type SessionLost,
+  SessionLost,
   shorten,
   type Restore
 } from "@weft/domain/internal/client"
@@ -141,7 +141,7 @@ export interface Lease<A, B> {
   readonly call: <C>(call: Calling<C>, ifLost: C) => Effect.Effect<C, StoreError>
   /**
    * Ends the lease. Returns `false` if it was lost. If no server answers for some seconds, it returns `true`, and goes on
-   * in the background.
+   * in the background. It also returns `true` if the session runs out before an answer.
    */
   readonly end: (end: End<B>) => Effect.Effect<boolean>
   /** Returns why the result of the handler could not be sent or stored, if `end` has reported a failure instead. */
@@ -192,7 +192,9 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
           )
           return Effect.map(session.withinGrace(settled), () => {
             const exit = settled.pollUnsafe()
-            return exit === undefined || (Exit.isSuccess(exit) && exit.value)
+            if (exit === undefined || Exit.isSuccess(exit)) return exit?.value ?? true
+            // After a pause, the lease may run out before the response is read. The server has then most likely ended it.
+            return SessionLost.is(Cause.squash(exit.cause)) && !session.isEndedByStore
           })
         })
       // The response may have waited while the machine slept. A copy of the call gets the item only if it is still ours.
