@@ -213,6 +213,30 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
       expect(stats.attempts - before).toBeLessThanOrEqual(maxAttempts)
     })
 
+  test("writers that a priority holds back take turns again afterwards, and have no conflict", function* () {
+    const { open, processes } = yield* start(3, oneKey, 4)
+    const { engine, run } = yield* open()
+    const slow = yield* Effect.forkChild(run(Tx.transact(Effect.andThen(oneKey(), Effect.sleep(400)))))
+    const conflicts = () => sum(processes.map(({ stats }) => stats.foreignConflicts + stats.localConflicts))
+    while (!engine.localPriority.isInUse) yield* Effect.sleep(1)
+    const before = conflicts()
+    yield* Fiber.join(slow)
+    yield* Effect.sleep(100)
+    expect(conflicts()).toBe(before)
+  })
+
+  test("members that conflict with each other get no priority, which would hold back the rest", function* () {
+    const step = (random: Prng) => Effect.andThen(add(numbers, random.below(4)), Effect.sleep(1))
+    const work = (random: Prng) => Tx.transact(Effect.all(Array.makeBy(3, () => step(random))))
+    const { processes } = yield* start(3, work, 12)
+    let priorityMillis = 0
+    for (let i = 0; i < 1_000; i++) {
+      yield* Effect.sleep(1)
+      if (processes.some(({ engine }) => engine.localPriority.isInUse)) priorityMillis++
+    }
+    expect(priorityMillis).toBe(0)
+  })
+
   test("a member whose body waits for a write outside of it does not wait for its own turn to end", function* () {
     const withOutside = Tx.transactWith(Effect.andThen(add(stock, 0), Tx.outside(oneKey())), { label: "outer" })
     const { processes } = yield* start(4, (_, process) => (process < 2 ? Effect.delay(oneKey(), 3) : withOutside), 2)

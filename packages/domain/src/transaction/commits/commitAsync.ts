@@ -65,7 +65,9 @@ export class AsyncCommitter implements Committer {
     const { journal, snapshot, transaction } = attempt
     attempt.active = false
     const writes = Exit.isSuccess(exit) && journal.hasWrites ? journal.writes() : []
-    const restart = engine.turnPolicy.afterBody(attempt, writes.length > 0)
+    // While a priority holds this commit back, a turn would be in vain, and the transaction has only a few.
+    const mustWait = writes.length > 0 && isHeldBack(engine, attempt)
+    const restart = mustWait ? undefined : engine.turnPolicy.afterBody(attempt, writes.length > 0)
     if (restart !== undefined) {
       attempt.abort(restart)
       return Exit.succeed(false)

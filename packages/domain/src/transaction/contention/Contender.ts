@@ -155,7 +155,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
       this.releaseAll()
       return Effect.void
     }
-    const takeTurn = (sleptMillis = 0) => this.engine.turnPolicy.afterLoss(attempt, sleptMillis)
+    const takeTurn = () => this.engine.turnPolicy.afterLoss(attempt)
     const compete = Effect.suspend(() => this.compete(attempt, loss))
     if (loss._tag === "WrongGuess")
       return attempt.hasBodyEnded && !attempt.journal.hasWrites ? Effect.void : (takeTurn() ?? compete)
@@ -165,7 +165,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     return Effect.flatMap(asked, (delay) => {
       if (refusal !== undefined || !Duration.isPositive(delay)) return refusal ?? takeTurn() ?? compete
       this.releaseAll()
-      return Effect.flatMap(Effect.sleep(delay), () => takeTurn(Duration.toMillis(delay)) ?? compete)
+      return Effect.flatMap(Effect.sleep(delay), () => takeTurn() ?? compete)
     })
   }
 
@@ -224,6 +224,9 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     ]
     addAttempt(reads, contested, attempt, loss)
     if (loss._tag === "WrongGuess") return this.isPrioritized ? Effect.void : this.queueForKeys(loss)
+    // The priority of a member would hold back all other members. They would lose their turn, and then need priority, too.
+    // A transaction has only a few turns, and its conflicts in them still count afterwards.
+    if (this.canWait && this.engine.turnPolicy.turns.has(this.transaction)) return this.queueForKeys(loss)
     const hasManyKeys = (this.lostKeys?.size ?? 0) > maxQueuedKeys
     const needsLocal = this.isPrioritized || this.local >= (hasManyKeys ? priorityAfterManyKeys : priorityAfter)
     // A slow transaction has time for few attempts with priority, and must not lose one of them to another process.

@@ -38,8 +38,8 @@ export interface TrialRun {
   readonly reads: Reads
   /** What this one did not find in memory. */
   readonly fetched: Reads
-  /** The monotonic time before its first read, in milliseconds. */
-  readonly firstReadMillis: number | undefined
+  /** The time from its first read to the end of its body, in milliseconds. Later waits don't make a body slow. */
+  readonly bodyMillis: number
 }
 
 interface Engine extends TurnEngine {
@@ -109,14 +109,13 @@ export class TurnPolicy {
   }
 
   /** Returns what a writer must wait for after a loss. If its body was cut short, it makes another trial run first. */
-  afterLoss(attempt: Attempt, sleptMillis: number): Effect.Effect<void> | undefined {
+  afterLoss(attempt: Attempt): Effect.Effect<void> | undefined {
     const { hotKeys } = this.turns
     const { hasBodyEnded, journal, transaction } = attempt
     if (hotKeys.isEmpty || !transaction.isWriter || (!hasBodyEnded && transaction.number === 1)) return undefined
     const keys = hotKeys.readBy(journal)
     if (!keys.some((key) => hotKeys.isHot(key))) return undefined
-    const { firstReadMillis = Infinity, ...run } = this.engine.trialRunOf(attempt)
-    return this.waitAfter(attempt, keys, { ...run, firstReadMillis: firstReadMillis + sleptMillis })
+    return this.waitAfter(attempt, keys, this.engine.trialRunOf(attempt))
   }
 
   /** Called when a commit has joined the queue, before its batch is sent. */
@@ -141,9 +140,9 @@ export class TurnPolicy {
 
   private waitAfter({ transaction }: Attempt, keys: ReadonlyArray<Key>, run: TrialRun, isRejected = false) {
     if (this.turns.has(transaction) || !this.mayWait(transaction)) return undefined
-    const { firstReadMillis = Infinity, reads } = run
+    const { reads } = run
     // A turn saves the body its fetches.
-    const bodyMillis = this.now - firstReadMillis - 2 * transaction.roundTrips * this.engine.groupCommit!.batchMillis
+    const bodyMillis = run.bodyMillis - 2 * transaction.roundTrips * this.engine.groupCommit!.batchMillis
     if (bodyMillis < this.turns.slowMillis) return this.wait(transaction, { keys, reads })
     this.noteCost(transaction, costWindow)
     const contender = this.engine.contenderOf(transaction)

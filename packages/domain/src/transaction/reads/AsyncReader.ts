@@ -94,11 +94,13 @@ export class AsyncReader implements Reader {
   }
 
   trialRunOf(attempt: AsyncAttempt): TrialRun {
-    const { fetchedIfAny, firstReadMillis } = attempt.snapshot
-    return { reads: expectedAfter(attempt), fetched: fetchedIfAny?.all ?? noReads, firstReadMillis }
+    const { bodyMillis = 0, fetchedIfAny } = attempt.snapshot
+    return { reads: expectedAfter(attempt), fetched: fetchedIfAny?.all ?? noReads, bodyMillis }
   }
 
   closeSnapshot(snapshot: AsyncSnapshot): void {
+    if (snapshot.firstReadMillis !== undefined)
+      snapshot.bodyMillis ??= monotonicMillis(this.engine.clock) - snapshot.firstReadMillis
     if (snapshot.past === undefined) return
     snapshot.past.close()
     snapshot.past = undefined
