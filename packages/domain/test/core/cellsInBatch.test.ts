@@ -52,3 +52,27 @@ it("a search in an empty range looks at no changed key of another", () => {
   }
   assert.isAtMost(looks, 8 * length * Math.log2(length))
 })
+
+it("the deletion of a range reads none of its cells by key, which a file would cache", () => {
+  let reads = 0
+  const view: View = {
+    version: 1,
+    versionWatermark: 0,
+    limits: defaults,
+    cell: () => {
+      reads++
+      return cell
+    },
+    entries: () => queue,
+    changed: () => false,
+    client: () => undefined
+  }
+  const writes = [{ _tag: "DeleteRange", start: "q", end: "r" }] as const
+  const id = { client: "one", sequence: 0 }
+  const { delta } = apply(view, [{ id, resolvedBelow: 0, base: 1, atMillis: 0, reads: [], ranges: [], writes }])
+  assert.deepEqual(
+    delta.commits[0]!.changes,
+    queue.map(({ key }) => ({ key, before: cell, after: undefined }))
+  )
+  assert.strictEqual(reads, 0)
+})

@@ -376,12 +376,17 @@ const changesOf = (state: BatchState, writes: ReadonlyArray<Write>, results: Res
   }
   const planned = plan(state, state.view.limits, writes, results)
   if (!(planned instanceof Map)) return planned
-  for (const [key, value] of planned) addChange(state, changes, key, value)
+  for (const [key, value] of planned) addChange(state, changes, key, value, results.deleted?.get(key))
   return changes.sort((a, b) => (a.key < b.key ? -1 : 1))
 }
 
-const addChange = (state: BatchState, changes: Array<KeyChange>, key: Key, value: Value | undefined): void => {
-  const before = state.cell(key)
+const addChange = (
+  state: BatchState,
+  changes: Array<KeyChange>,
+  key: Key,
+  value: Value | undefined,
+  before = state.cell(key)
+): void => {
   if (before === undefined && value === undefined) return
   changes.push(makeChange(key, before, value && makeCell(value, Version.next(state.version))))
 }

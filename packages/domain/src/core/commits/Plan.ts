@@ -1,5 +1,5 @@
 /** Computes what the writes of one commit request do to each key, or why they are refused. */
-import type { Cell, Entry, Refused, Take, Write } from "./Commit.ts"
+import type { Cell, Entry, Range, Refused, Take, Write } from "./Commit.ts"
 import { type Key, prefixEnd } from "../keys/Key.ts"
 import * as Limits from "./Limits.ts"
 import { fromCounter, type Value } from "../values/Value.ts"
@@ -13,8 +13,13 @@ interface State {
   readonly entries: (start: Key, end: Key, limit: number) => ReadonlyArray<Entry>
 }
 
-/** What the reply to one request will tell of its writes so far. */
+/** What the writes of one request have found so far. The reply will tell of the sums and of what was taken. */
 export class Results {
+  /**
+   * The cells in its deleted ranges, so that they need not be read again by their keys. A file would cache each of them,
+   * and the drop of a large index would fill that cache with deleted keys.
+   */
+  deleted: Map<Key, Cell> | undefined = undefined
   sums: Array<number> | undefined = undefined
   taken: Array<ReadonlyArray<Entry>> | undefined = undefined
   takenKeys = 0
@@ -41,7 +46,7 @@ export const plan = (
         planned.set(write.key, undefined)
         break
       case "DeleteRange": {
-        const removed = planDeleteRange(state, planned, write.start, write.end, limits.deleteRangeKeys + 1)
+        const removed = planDeleteRange(state, planned, write, limits.deleteRangeKeys + 1, results)
         if (removed > limits.deleteRangeKeys) return Limits.exceeded("deleteRangeKeys", limits, removed, write.start)
         break
       }
@@ -89,12 +94,14 @@ export const duplicateAppend = (prefix: Key, index: number): Refused => ({
 const planDeleteRange = (
   state: State,
   planned: Map<Key, Value | undefined>,
-  start: Key,
-  end: Key,
-  max: number
+  { end, start }: Range,
+  max: number,
+  results: Results
 ): number => {
   let removed = 0
-  for (const { key } of state.entries(start, end, max + planned.size)) {
+  const deleted = (results.deleted ??= new Map())
+  for (const { cell, key } of state.entries(start, end, max + planned.size)) {
+    deleted.set(key, cell)
     if (!planned.has(key)) planned.set(key, undefined)
     else if (planned.get(key) === undefined) continue
     removed++
