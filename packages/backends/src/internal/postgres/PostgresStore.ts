@@ -13,6 +13,7 @@ import {
 } from "@weft/domain/BackendKit"
 import type * as Commit from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
+import { makeEntry } from "@weft/domain/core/commits/shortLived"
 import { turnUseOf } from "@weft/domain/core/commits/Turns"
 import { epochOf, type Version } from "@weft/domain/core/commits/Version"
 import { type Channel, channelsOf } from "@weft/domain/core/keys/Channels"
@@ -406,7 +407,7 @@ export class PostgresStore {
       row.found_positions?.forEach((position, i) => {
         const cell = cellOf(row.found_values[i]!, row.found_versions[i]!) ?? known[position - 1]!
         if (position > 0) cells[position - 1] = cell
-        else found[-position - 1]!.push({ key: keyOf(row.found_keys[i]!), cell })
+        else found[-position - 1]!.push(makeEntry(keyOf(row.found_keys[i]!), cell))
       })
       this.see(row, [])
       const { has_turn: hasTurn, store_version: version } = row

@@ -1,5 +1,6 @@
 /** Converts keys, values and lists to what the driver sends, and back from what it returns. Pure. */
 import type { Cell, CommitKeys } from "@weft/domain/core/commits/Commit"
+import { makeCell } from "@weft/domain/core/commits/shortLived"
 import { type Channel, everything } from "@weft/domain/core/keys/Channels"
 import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
 import { signalOf } from "@weft/domain/core/keys/Signals"
@@ -14,7 +15,7 @@ export const keyOf = (bytes: Uint8Array): Key => asBuffer(bytes).toString("latin
 export const valueOf = (bytes: Uint8Array): Value => new Value(new Uint8Array(bytes))
 
 export const cellOf = (bytes: Uint8Array | null, version: number): Cell | undefined =>
-  bytes === null ? undefined : { value: valueOf(bytes), version }
+  bytes === null ? undefined : makeCell(valueOf(bytes), version)
 
 /**
  * Returns channels as SQL takes them: the start and the end of each range of keys, in rising order, and then the signals. So a
@@ -33,15 +34,22 @@ export const channelParams = (
 /** An array of numbers as SQL reads it. The driver refuses a list that has both small and large ones. */
 export const arrayText = (numbers: ReadonlyArray<number>): string => `{${numbers.join(",")}}`
 
-/** Groups changed keys by their commits. The versions rise. */
+/**
+ * Groups changed keys by their commits. The versions rise.
+ *
+ * The read cache keeps the lists of small commits for long. If a literal made the lists, V8 might then allocate all
+ * later ones in its old generation, also those of large commits (`shortLived.ts`).
+ */
 export const commitKeysOf = (
   keys: ReadonlyArray<Uint8Array> | null,
   versions: ReadonlyArray<number> | null
 ): ReadonlyArray<CommitKeys> => {
-  const commits: Array<{ readonly version: number; readonly keys: Array<Key> }> = []
-  keys?.forEach((key, i) => {
-    if (versions![i] === versions![i - 1]) commits.at(-1)!.keys.push(keyOf(key))
-    else commits.push({ version: versions![i]!, keys: [keyOf(key)] })
+  const commits: Array<CommitKeys> = []
+  let from = 0
+  keys?.forEach((_, i) => {
+    if (i + 1 < keys.length && versions![i] === versions![i + 1]) return
+    commits.push({ version: versions![i]!, keys: keys.slice(from, i + 1).map(keyOf) })
+    from = i + 1
   })
   return commits
 }

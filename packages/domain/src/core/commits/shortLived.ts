@@ -1,5 +1,5 @@
 /**
- * Makes the objects of which a large commit has one for each key. Pure.
+ * Makes the objects of which a large commit or read has one for each key. Pure.
  *
  * The objects are copies of a template, not literals. If a garbage collection once finds most objects of a literal
  * alive, V8 allocates all later ones in the old generation ("pretenuring"). That happens during a large commit. Dead
@@ -38,8 +38,8 @@ export const makeSet = (key: Key, value: Value): Set => ({ ...setTemplate, key, 
 
 export const makeDelete = (key: Key): Delete => ({ ...deleteTemplate, key })
 
-/** A record of a backup or a move. */
-export const makeRecord = (key: Key, value: Value | undefined) => ({ ...recordTemplate, key, value })
+/** An item of a range, or a record of a backup or a move. */
+export const makeRecord = <V extends Value | undefined>(key: Key, value: V) => ({ ...recordTemplate, key, value })
 
 export const makePair = <A, B>(first: A, second: B): readonly [A, B] => {
   const pair = pairTemplate.slice()

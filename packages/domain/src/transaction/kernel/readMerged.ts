@@ -2,6 +2,7 @@
 import type { Entry, Range } from "../../core/commits/Commit.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
 import { WriteKind, type JournalEntry } from "../../core/commits/JournalEntry.ts"
+import { makeRecord } from "../../core/commits/shortLived.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Value } from "../../core/values/Value.ts"
 import type { Item } from "./TxView.ts"
@@ -87,7 +88,7 @@ const ifBefore = <A extends { readonly key: Key }>(
 
 export const noItems: ReadonlyArray<Item> = []
 
-const itemOf = (entry: Entry): Item => ({ key: entry.key, value: entry.cell.value })
+const itemOf = (entry: Entry): Item => makeRecord(entry.key, entry.cell.value)
 
 export const itemsOf = (entries: ReadonlyArray<Entry>): ReadonlyArray<Item> => {
   switch (entries.length) {

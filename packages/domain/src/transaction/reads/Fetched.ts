@@ -16,9 +16,15 @@ export interface Origin extends ReadPoint {
   readonly wasAwaited: boolean
 }
 
-export interface FetchedCell {
+/** `shortLived.ts` says why this is a class. */
+class FetchedCell {
   readonly cell: Cell | undefined
   readonly origin: Origin
+
+  constructor(cell: Cell | undefined, origin: Origin) {
+    this.cell = cell
+    this.origin = origin
+  }
 }
 
 export interface FetchedRange {
@@ -49,7 +55,7 @@ export class Fetched {
    */
   add({ keys, ranges }: Reads, reply: ReadReply, firstCell: number, firstRange: number, origin: Origin): void {
     if (this.#channels !== undefined) for (const each of channelsOfReads({ keys, ranges })) this.#channels.add(each)
-    for (let i = 0; i < keys.length; i++) this.cells.set(keys[i]!, { cell: reply.cells[firstCell + i], origin })
+    for (let i = 0; i < keys.length; i++) this.cells.set(keys[i]!, new FetchedCell(reply.cells[firstCell + i], origin))
     for (let i = 0; i < ranges.length; i++) {
       const range = ranges[i]!
       this.ranges.set(rangeName(range), { range, entries: reply.ranges[firstRange + i]!, origin })
