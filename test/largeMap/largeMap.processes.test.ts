@@ -25,10 +25,18 @@ const seed = chooseSeed()
 const replay = `replay: WEFT_SEED=${seed}`
 const timeoutMillis = isFullScale ? 3_600_000 : undefined
 
+/**
+ * Less than 50 MB of a heap are alive. But on a machine with much memory, V8 may leave up to 150 MB of garbage beside them,
+ * if it happens to allocate some literal in its old generation. The peak is then 550 MB instead of 420. With this limit it
+ * collects in time, as it does in a small container. A process that keeps too much alive ends with an error.
+ */
+const heapLimit = "--max-old-space-size=128"
+
 const start = (task: Task) =>
   Effect.acquireRelease(
     Effect.sync(() =>
       fork(join(import.meta.dirname, "worker.ts"), [JSON.stringify(task)], {
+        execArgv: [...process.execArgv, heapLimit],
         stdio: ["ignore", "ignore", "inherit", "ipc"]
       })
     ),
