@@ -17,7 +17,7 @@ export class Client {
   readonly #child: ChildProcess
 
   constructor(
-    args: readonly [name: string, url: string, seed: string, scheme: "weft" | "ws"],
+    args: readonly [name: string, url: string, seed: string, scheme: "weft" | "ws", leaseMillis: string],
     placed: (told: Told & { readonly _tag: "Placed" }) => void,
     failed: (message: string) => void
   ) {

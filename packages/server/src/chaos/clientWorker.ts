@@ -1,7 +1,7 @@
 /**
- * A client process of a fault run: `clientWorker.ts NAME URL SEED SCHEME`. It has a client of the whole store, and a typed
- * one whose address has that scheme. Each holds a lock, works and places orders until the process is killed. For each
- * fault, it opens two more of each kind whose first server is the one that fails: one before, one after.
+ * A client process of a fault run: `clientWorker.ts NAME URL SEED SCHEME [LEASE]`. It has a client of the whole store, and
+ * a typed one whose address has that scheme. Each holds a lock, works and places orders until the process is killed. For
+ * each fault, it opens two more of each kind whose first server is the one that fails: one before, one after.
  */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
@@ -10,6 +10,7 @@ import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
 import * as Layer from "effect/Layer"
 import * as Queue from "effect/Queue"
+import * as Sessions from "@weft/domain/Sessions"
 import { Prng } from "@weft/domain/testing/Prng"
 import type { ClientKind, Journal, Order } from "./ledger.ts"
 import { allCounts, type Application, keepJournal, onStore, typedOver } from "./workload.ts"
@@ -35,7 +36,7 @@ export type Told =
     }
   | { readonly _tag: "Failed"; readonly message: string }
 
-const [, , name = "", url = "", seed = "1", scheme] = process.argv
+const [, , name = "", url = "", seed = "1", scheme, leaseMillis] = process.argv
 
 /** Average time between two orders of a client, in milliseconds. On a machine that the load saturates, stalls would measure the machine. */
 const paceMillis = 800
@@ -121,4 +122,5 @@ const main = Effect.gen(function* () {
 const report = (cause: Cause.Cause<unknown>) =>
   Effect.andThen(tell({ _tag: "Failed", message: Cause.pretty(cause).split("\n")[0]! }), Effect.never)
 
-await Effect.runPromise(Effect.scoped(main))
+const lease = leaseMillis ? Number(leaseMillis) : undefined
+await Effect.runPromise(Effect.provideService(Effect.scoped(main), Sessions.Lease, lease))

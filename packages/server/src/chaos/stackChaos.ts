@@ -19,6 +19,8 @@ export interface Options {
   /** Ends the run after so many faults of each kind, or after this time in milliseconds. There is at least one fault. */
   readonly faultsPerKind: number
   readonly millis: number
+  /** Of the clients' sessions, in place of the default. */
+  readonly leaseMillis: number | undefined
   readonly afterFault: () => void
   /** Kills all processes when it is aborted. */
   readonly signal: AbortSignal
@@ -57,7 +59,7 @@ class Run {
   readonly #cluster: Cluster
   readonly #prng: Prng
 
-  constructor(cluster: Cluster, prng: Prng) {
+  constructor(cluster: Cluster, prng: Prng, leaseMillis: number | undefined) {
     this.#cluster = cluster
     this.#prng = prng
     this.clients = Array.from(
@@ -68,7 +70,8 @@ class Run {
             `client${i + 1}`,
             this.#url(cluster.members[i % cluster.members.length]!),
             `${prng.below(1_000_000)}`,
-            i % 2 === 0 ? "weft" : "ws"
+            i % 2 === 0 ? "weft" : "ws",
+            `${leaseMillis ?? ""}`
           ],
           ({ client, kind, millis, order }) => {
             this.orders.push(order)
@@ -149,7 +152,7 @@ export const stackChaos = async (options: Options): Promise<Report> => {
   const prng = new Prng(options.seed)
   const server = pathToFileURL(moduleHere("serverWorker")).href
   const cluster = await Cluster.start({ ...options, consistency: "linearizable", hasSpares: true, server })
-  const run = new Run(cluster, prng.fork())
+  const run = new Run(cluster, prng.fork(), options.leaseMillis)
   const stop = (): Promise<void> => {
     for (const client of run.clients) client.kill()
     return cluster.stop()

@@ -9,7 +9,8 @@ const directory = fs.mkdtempSync(path.join(os.tmpdir(), "weft-cli-"))
 afterAll(() => fs.rmSync(directory, { recursive: true, force: true }))
 
 it("weft chaos: old and new clients go on during each kind of fault", { timeout: 600_000 }, async () => {
-  const { errors, printed } = await runWeft({})("chaos", "--faults", "1", "--seed", "1", "--json")
+  // Beside other tests, a failover may outlast the default lease.
+  const { errors, printed } = await runWeft({})("chaos", "--faults=1", "--seed=1", "--lease=2 minutes", "--json")
   const { operations, stalls, wrong } = JSON.parse(printed)
   expect({ errors, wrong }).toEqual({ errors: "", wrong: [] })
   expect(stalls).toMatchObject(

@@ -39,13 +39,15 @@ const withBars = (stalls: ReadonlyArray<Stalls>) => {
   }))
 }
 
-const runStack = Effect.fnUntraced(function* (run: Run, maxStallMillis: number) {
+const runStack = Effect.fnUntraced(function* (run: Run, maxStallMillis: number, leaseMillis: number | undefined) {
   const { faults } = yield* Effect.promise(() => import("../../chaos/faults.ts"))
   const { stackChaos } = yield* Effect.promise(() => import("../../chaos/stackChaos.ts"))
   const total = run.faultsPerKind * Object.keys(faults).length
   const count = yield* progress("faults", Number.isFinite(total) ? total : undefined)
   const runFork = Effect.runForkWith(yield* Effect.context<never>())
-  const found = yield* Effect.promise((signal) => stackChaos({ ...run, signal, afterFault: () => runFork(count(1)) }))
+  const found = yield* Effect.promise((signal) =>
+    stackChaos({ ...run, leaseMillis, signal, afterFault: () => runFork(count(1)) })
+  )
   const slow = found.stalls
     .filter(({ longestMillis }) => longestMillis > maxStallMillis)
     .map(
@@ -88,6 +90,10 @@ const options = {
     "max-stall",
     "Fails if a fault stalls clients for longer. Default: only if they stop for a minute"
   ),
+  lease: duration(
+    "lease",
+    "The lease of the clients' sessions. A longer stall costs them their locks. Default: 10 seconds"
+  ),
   disks: toggle("disks", "Tests nodes without servers and clients, with several faults at once and failing disks"),
   nodes: whole("nodes", "Nodes of the cluster", 3, 9),
   seed: optional(Flag.Int("seed"), "Chooses the faults and operations. Default: a random one"),
@@ -102,9 +108,10 @@ const options = {
 export const chaos = Command.make(
   "chaos",
   options,
-  Effect.fnUntraced(function* ({ dir, disks, json, maxStall, nodes, report, time, ...given }) {
+  Effect.fnUntraced(function* ({ dir, disks, json, lease, maxStall, nodes, report, time, ...given }) {
     if (!disks && nodes < 3) return yield* refuse("Fewer than 3 nodes can't go on after one has failed. Raise --nodes.")
     if (disks && Option.isSome(maxStall)) return yield* refuse("--disks measures no stalls. Leave out --max-stall.")
+    if (disks && Option.isSome(lease)) return yield* refuse("--disks has no sessions. Leave out --lease.")
     const seed = Option.isSome(given.seed) ? given.seed.value : yield* Random.nextIntBetween(1, 1_000_000)
     if (!json) yield* Console.error(`Seed ${seed}`)
     const fs = yield* FileSystem.FileSystem
@@ -121,7 +128,8 @@ export const chaos = Command.make(
           faultsPerKind: Option.getOrElse(given.faults, () => Infinity)
         }
         const maxStallMillis = Duration.toMillis(Option.getOrElse(maxStall, () => Infinity))
-        const findings: Findings = disks ? yield* runDisks(run) : yield* runStack(run, maxStallMillis)
+        const leaseMillis = Option.getOrUndefined(Option.map(lease, Duration.toMillis))
+        const findings: Findings = disks ? yield* runDisks(run) : yield* runStack(run, maxStallMillis, leaseMillis)
         return findings
       })
     )
