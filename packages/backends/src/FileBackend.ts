@@ -48,7 +48,7 @@ export type { Integrity } from "./internal/file/maintenance/maintenance.ts"
 export interface Options {
   /**
    * Path of the file. Its directory must exist. The store also creates files beside it: `-wal`, `-shm`, `-wake`,
-   * `-turn`, `-open` and `-rollback`.
+   * `-turn`, `-open` and `-rollback`. The latest commits are in `-wal`, so move or mount only the whole directory.
    */
   readonly path: string
   /**
@@ -85,8 +85,8 @@ export const defaultPageBytes = 4096
 /**
  * Opens the store, and creates the file if there is none.
  *
- * - Errors: `InvalidInput` for a path that it cannot use. `Denied` without access to the file. `Corrupt` for a damaged
- *   file. `Unavailable` if it can't be used for another reason.
+ * - Errors: `InvalidInput` for a path that it cannot use, such as a mount point, and for a file that has lost its `-wal`.
+ *   `Denied` without access to the file. `Corrupt` for a damaged file. `Unavailable` for any other reason.
  * - Cost: keeps the file open, with a cache of `cacheBytes`. A commit waits for one sync, which concurrent commits
  *   share.
  *
@@ -190,6 +190,8 @@ export const backup = ({
 /**
  * Copies all that can still be read of a corrupt store to a new file store, for those who have no backup. `corruptions`
  * says what was left out. No process may have the store open, and it stays as it is.
+ *
+ * Sizes in the copy count the entries that were saved. The indexes and totals of a map are built anew at their first use.
  *
  * - Errors: `StoreError` if the store can't be opened, or `to` can't be created.
  * - Cost: reads the whole file, and writes what it can read.

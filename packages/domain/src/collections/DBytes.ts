@@ -23,7 +23,8 @@ import * as Changes from "./base/Changes.ts"
 import { codecOf, Collection } from "./base/Collection.ts"
 import { withDescription } from "./base/Description.ts"
 import { checkFeatures } from "./base/features.ts"
-import { blockBytes, clearItems } from "./base/Items.ts"
+import { blockBytes } from "../core/values/blockBytes.ts"
+import { clearItems } from "./base/Items.ts"
 
 /** A part of the bytes: from the offset `from` (0) to before `until` (the end). */
 export interface Part {

@@ -8,20 +8,21 @@
  * (`UnflushedCells.ts`). The column `sum` is a CRC-32 of the row.
  */
 import type { DatabaseSync, StatementSync } from "node:sqlite"
+import { isUint8Array } from "node:util/types"
 import { crc32 } from "node:zlib"
 import type { Key } from "@weft/domain/core/keys/Key"
 import * as KeyDecode from "@weft/domain/core/keys/KeyDecode"
 import { corrupt } from "@weft/domain/internal/errors"
 import { asBuffer } from "../shared/bytes.ts"
 import { afterAllKeys, Block } from "./Block.ts"
-import { closedAt, finishIfLast } from "./closeFile.ts"
+import { closeAtExit, closedAt, finishIfLast } from "./closeFile.ts"
 import { columnsOf, insertLogRow, type LogPosition, type LogRow, rowSum } from "./LogRow.ts"
 import { LogCheckpoint } from "./LogCheckpoint.ts"
+import * as LogMark from "./logMark.ts"
 import { open, type OpenOptions, locate, pragma } from "./openFile.ts"
 import { OpenedFiles } from "./OpenedFiles.ts"
-import { isInUse, type Journal, type Presence } from "./Presence.ts"
+import type { Journal, Presence } from "./Presence.ts"
 import * as UnsyncedCommits from "./unsyncedCommits.ts"
-import { connect } from "./sqlite.ts"
 import * as SqliteError from "./sqliteError.ts"
 import * as SyncFailure from "./syncFailure.ts"
 
@@ -45,7 +46,7 @@ const selectBlockBefore = `SELECT sum, body ${fromBlockBefore}`
 
 /** The block of a row that begins with `sum` and `body`, if the checksum is right. */
 const soundBlock = (row: Row | undefined): Block | undefined =>
-  row?.[1] instanceof Uint8Array && crc32(row[1]) === row[0] ? new Block(row[1]) : undefined
+  isUint8Array(row?.[1]) && crc32(row[1]) === row[0] ? new Block(row[1]) : undefined
 
 /** A block has its range in its body. So a corrupted index cannot hide a key by leading to another block. */
 const blockWith = (key: Key, row: Row | undefined): Block | undefined => {
@@ -75,6 +76,7 @@ export class Database {
   private isUnsynced = false
   /** Whether a sync failed in this process. */
   private hasFailed = false
+  private readonly cancelCloseAtExit: () => void
 
   constructor(options: OpenOptions) {
     const file = (this.path = locate(options.path))
@@ -86,6 +88,7 @@ export class Database {
     this.pageBytes = Number(pragma(this.db, "page_size"))
     this.walPages = options.walPages ?? defaultWalPages
     this.logCheckpoint = new LogCheckpoint(db, this.walPages)
+    this.cancelCloseAtExit = closeAtExit(() => this.close())
   }
 
   prepare(sql: string): StatementSync {
@@ -298,14 +301,14 @@ export class Database {
   /** The block in a row of the table. For checks of the whole file. */
   blockInRow(rowid: number): Block {
     const row = this.firstRow("SELECT sum, body, start FROM blocks WHERE rowid = ?", rowid)
-    const start = row?.[2] instanceof Uint8Array ? asBuffer(row[2]).toString("latin1") : ""
+    const start = isUint8Array(row?.[2]) ? asBuffer(row[2]).toString("latin1") : ""
     return soundBlock(row) ?? this.refuseBlock(start)
   }
 
   /** The start of the first block that starts after `key`. */
   startAfter(key: Key): Key | undefined {
     const start = this.firstRow("SELECT min(start) FROM blocks WHERE start > ?", keyBytes(key))?.[0]
-    return start instanceof Uint8Array ? asBuffer(start).toString("latin1") : undefined
+    return isUint8Array(start) ? asBuffer(start).toString("latin1") : undefined
   }
 
   /** Adds a block, or replaces the one with the same start. */
@@ -345,19 +348,22 @@ export class Database {
 
   /** Closes the file. After a failed sync the file is left as it is. */
   close(): void {
+    if (!this.db.isOpen) return
     this.statements.clear()
     if (this.isUnsynced && !this.db.isTransaction) this.db.exec("PRAGMA synchronous = FULL")
     this.presence.leave()
-    const isThere = this.files.areInPlace()
     try {
-      if (isThere && !this.isFailed) this.runSync(() => finishIfLast(this.db, this.path))
+      if (this.files.areInPlace() && !this.isFailed) this.runSync(() => finishIfLast(this.db, this.path))
     } catch {
       // `isFailed` is true now.
     }
-    // SQLite itself does not touch a file that was removed or replaced.
-    const hasLog = this.journal === "wal" && this.files.isMainInPlace()
-    if (hasLog && (!isThere || this.isFailed || isInUse(this.path))) this.leave()
-    else this.db.close()
+    this.disconnect()
+  }
+
+  /** Closes the connection, and leaves the files as they are. */
+  disconnect(): void {
+    this.cancelCloseAtExit()
+    LogMark.disconnect(this.db, this.path)
   }
 
   /** Throws if a sync of the file has failed in any process. */
@@ -369,21 +375,6 @@ export class Database {
     return this.hasFailed || (this.journal === "wal" && SyncFailure.isReported(this.path))
   }
 
-  /**
-   * Closes the file but keeps its write-ahead log, as a crash would. SQLite runs a checkpoint when the last connection
-   * closes. So the last connection here is one that cannot write.
-   */
-  private leave(): void {
-    try {
-      const last = connect(this.path, { readOnly: true, timeout: 0 })
-      last.prepare("SELECT count(*) FROM sqlite_schema").get()
-      this.db.close()
-      last.close()
-    } catch {
-      // The connection stays open until the process ends. That is better than a checkpoint of a corrupted log.
-    }
-  }
-
   private refuseBlock(near: Key): never {
     const key = KeyDecode.format(near)
     const message = `The block of cells at ${key} in ${this.path} is corrupted: it is missing, or its checksum is wrong. None of its values was returned. Run an integrity check to see what else is corrupted, or restore a backup.`
@@ -393,14 +384,14 @@ export class Database {
   /** The checksum covers the row's own number. So a corrupted page cannot hide a row by leading to another one. */
   private verifiedLogRow(columns: Row | undefined, seq: number): LogRow {
     const [, version, commits, bytesBefore, flushedTo, end, sum, body] = columns ?? []
-    if (!(body instanceof Uint8Array)) return this.refuseLogRow(seq)
+    if (!isUint8Array(body)) return this.refuseLogRow(seq)
     const row = {
       seq,
       version: Number(version),
       commits: Number(commits),
       bytesBefore: Number(bytesBefore),
       flushedTo: Number(flushedTo),
-      endOfStep: end instanceof Uint8Array ? asBuffer(end).toString() : undefined,
+      endOfStep: isUint8Array(end) ? asBuffer(end).toString() : undefined,
       body
     }
     return rowSum(row) === sum ? row : this.refuseLogRow(seq)

@@ -25,11 +25,11 @@ export class LogCheckpoint {
   }
 
   run(): void {
-    const pages = Number(this.db.prepare("PRAGMA wal_checkpoint(PASSIVE)").get()?.["log"])
+    const pages = Number(this.db.prepare("PRAGMA main.wal_checkpoint(PASSIVE)").get()?.["log"])
     if (pages < this.pagesToWait) return
     this.db.exec(`PRAGMA busy_timeout = ${readersMillis}`)
     try {
-      const isBusy = this.db.prepare("PRAGMA wal_checkpoint(TRUNCATE)").get()?.["busy"] !== 0
+      const isBusy = this.db.prepare("PRAGMA main.wal_checkpoint(TRUNCATE)").get()?.["busy"] !== 0
       // One read may last for minutes, such as that of a backup. So it is rarely waited for.
       this.pagesToWait = isBusy ? 2 * pages : this.longLogPages
     } finally {

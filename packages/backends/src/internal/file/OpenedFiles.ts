@@ -41,10 +41,4 @@ export class OpenedFiles {
     }
     return areThere
   }
-
-  /** Whether the main file is still in place. */
-  isMainInPlace(): boolean {
-    const [file, inode] = this.inodes[0]!
-    return inodeOf(file) === inode
-  }
 }

@@ -6,6 +6,7 @@
  * would still be sound. So the view `closed` has the last row as of the last close, and the log must reach that row.
  */
 import type { DatabaseSync } from "node:sqlite"
+import * as LogMark from "./logMark.ts"
 import { isInUse } from "./Presence.ts"
 import * as SqliteError from "./sqliteError.ts"
 import * as UnsyncedCommits from "./unsyncedCommits.ts"
@@ -20,7 +21,7 @@ export const closedAt = (db: DatabaseSync): number => Number(db.prepare("SELECT 
 export const finishIfLast = (db: DatabaseSync, file: string): void => {
   if (isInUse(file)) return
   try {
-    db.exec("PRAGMA busy_timeout = 0; PRAGMA wal_checkpoint(TRUNCATE)")
+    db.exec("PRAGMA busy_timeout = 0; PRAGMA main.wal_checkpoint(TRUNCATE)")
     if (!isAlone(db, file)) return
     const mode = db.prepare("PRAGMA journal_mode = DELETE").get()
     if (mode === undefined || Object.values(mode)[0] !== "delete") return
@@ -37,13 +38,31 @@ export const finishIfLast = (db: DatabaseSync, file: string): void => {
   }
 }
 
-/**
- * Locks the file exclusively. Returns false if another process has it open although it has lost its locks
- * (`Presence.ts`).
- */
+/** Locks the file exclusively, and removes its log mark. Returns false and keeps the log if another process has it open. */
 const isAlone = (db: DatabaseSync, file: string): boolean => {
-  db.exec("PRAGMA locking_mode = EXCLUSIVE; BEGIN IMMEDIATE; COMMIT")
-  if (!isInUse(file)) return true
-  db.exec("PRAGMA locking_mode = NORMAL; BEGIN IMMEDIATE; COMMIT")
+  const wasMarked = LogMark.markOf(db) !== undefined
+  try {
+    LogMark.lockAndUnmark(db)
+    // A process may have the file open although it has lost its locks (`Presence.ts`).
+    if (!isInUse(file)) return true
+    if (wasMarked) LogMark.addMark(db)
+    LogMark.unlock(db)
+  } catch (error) {
+    if (!SqliteError.isBusy(error)) throw error
+  }
+  LogMark.keepLog(db, file)
   return false
+}
+
+const atExit = new Set<() => void>()
+const closeAll = (): void => atExit.forEach((close) => close())
+
+/** A program may end without closing its store, and should still leave one complete file. Returns how to cancel this. */
+export const closeAtExit = (close: () => void): (() => void) => {
+  if (atExit.size === 0) process.on("exit", closeAll)
+  atExit.add(close)
+  return () => {
+    atExit.delete(close)
+    if (atExit.size === 0) process.off("exit", closeAll)
+  }
 }

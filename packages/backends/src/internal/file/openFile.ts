@@ -14,6 +14,8 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { afterAllKeys, encodeBlock } from "./Block.ts"
 import { recordClosedAt } from "./closeFile.ts"
 import { columnsOf, insertLogRow } from "./LogRow.ts"
+import * as LogMark from "./logMark.ts"
+import { refuseMountPoint } from "./mountPoints.ts"
 import { createPrivate } from "./permissions.ts"
 import { isInUse, type Journal, Presence } from "./Presence.ts"
 import * as UnsyncedCommits from "./unsyncedCommits.ts"
@@ -75,6 +77,7 @@ export const open = (options: OpenOptions): { readonly db: DatabaseSync; readonl
   const file = options.path
   refuseHardLinks(file)
   if (options.journal === "wal") {
+    refuseMountPoint(file)
     const name = networkFileSystems.get(Number(fs.statfsSync(path.dirname(file)).type))
     if (name !== undefined) {
       const message = `The store in ${file} is on ${name}, a network file system that a write-ahead log does not work on. Nothing was opened. Use journal: "rollback".`
@@ -84,17 +87,22 @@ export const open = (options: OpenOptions): { readonly db: DatabaseSync; readonl
   let db: DatabaseSync | undefined
   let presence: Presence | undefined
   try {
+    LogMark.refuseMissingLog(file)
     recoverLog(file)
     createPrivate(file, options.mode)
     presence = new Presence(file, options.journal)
     const other = options.journal === "wal" ? "rollback" : "wal"
     if (isInUse(file, other)) throw otherJournal(file, other)
     db = connect(file, { timeout: options.lockMillis ?? 0 })
+    if (options.journal === "wal") LogMark.keepLog(db, file)
     prepareFile(db, options)
+    if (options.journal === "wal") LogMark.markFile(db, file, options.lockMillis ?? 0)
+    LogMark.useAcceptance(db, file)
     return { db, presence }
   } catch (error) {
     presence?.leave()
-    db?.close()
+    if (options.journal === "wal" && SqliteError.isSyncFailure(error)) SyncFailure.report(file)
+    if (db !== undefined) LogMark.disconnect(db, file)
     throw openingError(file, error)
   }
 }
@@ -167,8 +175,12 @@ export const pragma = (db: DatabaseSync, name: string): unknown =>
 
 const prepareFile = (db: DatabaseSync, options: OpenOptions): void => {
   if (pragma(db, "page_count") !== 0) checkFormat(db, options.path)
+  if (options.journal === "rollback" && LogMark.markOf(db) !== undefined) {
+    LogMark.lockAndUnmark(db)
+    LogMark.unlock(db)
+  }
   db.exec(`PRAGMA page_size = ${options.pageBytes}; PRAGMA auto_vacuum = INCREMENTAL`)
-  const mode = String(pragma(db, `journal_mode = ${options.journal === "wal" ? "WAL" : "TRUNCATE"}`))
+  const mode = String(pragma(db, `main.journal_mode = ${options.journal === "wal" ? "WAL" : "TRUNCATE"}`))
   if (mode !== (options.journal === "wal" ? "wal" : "truncate")) throw otherJournal(options.path, mode)
   db.exec(
     "PRAGMA synchronous = FULL; PRAGMA cache_size = -16384; PRAGMA foreign_keys = OFF; PRAGMA cell_size_check = ON; PRAGMA wal_autocheckpoint = 0"
@@ -207,15 +219,14 @@ const recoverLog = (file: string): void => {
   if (!fs.existsSync(file)) return SyncFailure.clear(file)
   if (!hasLog && !hasFailed) return
   if (isInUse(file)) {
-    if (hasFailed) throw stillOpen(Object.assign(new Error(), { errcode: 5 }))
+    if (hasFailed) throw stillOpen(SqliteError.busy())
     return
   }
   const db = connect(file, { timeout: 0 })
   try {
     // This fails with SQLITE_BUSY if another process has the file open. The log is in use then.
-    db.exec("PRAGMA locking_mode = EXCLUSIVE; PRAGMA synchronous = FULL")
+    LogMark.lockAndUnmark(db)
     checkFormat(db, file)
-    db.exec("BEGIN IMMEDIATE; COMMIT")
     if (hasLog) {
       rewrite(wal)
       UnsyncedCommits.markLost(db)
@@ -229,7 +240,7 @@ const recoverLog = (file: string): void => {
     }
     if (!SqliteError.isFull(error) || hasFailed || UnsyncedCommits.stateOf(db) !== undefined) throw error
   } finally {
-    db.close()
+    LogMark.disconnect(db, file)
   }
 }
 

@@ -36,6 +36,12 @@ export const codeOf = (error: unknown): number =>
  */
 export const isBusy = (error: unknown): boolean => [5, 6, 15].includes(primaryCode(codeOf(error)))
 
+/** An error that counts as SQLITE_BUSY. */
+export const busy = (): Error => Object.assign(new Error("database is locked"), { errcode: 5 })
+
+/** SQLITE_CORRUPT and SQLITE_NOTADB. */
+export const isCorruption = (error: unknown): boolean => [11, 26].includes(primaryCode(codeOf(error)))
+
 /** SQLITE_FULL. SQLite also reports it if a write fails with ENOSPC. */
 export const isFull = (error: unknown): boolean => primaryCode(codeOf(error)) === 13
 

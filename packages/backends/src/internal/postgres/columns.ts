@@ -7,7 +7,13 @@ import { signalOf } from "@weft/domain/core/keys/Signals"
 import { Value } from "@weft/domain/core/values/Value"
 import { asBuffer } from "../shared/bytes.ts"
 
-export const bytesOf = (key: Key): Uint8Array => Buffer.from(key, "latin1")
+/** The driver knows bytes by `instanceof`. Under jsdom, the global `Uint8Array` is of another realm than `Buffer`. */
+export const asParam = (bytes: Uint8Array): Uint8Array =>
+  isBufferKnown ? bytes : new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length)
+
+const isBufferKnown = Buffer.alloc(0) instanceof Uint8Array
+
+export const bytesOf = (key: Key): Uint8Array => asParam(Buffer.from(key, "latin1"))
 
 export const keyOf = (bytes: Uint8Array): Key => asBuffer(bytes).toString("latin1")
 

@@ -21,7 +21,7 @@ import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
 import { fromCounter, Value } from "@weft/domain/core/values/Value"
 import { existsAfter } from "../shared/existsAfter.ts"
 import { addSums } from "../shared/sums.ts"
-import { arrayText, bytesOf, keyOf, valueOf } from "./columns.ts"
+import { arrayText, asParam, bytesOf, keyOf, valueOf } from "./columns.ts"
 import type { Front } from "./Fronts.ts"
 import type { LargeValues } from "./largeValues.ts"
 
@@ -239,7 +239,7 @@ const joinEntries = (entries: NonNullable<RangeCheck["entries"]>): Uint8Array =>
     at = bytes.writeUInt32BE(key.length, at)
     at = bytes.writeDoubleBE(version, at + bytes.write(key, at, "latin1"))
   }
-  return bytes
+  return asParam(bytes)
 }
 
 /**

@@ -9,6 +9,7 @@
 import { randomFillSync } from "node:crypto"
 import type { Value } from "@weft/domain/core/values/Value"
 import { codecBytes } from "@weft/domain/core/values/ValueCodec"
+import { asParam } from "./columns.ts"
 
 /**
  * A second row takes about 250 bytes for as long as its cell stays, and each read must look it up. So most values are in
@@ -31,19 +32,19 @@ const offsets = { time: 1, random: 7, index: 15, size: 19, end: 23 }
 
 /** The large values of one call. */
 export class LargeValues {
-  private readonly references: Array<Buffer> = []
+  private readonly references: Array<Uint8Array> = []
   private readonly values: Array<Uint8Array> = []
 
   /** Returns what the cell gets: the bytes of the value, or a new reference. */
   store({ bytes }: Value, isAppended = false): Uint8Array {
     const isPassing = isAppended || bytes[0] === codecBytes.job
-    if (bytes.length <= (isPassing ? maxPassingBytes : maxInlineBytes) && bytes[0] !== mark) return bytes
+    if (bytes.length <= (isPassing ? maxPassingBytes : maxInlineBytes) && bytes[0] !== mark) return asParam(bytes)
     const reference = Buffer.from(this.references[0] ?? firstReference())
     reference.writeUInt32BE(this.references.length, offsets.index)
     reference.writeUInt32BE(bytes.length, offsets.size)
-    this.references.push(reference)
-    this.values.push(bytes)
-    return reference
+    this.references.push(asParam(reference))
+    this.values.push(asParam(bytes))
+    return asParam(reference)
   }
 
   /** The arguments `large_references` and `large_values`. They are null in most calls. */

@@ -3,10 +3,11 @@
  * disk, with unsynced data lost, kept, torn or reordered.
  *
  * Every image must open, and must contain all acknowledged durable commits and everything before them. Later relaxed
- * commits and the one in progress may be there. No version may be used twice.
+ * commits and the one in progress may be there. No version may be used twice. Without its log, the file must
+ * contain these commits, too, or be refused.
  *
  * `WEFT_SCALE=full npx vitest run packages/backends/test/file/crash` cuts after every operation, the short form after every
- * few.
+ * few, and at each step of opening, compacting and closing.
  */
 import { spawnSync } from "node:child_process"
 import * as fs from "node:fs"
@@ -19,7 +20,7 @@ import { Prng } from "@weft/domain/testing/Prng"
 import { isFullScale } from "@weft/domain/testing/scale"
 import * as FileBackend from "../../../src/FileBackend.ts"
 import { client, contents } from "../support.ts"
-import { imageAt, losses, parse, straceArguments } from "./Recording.ts"
+import { imageAt, losses, type Operation, parse, straceArguments } from "./Recording.ts"
 import { isRelaxed, writesOf } from "./scenario.ts"
 import { describeUnless } from "../../services/describeUnless.ts"
 import { withoutStrace } from "../../services/kit.ts"
@@ -77,12 +78,13 @@ describeUnless(withoutStrace(), "power cuts", () => {
             for (let count = 1; count <= operations.length; count++) {
               // A commit in flight is on the disk only just before its acknowledgement, which the stride may miss.
               const isBeforeAck = told(operations.slice(count, count + 1), "ack 10").length > 0
-              if ((count - 1) % stride !== 0 && !isBeforeAck) continue
               const acks = told(operations.slice(0, count), "ack")
               const acknowledged = acks.length
               const durable = journal === "wal" ? acks.findLastIndex((_, n) => !isRelaxed(n)) + 1 : acknowledged
               const version = Math.max(0, ...acks.map((line) => Number(line.split(" ")[2])))
               const begun = told(operations.slice(0, count), "begin").length
+              const isUpkeep = journal === "wal" && begun === acknowledged && isStep(operations[count - 1]!)
+              if ((count - 1) % stride !== 0 && !isBeforeAck && !isUpkeep) continue
               for (const loss of losses) {
                 fs.rmSync(work, { recursive: true, force: true })
                 fs.mkdirSync(work)
@@ -100,6 +102,14 @@ describeUnless(withoutStrace(), "power cuts", () => {
                 if (found < acknowledged) relaxedLost++
                 images++
               }
+              if (journal === "rollback") continue
+              const alone = path.join(work, "alone.weft")
+              fs.writeFileSync(alone, imageAt(operations, count, "all lost", random).get(file) ?? "")
+              const isRefusedOrComplete = yield* Effect.match(read(alone, journal), {
+                onFailure: ({ message }) => message.includes("-wal is missing"),
+                onSuccess: ({ state }) => expected.includes(state, durable)
+              })
+              assert.isTrue(isRefusedOrComplete, `operation ${count}: the file without its log`)
             }
           } finally {
             fs.rmSync(work, { recursive: true, force: true })
@@ -117,7 +127,10 @@ describeUnless(withoutStrace(), "power cuts", () => {
   }
 })
 
-const told = (operations: ReadonlyArray<ReturnType<typeof parse>[number]>, word: string): ReadonlyArray<string> =>
+/** Whether an operation changes which files there are, or what of them is durable. */
+const isStep = ({ _tag }: Operation): boolean => _tag !== "Write" && _tag !== "Told"
+
+const told = (operations: ReadonlyArray<Operation>, word: string): ReadonlyArray<string> =>
   operations.flatMap((operation) =>
     operation._tag === "Told" && operation.line.startsWith(`${word} `) ? [operation.line] : []
   )

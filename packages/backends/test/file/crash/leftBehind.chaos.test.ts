@@ -38,8 +38,9 @@ describeUnless(withoutStrace(), "a leftover write-ahead log", () => {
         assert.isAbove(brought, 0, "the log was not brought into the file")
         const before = calls.slice(0, brought).filter((call) => call.includes(`${left}-wal>`))
         const written = before.filter((call) => call.includes("pwrite64("))
-        const total = written.reduce((sum, call) => sum + Number(call.split("= ").at(-1)), 0)
-        assert.strictEqual(total, bytes)
+        // The removal of the log mark comes first, and makes the log longer.
+        const [, length] = /, 0\) += (\d+)$/.exec(written.at(-1)!) ?? []
+        assert.isAtLeast(Number(length), bytes)
         assert.include(before.slice(before.indexOf(written.at(-1)!)).join(), "fsync(")
         const found = yield* Effect.scoped(Effect.flatMap(FileBackend.make({ path: left }), contents))
         assert.strictEqual(Object.keys(found).length, 20)

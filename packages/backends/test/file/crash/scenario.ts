@@ -1,11 +1,13 @@
 /**
  * A process whose writes are recorded: `node scenario.ts FILE JOURNAL COMMITS`. It makes a fixed sequence of commits on
- * a new store, and prints each before it begins and after it is acknowledged. In between it compacts the file.
+ * a new store, and prints each before it begins and after it is acknowledged. In between it compacts the file, closes it,
+ * and recovers a leftover log.
  */
 import * as fs from "node:fs"
 import { Effect } from "effect"
 import type { Write } from "@weft/domain/core/commits/Commit"
 import * as FileBackend from "../../../src/FileBackend.ts"
+import { Database } from "../../../src/internal/file/Database.ts"
 import { client, value } from "../support.ts"
 
 /**
@@ -49,10 +51,10 @@ if (process.argv[1] === import.meta.filename) {
   const [, , file, journal, commits] = process.argv as [string, string, string, "wal" | "rollback", string]
   // Small pages, frequent checkpoints and frequent flushes.
   const open = FileBackend.make({ path: file, journal, pageBytes: 1024, walPages: 40, flushCells: 9 })
-  const run = Effect.flatMap(open, (backend) => {
+  const run = (from: number, to: number) => Effect.flatMap(open, (backend) => {
     const { commit } = client(backend)
     return Effect.forEach(
-      Array.from({ length: Number(commits) }, (_, n) => n),
+      Array.from({ length: to - from }, (_, i) => from + i),
       (n) =>
         Effect.gen(function* () {
           yield* tell(`begin ${n}`)
@@ -62,5 +64,9 @@ if (process.argv[1] === import.meta.filename) {
         })
     )
   })
-  await Effect.runPromise(Effect.scoped(run))
+  await Effect.runPromise(Effect.scoped(run(0, 15)))
+  const abandoned = new Database({ path: file, journal, pageBytes: 1024, version: 0 })
+  abandoned.presence.leave()
+  abandoned.disconnect()
+  await Effect.runPromise(Effect.scoped(run(15, Number(commits))))
 }

@@ -293,8 +293,5 @@ export const evictExpired = (base: Collection<any>, tx: TxView, limit = 256): nu
   return items.length
 }
 
-/** The size of an item of a `DBytes`, in bytes. */
-export const blockBytes = 16 * 1024
-
 /** The key of the position after the last item of a `DList`. */
 export const listEndKey = (base: Collection<any>): Key => base.meta + encodePart("end")

@@ -91,6 +91,13 @@ export const markStale = (
 /** The key of the list of generations. The key of each definition begins with it. */
 export const generationsKey = (meta: Key): Key => meta + encodePart("indexes")
 
+/** The keys with which the records and all cells of all generations begin. */
+export const generationPrefixes = (meta: Key): ReadonlyArray<Key> => [
+  generationsKey(meta),
+  indexCellsPrefix(meta),
+  ...[...indexKinds, ...totalKinds, "build"].map((kind) => meta + encodePart(kind))
+]
+
 /** Decodes the list of generations. */
 export const generationsOf = (list: Value): ReadonlyArray<Generation> =>
   JSON.parse(decodeString(list.bytes)) as ReadonlyArray<Generation>

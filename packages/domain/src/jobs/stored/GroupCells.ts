@@ -11,6 +11,9 @@ import type { Value } from "../../core/values/Value.ts"
 import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import { keysAfter, type Place, placeOf, type StoredJob } from "./JobKeys.ts"
 
+/** The part of a transaction that writes derived cells. */
+export type Writes = Pick<TxView, "set" | "add" | "delete">
+
 /** A slot of a group, and the job that has it. A pause finds the group's jobs in the waiting list by these. */
 export interface Slot {
   readonly group: string
@@ -52,6 +55,11 @@ export class GroupCells {
     this.lapses = others + encodePart("lapse")
     this.#lengths = others + encodePart("queued")
     this.#outside = others + encodePart("outside")
+  }
+
+  /** The prefixes of the cells that follow from the entries alone. */
+  get derivedPrefixes(): ReadonlyArray<Key> {
+    return [this.slots, this.#lengths, this.#outside]
   }
 
   gateKey(group: string): Key {
@@ -98,7 +106,7 @@ export class GroupCells {
   }
 
   /** Writes what follows from the change of a job. `before` is missing for a new job, and `after` for a deleted one. */
-  update(tx: TxView, before: StoredJob | undefined, after: StoredJob | undefined): void {
+  update(tx: Writes, before: StoredJob | undefined, after: StoredJob | undefined): void {
     const [from, to] = [this.#slotKey(before), this.#slotKey(after)]
     if (from !== undefined && from !== to) tx.delete(from)
     if (to !== undefined && (from !== to || JSON.stringify(slotOf(before!)) !== JSON.stringify(slotOf(after!))))

@@ -21,7 +21,7 @@ import * as JobSchemas from "../types/JobSchemas.ts"
 import type { Job, State } from "../types/JobTypes.ts"
 import { CancelledRuns } from "./CancelledRuns.ts"
 import { firstPosition, idWithout } from "./generatedIds.ts"
-import { GroupCells } from "./GroupCells.ts"
+import { GroupCells, type Writes } from "./GroupCells.ts"
 import { IdleWorkers } from "./IdleWorkers.ts"
 import {
   entryOf,
@@ -126,7 +126,7 @@ const isLocatedAlike = (before: JobRecord, after: JobRecord): boolean => {
 }
 
 /** Moves the cell of a job in an index. Returns by how many cells the index grows. */
-const moveMarker = (tx: TxView, from: Key | undefined, to: Key | undefined): number => {
+const moveMarker = (tx: Writes, from: Key | undefined, to: Key | undefined): number => {
   if (from === to) return 0
   if (from !== undefined) tx.delete(from)
   if (to !== undefined) tx.set(to, marker)
@@ -346,6 +346,21 @@ export class JobCells extends JobKeys {
     this.cancelledRuns.update(tx, before, after)
   }
 
+  /** The prefixes of all cells that `writeDerived` writes. */
+  get derivedPrefixes(): ReadonlyArray<Key> {
+    const indexes = [this.jobs, this.next, this.urgent, this.failing, this.setAside, this.schedules]
+    const counters = JobSchemas.states.map((state) => this.counterKey(state))
+    return [...indexes, ...counters, this.failingCounter, this.setAsideCounter, ...this.groups.derivedPrefixes]
+  }
+
+  /** Adds a stored job to the locators, indexes and counters, after a salvage has emptied these. */
+  writeDerived(tx: Writes, job: StoredJob): void {
+    if (needsLocator(job)) tx.set(this.#locatorKey(job), jsonValue(placeOf(job.record)))
+    if (job.record.schedule !== undefined) tx.set(this.schedules + encodePart(job.id), marker)
+    this.#updateIndexes(tx, undefined, job)
+    this.#adjustCount(tx, job.record.state, 1)
+  }
+
   /** Moves a large value that a job is given into a cell of its own. Returns the job as its entry has it. */
   #storeValue(tx: TxView, before: StoredJob | undefined, job: StoredJob): StoredJob {
     const { id, record, value } = job
@@ -361,7 +376,7 @@ export class JobCells extends JobKeys {
     return (record.follows === undefined ? this.jobs : this.next) + encodePart(id)
   }
 
-  #updateIndexes(tx: TxView, before: StoredJob | undefined, after: StoredJob | undefined): void {
+  #updateIndexes(tx: Writes, before: StoredJob | undefined, after: StoredJob | undefined): void {
     if ((before?.record.group ?? after?.record.group) !== undefined) this.groups.update(tx, before, after)
     moveMarker(tx, before && this.#indexKey(before), after && this.#indexKey(after))
     const growth = moveMarker(tx, before && this.failingKey(before), after && this.failingKey(after))
@@ -387,7 +402,7 @@ export class JobCells extends JobKeys {
     this.failures.trim(tx, id, record.logged, undefined)
   }
 
-  #adjustCount(tx: TxView, state: JobRecord["state"], delta: number): void {
+  #adjustCount(tx: Writes, state: JobRecord["state"], delta: number): void {
     if (state !== "used") tx.add(this.counterKey(state), delta)
   }
 

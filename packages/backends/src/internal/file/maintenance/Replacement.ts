@@ -4,6 +4,7 @@ import type { DatabaseSync } from "node:sqlite"
 import type { Version } from "@weft/domain/core/commits/Version"
 import { unavailable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
+import * as LogMark from "../logMark.ts"
 import { locate } from "../openFile.ts"
 import { createPrivate, likeOriginal } from "../permissions.ts"
 import { connect } from "../sqlite.ts"
@@ -34,11 +35,16 @@ export class Replacement {
     refuseInUse(file)
     let db: DatabaseSync | undefined
     try {
-      db = connect(file, { timeout: 0 })
-      // This ends the log of a process that has died. If the store is not replaced after all, it must still begin an epoch.
-      UnsyncedCommits.markLost(db)
-      const mode = Object.values(db.prepare("PRAGMA journal_mode = DELETE").get() ?? {})[0]
-      if (mode !== "delete") throw inUse(file)
+      // If the store is not replaced after all, a file without its log must still be refused.
+      if (LogMark.isLogMissing(file)) db = LogMark.connectWithoutLog(file)
+      else {
+        db = connect(file, { timeout: 0 })
+        // This ends the log of a process that has died. If the store is not replaced after all, it must still begin an epoch.
+        LogMark.lockAndUnmark(db)
+        UnsyncedCommits.markLost(db)
+        const mode = Object.values(db.prepare("PRAGMA journal_mode = DELETE").get() ?? {})[0]
+        if (mode !== "delete") throw inUse(file)
+      }
       return Number(db.prepare("SELECT version FROM batches ORDER BY seq DESC LIMIT 1").get()?.["version"] ?? 0)
     } catch (error) {
       if (StoreError.is(error) || SqliteError.isFull(error)) throw error
@@ -46,14 +52,14 @@ export class Replacement {
       // The file is too corrupt to tell.
       return undefined
     } finally {
-      db?.close()
+      if (db !== undefined) LogMark.disconnect(db, file)
     }
   }
 
   /** Moves the new store, which must be closed, to the path of the old one. */
   finish(): void {
     const { part } = this
-    if ((fs.statSync(`${part}-wal`, { throwIfNoEntry: false })?.size ?? 0) > 0) {
+    if (fs.existsSync(`${part}-wal`)) {
       const message = `The new store for ${this.#file} could not be written completely. Nothing was changed. Check that the disk has space.`
       throw unavailable(message)
     }

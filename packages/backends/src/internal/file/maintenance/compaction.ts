@@ -55,7 +55,7 @@ export const compactionSteps = (store: FileStore): ReadonlyArray<Step> => {
 
   /** The file shrinks only with a checkpoint. */
   const truncate = (): boolean => {
-    database.runSync(() => database.db.exec("PRAGMA wal_checkpoint(TRUNCATE)"))
+    database.runSync(() => database.db.exec("PRAGMA main.wal_checkpoint(TRUNCATE)"))
     return false
   }
 

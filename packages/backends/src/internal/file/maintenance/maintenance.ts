@@ -35,7 +35,7 @@ export const integrity = (database: Database): Integrity => {
   let logRows = 0
   let version = Version.none
   const addCorruption = (corruption: string): boolean => corruptions.push(corruption) < maxCorruptions
-  for (const row of database.db.prepare(`PRAGMA integrity_check(${maxCorruptions})`).all()) {
+  for (const row of database.db.prepare(`PRAGMA main.integrity_check(${maxCorruptions})`).all()) {
     const found = String(Object.values(row)[0])
     if (found !== "ok") addCorruption(found)
   }
@@ -133,7 +133,7 @@ export const makeCopy = (part: string, copyTo: () => void, change: (copy: Databa
     try {
       found = change(copy)
     } finally {
-      copy.db.close()
+      copy.disconnect()
     }
     fs.rmSync(`${part}-journal`, { force: true })
     syncFile(part)

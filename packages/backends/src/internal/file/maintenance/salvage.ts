@@ -1,14 +1,18 @@
 /**
  * Saves what can still be read of a corrupted store, for those who have no backup. Copies each block of cells and each
- * row of the log whose checksum is right to a new file. Synchronous.
+ * row of the log whose checksum is right to a new file, and makes its sizes and indexes agree with that. Synchronous.
  */
+import * as fs from "node:fs"
 import type { KeyChange } from "@weft/domain/core/commits/Commit"
 import * as Version from "@weft/domain/core/commits/Version"
+import { rebuildDerived } from "@weft/domain/internal/salvage"
 import { type CellWrite, writeCells } from "../blockWrites.ts"
 import { Database } from "../Database.ts"
 import { decodeBatch, LogWriter } from "../../shared/logCodec.ts"
+import { isLogMissing } from "../logMark.ts"
 import * as Maintenance from "./maintenance.ts"
 import { locate, namePlace, placeNameOf, refuseBadPath } from "../openFile.ts"
+import { SalvagedCells } from "./SalvagedCells.ts"
 import { corruptedEnd, removeAbandoned } from "./unfinishedCopies.ts"
 import { versionAfterLoss } from "../unsyncedCommits.ts"
 
@@ -23,22 +27,51 @@ export const salvage = (store: string, to: string, partEnd: string): Maintenance
   Maintenance.refuseInUse(from)
   removeAbandoned(locate(to))
   const old = part + corruptedEnd
+  let opened: Database | undefined
   try {
     // Opening the store changes it, so this opens a copy.
     Maintenance.copyFiles(from, old)
-    const corrupted = new Database({ path: old, journal: "rollback", pageBytes: 4096, version: Version.none })
+    const missing = [...fillMissingPages(old), ...fillMissingLog(old)]
+    const corrupted = (opened = new Database({ path: old, journal: "rollback", pageBytes: 4096, version: Version.none }))
     corrupted.presence.leave()
     const start = () => Maintenance.createLike(part, from)
     const found = Maintenance.makeCopy(part, start, (copy) => {
-      const corruptions = copyReadable(corrupted, copy).map((corruption) => corruption.replaceAll(old, from))
-      corrupted.db.close()
+      const corruptions = [...missing, ...copyReadable(corrupted, copy)].map((text) => text.replaceAll(old, from))
       return { ...Maintenance.integrity(copy), corruptions }
     })
     Maintenance.replaceFile(part, to)
     return found
   } finally {
+    opened?.disconnect()
     Maintenance.removeDatabase(old)
   }
+}
+
+/** Where SQLite's header has the size and the number of pages (https://www.sqlite.org/fileformat.html). */
+const header = { bytes: 100, pageBytesAt: 16, pagesAt: 28 }
+
+/** SQLite reads nothing of a file that is shorter than its header says. So this appends zeros, and says how many. */
+const fillMissingPages = (file: string): ReadonlyArray<string> => {
+  const fd = fs.openSync(file, "r+")
+  try {
+    const bytes = Buffer.alloc(header.bytes)
+    fs.readSync(fd, bytes)
+    if (!bytes.toString("latin1").startsWith("SQLite format 3")) return []
+    const pageBytes = bytes.readUInt16BE(header.pageBytesAt)
+    const length = (pageBytes === 1 ? 65_536 : pageBytes) * bytes.readUInt32BE(header.pagesAt)
+    const { size } = fs.fstatSync(fd)
+    if (size >= length) return []
+    fs.ftruncateSync(fd, length)
+    return [`The last ${length - size} bytes of ${file} are missing.`]
+  } finally {
+    fs.closeSync(fd)
+  }
+}
+
+const fillMissingLog = (file: string): ReadonlyArray<string> => {
+  if (!isLogMissing(file)) return []
+  Maintenance.createLike(`${file}-wal`, file)
+  return [`The log ${file}-wal is missing. It may have had the latest commits.`]
 }
 
 /** Returns a description of what could not be read. */
@@ -75,9 +108,13 @@ const copyReadable = (corrupted: Database, copy: Database): ReadonlyArray<string
   }
   version = Math.max(version, Number(first("SELECT max(version) FROM batches") ?? 0))
   // Nobody can tell which commits are lost. So the copy begins a new epoch, and has no history.
+  version = versionAfterLoss(version)
+  const cells = new SalvagedCells(copy, version)
+  corruptions.push(...rebuildDerived(cells, corruptions.length > 0))
+  cells.flush()
   const seq = copy.lastSeq() + 1
   const body = new LogWriter().encode([])
-  copy.appendLog({ seq, version: versionAfterLoss(version), commits: 0, bytesBefore: 0, flushedTo: seq, body })
+  copy.appendLog({ seq, version, commits: 0, bytesBefore: 0, flushedTo: seq, body })
   copy.trimLog(seq)
   read(() => namePlace(copy.db, placeNameOf(corrupted.db)))
   copy.commit()

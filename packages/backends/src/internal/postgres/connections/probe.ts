@@ -9,6 +9,7 @@ import * as Fiber from "effect/Fiber"
 import * as Scope from "effect/Scope"
 import type { SqlError } from "effect/sql/SqlError"
 import type { Probe } from "../../shared/Prober.ts"
+import { asParam } from "../columns.ts"
 
 export const newTag = (): string => `/* weft ${crypto.randomUUID().slice(-12)} */ `
 
@@ -50,7 +51,7 @@ export const openProbe = (
       const [row] = await ask(isWorkingSql, [tag])
       return row!["is_working"] === true
     },
-    send: (padding) => ask("select length($1::bytea)", [padding]),
+    send: (padding) => ask("select length($1::bytea)", [asParam(padding)]),
     close: () => void run(Scope.close(scope, Exit.void))
   }
 }
