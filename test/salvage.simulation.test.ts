@@ -7,7 +7,7 @@ import * as FileBackend from "@weft/backends/FileBackend"
 import { DBytes, DJobs, DList, DMap, DPriorityQueue, DQueue, DSet, Store } from "@weft/domain"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { StoreTupleSpace } from "@weft/tuplespace"
-import { any } from "@weft/tuplespace/Template"
+import { any } from "@weft/tuplespace/TupleSpace"
 import { salvage } from "../packages/backends/src/internal/file/maintenance/salvage.ts"
 import { memoryDirectory } from "../packages/backends/test/file/support.ts"
 
@@ -17,9 +17,11 @@ const textOf = (i: number) => `${i}`.padEnd(12, "-")
 const texts = numbers.map(textOf)
 const value = Schema.String
 
+const User = Schema.Struct({ email: Schema.String, plan: Schema.String })
+const withoutIndexes = DMap.make("users", { key: Schema.Int, value: User })
 const users = DMap.indexed("users", {
   key: Schema.Int,
-  value: Schema.Struct({ email: Schema.String, plan: Schema.String }),
+  value: User,
   indexes: { email: { fields: ["email"], unique: true } },
   totals: { plan: { fields: ["plan"] } }
 })
@@ -48,7 +50,7 @@ const fill = Effect.gen(function* () {
 /** Each law first writes, which records a lost Schema again. It returns numbers that must all be equal. */
 const laws: Record<string, Effect.Effect<ReadonlyArray<number>, unknown, Store>> = {
   users: Effect.gen(function* () {
-    yield* users.set(-1, { email: "new", plan: "paid" })
+    yield* withoutIndexes.set(-1, { email: "new", plan: "paid" })
     const all = yield* users.values()
     const refused = yield* Effect.filter(all, (user) => Effect.isFailure(users.set(-2, user)))
     const total = yield* users.totals.plan.get("paid")

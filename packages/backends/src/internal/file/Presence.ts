@@ -77,7 +77,7 @@ export class Presence {
       fs.writeFileSync(path.join(this.directory, this.name), "")
     } catch (error) {
       // Another process has just removed the directory as it closed the store.
-      if (tries === 0 || !(error instanceof Error && "code" in error && error.code === "ENOENT")) throw error
+      if (tries === 0 || Object(error).code !== "ENOENT") throw error
       this.enter(tries - 1)
     }
   }

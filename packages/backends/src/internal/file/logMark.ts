@@ -18,7 +18,8 @@ import * as SqliteError from "./sqliteError.ts"
 import * as UnsyncedCommits from "./unsyncedCommits.ts"
 
 /** `pathToFileURL` would give a share of Windows a host, which SQLite refuses. */
-const uriOf = (file: string): string => `file:${file.replace(/[%?#']/g, (sign) => `%${sign.charCodeAt(0).toString(16)}`)}`
+const uriOf = (file: string): string =>
+  `file:${file.replace(/[%?#']/g, (sign) => `%${sign.charCodeAt(0).toString(16)}`)}`
 
 /** Each mark has another text. */
 export const markOf = (db: DatabaseSync): string | undefined =>
@@ -76,8 +77,7 @@ export const useAcceptance = (db: DatabaseSync, file: string): void => {
  *
  * From now on, a pragma that applies to all attached files must name `main`.
  */
-export const keepLog = (db: DatabaseSync, file: string): void =>
-  db.exec(`ATTACH '${uriOf(file)}?mode=ro' AS keeper`)
+export const keepLog = (db: DatabaseSync, file: string): void => db.exec(`ATTACH '${uriOf(file)}?mode=ro' AS keeper`)
 
 export const addMark = (db: DatabaseSync): void =>
   db.exec(`CREATE VIEW IF NOT EXISTS needs_log AS SELECT '${crypto.randomUUID()}' AS id`)

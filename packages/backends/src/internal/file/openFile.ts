@@ -227,7 +227,8 @@ const recoverLog = (file: string): void => {
     // This fails with SQLITE_BUSY if another process has the file open. The log is in use then.
     LogMark.lockAndUnmark(db)
     checkFormat(db, file)
-    if (hasLog) {
+    // The last process may have deleted the log before this one got the lock.
+    if (hasLog && fs.existsSync(wal)) {
       rewrite(wal)
       UnsyncedCommits.markLost(db)
     }

@@ -9,7 +9,7 @@ export const createPrivate = (file: string, mode = 0o600): void => {
   try {
     fs.writeFileSync(file, "", { flag: "wx", mode })
   } catch (error) {
-    if (error instanceof Error && "code" in error && error.code === "EEXIST") return
+    if (Object(error).code === "EEXIST") return
     throw error
   }
   // The umask of the process may have taken bits away.

@@ -51,19 +51,20 @@ if (process.argv[1] === import.meta.filename) {
   const [, , file, journal, commits] = process.argv as [string, string, string, "wal" | "rollback", string]
   // Small pages, frequent checkpoints and frequent flushes.
   const open = FileBackend.make({ path: file, journal, pageBytes: 1024, walPages: 40, flushCells: 9 })
-  const run = (from: number, to: number) => Effect.flatMap(open, (backend) => {
-    const { commit } = client(backend)
-    return Effect.forEach(
-      Array.from({ length: to - from }, (_, i) => from + i),
-      (n) =>
-        Effect.gen(function* () {
-          yield* tell(`begin ${n}`)
-          const reply = yield* commit(writesOf(n), isRelaxed(n) ? "relaxed" : undefined)
-          yield* tell(`ack ${n} ${reply._tag === "Committed" ? reply.version : reply._tag}`)
-          if (n % 40 === 25) yield* FileBackend.compact({ path: file, journal })
-        })
-    )
-  })
+  const run = (from: number, to: number) =>
+    Effect.flatMap(open, (backend) => {
+      const { commit } = client(backend)
+      return Effect.forEach(
+        Array.from({ length: to - from }, (_, i) => from + i),
+        (n) =>
+          Effect.gen(function* () {
+            yield* tell(`begin ${n}`)
+            const reply = yield* commit(writesOf(n), isRelaxed(n) ? "relaxed" : undefined)
+            yield* tell(`ack ${n} ${reply._tag === "Committed" ? reply.version : reply._tag}`)
+            if (n % 40 === 25) yield* FileBackend.compact({ path: file, journal })
+          })
+      )
+    })
   await Effect.runPromise(Effect.scoped(run(0, 15)))
   const abandoned = new Database({ path: file, journal, pageBytes: 1024, version: 0 })
   abandoned.presence.leave()

@@ -9,13 +9,13 @@ import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import { generationPrefixes } from "../../core/commits/Generations.ts"
 import { buildingValue, masksPrefix } from "../../core/commits/TupleMasks.ts"
-import { type Key, type Part, prefixEnd, Stamp } from "../../core/keys/Key.ts"
+import { type Key, type Part, prefixEnd, Stamp, successor } from "../../core/keys/Key.ts"
 import { encode, encodePart, stampLength, typeBytes } from "../../core/keys/KeyCodec.ts"
 import { decodeFrom, decodePart } from "../../core/keys/KeyDecode.ts"
 import { blockBytes } from "../../core/values/blockBytes.ts"
 import { jsonOf } from "../../core/values/JsonValue.ts"
 import { fromCounter, toCounter, type Value } from "../../core/values/Value.ts"
-import { codecBytes, decodeString, schemaNumberOf } from "../../core/values/ValueCodec.ts"
+import { codecBytes, schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { expiryOf } from "../../core/values/ValueMetadata.ts"
 import { JobCells, marker } from "../../jobs/stored/JobCells.ts"
 import { Codec } from "../../schema/Codec.ts"
@@ -73,7 +73,7 @@ class Salvaged {
   kind(): string | undefined {
     const numbered = schemasPrefix + encodePart(this.name) + String.fromCharCode(typeBytes.number)
     const newest = [...this.within(numbered)].at(-1)
-    return newest && descriptionIn(newest.value).kind
+    return newest && Result.getOrUndefined(Result.try(() => descriptionIn(newest.value).kind))
   }
 
   /** Decodes a value by its stored schema. `undefined` if that is lost, or needs the application. */
@@ -90,7 +90,7 @@ class Salvaged {
   }
 }
 
-const descriptionIn = ({ bytes }: Value): Description => JSON.parse(decodeString(bytes))
+const descriptionIn = (schema: Value) => jsonOf(schema) as Description
 
 type Rebuild = (collection: Salvaged) => void
 
@@ -207,7 +207,7 @@ const isBytes = ({ key, value }: Item): boolean =>
  */
 const unknownKind: Rebuild = (collection) => {
   const { cells, items } = collection
-  collection.notes.add("has lost its Schema. Its next write records one, which must be that of the stored values.")
+  collection.notes.add("has lost its Schema. To record it again, write once with the same Schema, without indexes.")
   const [entry] = collection.within(collection.index)
   if (entry?.value.bytes[0] === codecBytes.job) return jobs(collection)
   countEntries(collection)
@@ -219,7 +219,9 @@ const unknownKind: Rebuild = (collection) => {
   if (typeof parts[0] !== "number") return
   // The gaps of a list would have to close, but the keys of a map must stay.
   let position = parts[0]
-  const isConsecutive = Iterator.from(collection.within(items)).every(({ key }) => key === items + encodePart(position++))
+  const isConsecutive = Iterator.from(collection.within(items)).every(
+    ({ key }) => key === items + encodePart(position++)
+  )
   if (isConsecutive) list(collection)
   else for (const bound of ["start", "end"]) cells.set(collection.meta(bound), marker)
   // The size of a `DBytes` counts bytes, and that of a map entries.
@@ -247,9 +249,10 @@ function* namesIn(cells: Cells): Generator<string> {
   for (let start = strings; ;) {
     const [next] = cells.scan(start, prefixEnd(strings))
     if (next === undefined) return
-    const name = String(decodePart(next.key, 0).part)
-    yield name
-    start = prefixEnd(encodePart(name))
+    // A user of the raw store may write keys that are no tuples.
+    const name = Result.getOrUndefined(Result.try(() => String(decodePart(next.key, 0).part)))
+    if (name !== undefined) yield name
+    start = name === undefined ? successor(next.key) : prefixEnd(encodePart(name))
   }
 }
 

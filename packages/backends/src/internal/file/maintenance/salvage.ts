@@ -32,7 +32,12 @@ export const salvage = (store: string, to: string, partEnd: string): Maintenance
     // Opening the store changes it, so this opens a copy.
     Maintenance.copyFiles(from, old)
     const missing = [...fillMissingPages(old), ...fillMissingLog(old)]
-    const corrupted = (opened = new Database({ path: old, journal: "rollback", pageBytes: 4096, version: Version.none }))
+    const corrupted = (opened = new Database({
+      path: old,
+      journal: "rollback",
+      pageBytes: 4096,
+      version: Version.none
+    }))
     corrupted.presence.leave()
     const start = () => Maintenance.createLike(part, from)
     const found = Maintenance.makeCopy(part, start, (copy) => {
@@ -127,8 +132,15 @@ const readableRows = (
   table: "blocks" | "batches",
   seq: number
 ): ReadonlyArray<number> => {
-  const next = (at: number) => first(`SELECT rowid FROM ${table} WHERE rowid > ? ORDER BY rowid LIMIT 1`, at)
-  const before = (at: number) => first(`SELECT rowid FROM ${table} WHERE rowid < ? ORDER BY rowid DESC LIMIT 1`, at)
+  // In a corrupted page, the ids may be out of order, and lead in a circle.
+  const next = (at: number) => {
+    const id = first(`SELECT rowid FROM ${table} WHERE rowid > ? ORDER BY rowid LIMIT 1`, at)
+    return Number(id) > at ? id : undefined
+  }
+  const before = (at: number) => {
+    const id = first(`SELECT rowid FROM ${table} WHERE rowid < ? ORDER BY rowid DESC LIMIT 1`, at)
+    return Number(id) < at ? id : undefined
+  }
   const rows: Array<number> = []
   for (let at = next(seq); typeof at === "number"; at = next(at)) rows.push(at)
   const [last, later] = [rows.at(-1) ?? seq, [] as Array<number>]
