@@ -198,8 +198,18 @@ const tuples: Rebuild = (collection) => {
   queue(collection)
 }
 
-const isBytes = ({ key, value }: Item): boolean =>
-  Result.isSuccess(Result.try(() => new Codec(Schema.Uint8Array).decode(value, key)))
+/** Most values decode as bytes. But the first block of a `DBytes` without holes is full, or is its only one. */
+const mayBeBytes = (collection: Salvaged, { key, value }: Item): boolean => {
+  const block = Result.getOrUndefined(Result.try(() => new Codec(Schema.Uint8Array).decode(value, key)))
+  const isOnlyBlock = key === collection.items + encodePart(0) && collection.count(collection.items) === 1
+  return block !== undefined && (block.length === blockBytes || isOnlyBlock)
+}
+
+const isConsecutive = (collection: Salvaged, position: number): boolean => {
+  for (const { key } of collection.within(collection.items))
+    if (key !== collection.items + encodePart(position++)) return false
+  return true
+}
 
 /**
  * Without a schema, the cells may be those of several kinds. So this writes the counters of each, which the others ignore.
@@ -218,14 +228,10 @@ const unknownKind: Rebuild = (collection) => {
   if (first === undefined) return list(collection)
   if (typeof parts[0] !== "number") return
   // The gaps of a list would have to close, but the keys of a map must stay.
-  let position = parts[0]
-  const isConsecutive = Iterator.from(collection.within(items)).every(
-    ({ key }) => key === items + encodePart(position++)
-  )
-  if (isConsecutive) list(collection)
+  if (isConsecutive(collection, parts[0])) list(collection)
   else for (const bound of ["start", "end"]) cells.set(collection.meta(bound), marker)
   // The size of a `DBytes` counts bytes, and that of a map entries.
-  if (isBytes(first)) cells.set(collection.meta("size"), marker)
+  if (mayBeBytes(collection, first)) cells.set(collection.meta("size"), marker)
 }
 
 /** The other kinds have no derived cells. */
