@@ -1,10 +1,9 @@
 /**
  * Called by `.ci/run [--all | --search] [STEP...]` in an installed clone. A step is `check`, `slow`, or a vitest project.
- * The default is `check quick slow`. The last line is `N passed, N failed`. The exit code is 0 only if nothing failed.
+ * The last line is `N passed, N failed`. The exit code is 0 only if nothing failed.
  *
- * - Without a flag, it makes a short run (`tests/shortRun.ts`), and stops at the first step that fails.
- * - `--all` runs every test with its fixed seed, and with those that have failed (`tests/failedSeeds.ts`). It measures
- *   the coverage of the quick tests, and the durations of all files.
+ * - Without a flag, it runs the checks and `projectsOfCi`, and stops at the first step that fails.
+ * - `--all` runs every test with its fixed seed, and with those that have failed (`tests/failedSeeds.ts`).
  * - `--search` runs every test with a new seed.
  */
 import { randomInt } from "node:crypto"
@@ -16,7 +15,7 @@ import { checkRun, count, describeFailures, type Report, slowestFiles, type Test
 import { pathOf, root } from "./files.ts"
 import { runProgram } from "./programs.ts"
 import { type FailedSeed, failedSeeds } from "./tests/failedSeeds.ts"
-import { roundNumber } from "./tests/shortRun.ts"
+import { projectsOfCi } from "./tests/projects.ts"
 
 /** One fault can make hundreds of tests wait for their time limit. So a short run ends after so many failed tests. */
 const maxFailures = 3
@@ -26,13 +25,17 @@ type Variables = Readonly<Record<string, string>>
 const options = { all: { type: "boolean" }, search: { type: "boolean" } } as const
 const { positionals, values } = parseArgs({ allowPositionals: true, options })
 const mode = values.search ? "search" : values.all ? "all" : "short"
-const steps = positionals.length > 0 ? positionals : [...(mode === "search" ? [] : ["check"]), "quick", "slow"]
 const seed = process.env["WEFT_SEED"] ?? String(randomInt(2 ** 30))
-const { note, variables } = {
-  short: { variables: { WEFT_SHORT_RUN: "1" }, note: `The round of this run: WEFT_ROUND=${roundNumber}` },
-  all: { variables: { WEFT_MEASURE: "1" }, note: "`npm run test:durations` records the durations of this run." },
-  search: { variables: { WEFT_SEED: seed }, note: `The seed of this run: WEFT_SEED=${seed}` }
+const { defaultSteps, variables } = {
+  short: { defaultSteps: ["check", ...projectsOfCi], variables: { WEFT_MEASURE: "1" } },
+  all: { defaultSteps: ["check", "quick", "slow"], variables: { WEFT_MEASURE: "1" } },
+  search: { defaultSteps: ["quick", "slow"], variables: { WEFT_SEED: seed } }
 }[mode]
+const steps = positionals.length > 0 ? positionals : defaultSteps
+const note =
+  mode === "search"
+    ? `The seed of this run: WEFT_SEED=${seed}`
+    : "`npm run test:durations` records the durations of this run."
 
 const npm = (step: string, args: ReadonlyArray<string>, env: Variables = {}): number => {
   const started = performance.now()
@@ -51,7 +54,7 @@ const read = (path: string): Report | undefined => {
 
 /** Slow tests print each file that has ended, so that a log shows how far a run has come. */
 const commandOf = (step: string): ReadonlyArray<string> => {
-  if (step === "quick") return ["run", mode === "all" ? "coverage" : "test", "--", "--reporter=minimal"]
+  if (step === "quick") return ["test", "--", "--reporter=minimal"]
   if (step === "slow") return ["run", "test:slow", "--", "--reporter=default"]
   return ["exec", "--", "vitest", "run", `--project=${step}`, "--reporter=default"]
 }
@@ -59,8 +62,7 @@ const commandOf = (step: string): ReadonlyArray<string> => {
 const test = (step: string, command: ReadonlyArray<string>, env: Variables): TestRun => {
   const folder = mkdtempSync(join(tmpdir(), "weft-ci-"))
   const output = join(folder, "vitest.json")
-  // A round may have no file of a project.
-  const short = mode === "short" ? [`--bail=${maxFailures}`, "--passWithNoTests"] : []
+  const short = mode === "short" ? [`--bail=${maxFailures}`] : []
   const reporters = ["--reporter=./scripts/tests/ProgressReporter.ts", "--reporter=json", `--outputFile.json=${output}`]
   const exit = npm(step, [...command, ...short, ...reporters], env)
   const report = read(output)

@@ -33,7 +33,9 @@ const tests = Fs.globSync("{packages/*/test,test}/**/*.test.ts", { cwd: root })
 /** `NAME.test.ts` also names `NAME.laws.test.ts` and the like, so that a test can move to a slow project. */
 const named = (paths: ReadonlyArray<string>, name: string) =>
   paths.filter((path) =>
-    [path, path.replace(/\.(chaos|laws|simulation)\.test\.ts$/, ".test.ts")].some((each) => each.endsWith(`/${name}`))
+    [path, path.replace(/\.(chaos|integration|laws|simulation)\.test\.ts$/, ".test.ts")].some((each) =>
+      each.endsWith(`/${name}`)
+    )
   )
 
 export const load = (): ReadonlyArray<Mutant> =>

@@ -5,7 +5,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { checkRun, count, describeFailures, type Report, slowestFiles, type TestRun } from "../scripts/ciCount.ts"
 import { root } from "../scripts/files.ts"
 import { notRun } from "../scripts/tests/notRun.ts"
-import { projects } from "../scripts/tests/projects.ts"
+import { projects, projectsOfCi } from "../scripts/tests/projects.ts"
 import { slowProjects } from "../scripts/tests/slowFiles.ts"
 
 const report = (more: Partial<Report> = {}): Report => ({
@@ -71,11 +71,11 @@ it("the end of a CI run names the 20 slowest files of all steps", () => {
   assert.deepStrictEqual([lines[0], lines.at(-1)], ["   28.5 s  29.test.ts", "    9.5 s  10.test.ts"])
 })
 
-it("GitHub has a job for each project", () =>
-  assert.include(
-    readFileSync(join(root, ".github/workflows/ci.yaml"), "utf8"),
-    `step: [check, ${projects.map(({ name }) => name).join(", ")}]`
-  ))
+it("GitHub has a job for each project of a change, and of a night", () => {
+  const workflow = readFileSync(join(root, ".github/workflows/ci.yaml"), "utf8")
+  for (const names of [projectsOfCi, projects.map(({ name }) => name)])
+    assert.include(workflow, JSON.stringify(["check", ...names]))
+})
 
 describe("the end of a test run", () => {
   const all = projects.map(({ name }) => name)

@@ -25,7 +25,11 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        step: [check, quick, browser, ceph, chaos, laws, processes, simulation]
+        # A change runs the steps of `.ci/run`. All other events run each project.
+        step: >-
+          ${{ fromJSON((github.event_name == 'pull_request' || github.event_name == 'push' && github.ref_type != 'tag')
+          && '["check","quick","long","integration","simulation"]'
+          || '["check","quick","browser","ceph","chaos","integration","laws","long","processes","simulation"]') }}
     runs-on: ubuntu-latest
     timeout-minutes: 45
     # `.ci/run` needs Debian and root. Some tests make network namespaces and trace processes.
@@ -41,13 +45,15 @@ jobs:
       # The checks ask git for the files, and the clone belongs to another user than root.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run ${{ env.FLAG }} ${{ matrix.step }}
+      - if: ${{ env.FLAG == '--all' && matrix.step == 'quick' }}
+        run: npm run coverage
       - if: ${{ !cancelled() && env.FLAG == '--all' && matrix.step == 'quick' }}
         uses: actions/upload-artifact@v4
         with:
           name: coverage
           path: coverage
 
-  # The quick tests with what else users may have. Suites that need a missing server are skipped.
+  # The quick and the long tests with what else users may have.
   compatibility:
     name: ${{ matrix.name }}
     strategy:
@@ -74,4 +80,4 @@ jobs:
           npm update effect @effect/{atom-react,platform-node,platform-node-shared,sql-pg,vitest}
           npm ls effect
           npm run check:types
-      - run: npm test -- --bail=3
+      - run: npm test -- --project long --bail=3

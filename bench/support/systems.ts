@@ -108,7 +108,7 @@ const served = async <A>(store: string, { module }: Options, directory: string, 
   const offers = module === undefined ? [] : ["--module", module, "--raw-store"]
   const server = new Running(process.execPath, [weftCommand, "serve", store, "--port", `${port}`, ...offers], directory)
   try {
-    await until("weft serve", () => accepts(port), 60, server.log)
+    await until("weft serve", () => accepts(port), 60, server)
     return await use(port, async () => ({ cpuMicros: cpuMicrosOf(server.pid) }))
   } finally {
     await server.end()

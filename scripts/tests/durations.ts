@@ -1,4 +1,4 @@
-/** How long the test files take. `.ci/run --all` measures that, and `npm run test:durations` records it. */
+/** How long the test files take. `.ci/run` measures that, and `npm run test:durations` records it. */
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs"
 import { dirname, join } from "node:path"
 import { root } from "../files.ts"

@@ -2,14 +2,16 @@
 import { globSync } from "node:fs"
 import { join } from "node:path"
 import { pathOf, root } from "../files.ts"
+import { longFiles } from "./longFiles.ts"
 
 /** The projects that `npm test` leaves out. CONTRIBUTING.md says what they contain. */
-export const slowProjects = ["browser", "ceph", "chaos", "laws", "processes", "simulation"]
+export const slowProjects = ["browser", "ceph", "chaos", "integration", "laws", "long", "processes", "simulation"]
 
 export const filesEndingIn = (suffix: string): Array<string> =>
   ["packages/*/test", "apps/*/test", "test"].map((folder) => `${folder}/**/*${suffix}`)
 
-export const isSlow = (file: string): boolean => slowProjects.some((name) => file.endsWith(`.${name}.test.ts`))
+export const isSlow = (file: string): boolean =>
+  longFiles.includes(file) || slowProjects.some((name) => file.endsWith(`.${name}.test.ts`))
 
 export const slowFiles = (): ReadonlyArray<string> =>
   globSync(filesEndingIn(".test.ts"), { cwd: root })

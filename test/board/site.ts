@@ -46,12 +46,7 @@ export const startSite = async () => {
   const start = async (port: number, route: string, program: string, args: ReadonlyArray<string>) => {
     const running = new Running(program, args, home)
     byPort.set(port, running)
-    await until(
-      program,
-      async () => (await fetch(`http://127.0.0.1:${port}${route}`)).ok || undefined,
-      170,
-      running.log
-    )
+    await until(program, async () => (await fetch(`http://127.0.0.1:${port}${route}`)).ok || undefined, 170, running)
   }
   const serve = (port: number, release: number) =>
     start(port, "/ready", process.execPath, [

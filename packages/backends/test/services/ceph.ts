@@ -107,9 +107,9 @@ export class CephCluster {
 
   /** Waits until so many osds are up. */
   async up(osds: number): Promise<void> {
-    await until(`${osds} osds`, async () =>
-      JSON.parse(await this.ask({ prefix: "osd stat" })).num_up_osds === osds ? true : undefined
-    )
+    const areUp = async () => JSON.parse(await this.ask({ prefix: "osd stat" })).num_up_osds === osds || undefined
+    const started = Array.from(this.daemons.values()).filter(({ isRunning }) => isRunning)
+    await until(`${osds} osds`, areUp, 60, ...started)
   }
 
   /** Ends all daemons and deletes their data. */

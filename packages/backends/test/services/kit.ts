@@ -1,5 +1,5 @@
 /** Servers of other programs for tests: started on free ports of loopback in temporary directories, ended by process id. */
-import { type ChildProcess, execFileSync, spawn, spawnSync } from "node:child_process"
+import { type ChildProcess, spawn, spawnSync } from "node:child_process"
 import * as fs from "node:fs"
 import * as net from "node:net"
 import * as os from "node:os"
@@ -13,11 +13,21 @@ export interface Needed {
   readonly packages: ReadonlyArray<string>
 }
 
+/** `npm test` must pass on a new machine. So its tests fail here, even if this machine has the program. */
+export const refuseInQuickTests = (program: string): void => {
+  if (process.env["WEFT_ONLY_NODE"] === "1")
+    throw new Error(
+      `A quick test needs ${program}, but may use only Node. Move the test to a NAME.integration.test.ts.`
+    )
+}
+
 /** Says that a program is not installed, and which packages bring it. Returns `undefined` if it is there. */
-export const missing = ({ packages, program }: Needed): string | undefined =>
-  spawnSync("sh", ["-c", `command -v ${program}`]).status === 0
+export const missing = ({ packages, program }: Needed): string | undefined => {
+  refuseInQuickTests(program)
+  return spawnSync("sh", ["-c", `command -v ${program}`]).status === 0
     ? undefined
     : `${program} is not installed (on Debian: ${packages.join(", ")})`
+}
 
 /** Why suites that trace or fail system calls are skipped. */
 export const withoutStrace = (): string | undefined => missing({ program: "strace", packages: ["strace"] })
@@ -44,21 +54,26 @@ export const temporaryDirectory = (name: string, inMemory = true): string =>
 /** A program that runs until it is ended. Its output is in `log`. */
 export class Running {
   readonly log: string
+  /** How the program has ended, or `undefined` while it runs. */
+  ending: string | undefined
   private readonly child: ChildProcess
   private readonly ended: Promise<void>
 
   constructor(program: string, args: ReadonlyArray<string>, directory: string, user?: { uid: number; gid: number }) {
+    refuseInQuickTests(program)
     this.log = path.join(directory, `${path.basename(program)}.log`)
     const out = fs.openSync(this.log, "a")
     this.child = spawn(program, args, { ...user, cwd: directory, stdio: ["ignore", out, out] })
     fs.closeSync(out)
     all.add(this)
     this.ended = new Promise((resolve) => {
-      const done = (): void => {
+      const done = (ending: string): void => {
+        this.ending = ending
         all.delete(this)
         resolve()
       }
-      this.child.once("exit", done).once("error", done)
+      this.child.once("exit", (code, signal) => done(`${program} has ended with ${signal ?? `exit code ${code}`}`))
+      this.child.once("error", ({ message }) => done(`${program} did not start (${message})`))
     })
   }
 
@@ -98,16 +113,20 @@ process.once("exit", () => {
   for (const running of all) void running.end()
 })
 
-/** Waits until `look` answers with something; what the program logged is in the error. */
+const lastLinesOf = ({ log }: Running): ReadonlyArray<string> =>
+  fs.existsSync(log) ? fs.readFileSync(log, "utf8").split("\n").slice(-20) : []
+
+/** Waits until `look` returns something. Fails as soon as one of the `servers` has ended, and shows their logs. */
 export const until = async <A>(
   what: string,
   look: () => Promise<A | undefined>,
   seconds = 60,
-  log?: string
+  ...servers: ReadonlyArray<Running>
 ): Promise<A> => {
   const end = performance.now() + seconds * 1000
+  const endedServer = () => servers.find((server) => !server.isRunning)
   let last: unknown
-  while (performance.now() < end) {
+  while (performance.now() < end && endedServer() === undefined) {
     try {
       const found = await look()
       if (found !== undefined) return found
@@ -116,8 +135,8 @@ export const until = async <A>(
     }
     await sleep(20)
   }
-  const logged = log === undefined ? "" : `\n${execFileSync("tail", ["-n", "20", log], { encoding: "utf8" })}`
-  throw new Error(`${what}: not within ${seconds} s${logged}`, { cause: last })
+  const reason = endedServer()?.ending ?? `not within ${seconds} s`
+  throw new Error([`${what}: ${reason}`, ...servers.flatMap(lastLinesOf)].join("\n"), { cause: last })
 }
 
 /** The same as an Effect, for a condition that a server brings about. */

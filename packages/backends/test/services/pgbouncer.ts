@@ -50,7 +50,7 @@ export const startPgBouncer = async (
   ])
   const running = runServer(program, [ini], directory)
   const url = `postgres://weft@127.0.0.1:${port}/weft`
-  await until(`PgBouncer on port ${port}`, () => query(url, "select"), 60, running.log)
+  await until(`PgBouncer on port ${port}`, () => query(url, "select"), 60, running)
   const remove = async () => {
     await running.end()
     fs.rmSync(directory, { recursive: true, force: true })

@@ -9,7 +9,7 @@ import * as os from "node:os"
 import * as path from "node:path"
 import { promisify } from "node:util"
 import { Client } from "pg"
-import { freePort, missing, type Needed, Running, until } from "./kit.ts"
+import { freePort, missing, type Needed, refuseInQuickTests, Running, until } from "./kit.ts"
 import { SlowDisk } from "./slowDisk.ts"
 
 /** Debian puts the programs of the server beside the PATH, in a folder for each version. The newest comes first. */
@@ -54,6 +54,7 @@ export const runServer = (program: string, args: ReadonlyArray<string>, director
     : new Running(program, args, directory, user)
 
 const run = async (program: string, args: ReadonlyArray<string>, input = ""): Promise<string> => {
+  refuseInQuickTests(program)
   const running = promisify(execFile)(program, args, { ...user, cwd: "/", maxBuffer: 1 << 30 })
   // A program that reads no input may have ended already.
   running.child.stdin?.on("error", () => {}).end(input)
@@ -228,7 +229,7 @@ export class PostgresServer {
 
   /** Waits until a statement of the superuser returns a row. */
   async untilRow(sql: string, parameters?: ReadonlyArray<unknown>): Promise<void> {
-    await until(sql, async () => (await this.ask(sql, parameters))[0], 120, this.running?.log)
+    await until(sql, async () => (await this.ask(sql, parameters))[0], 120, this.running!)
   }
 
   /** A base backup of the running server, as a server that is not started. Starting it is a restore. */
@@ -269,7 +270,7 @@ export class PostgresServer {
   }
 
   private async admits(): Promise<void> {
-    await until(`PostgreSQL on port ${this.port}`, () => this.ask("select"), 120, this.running?.log)
+    await until(`PostgreSQL on port ${this.port}`, () => this.ask("select"), 120, this.running!)
   }
 }
 

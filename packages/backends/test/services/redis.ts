@@ -34,11 +34,8 @@ export class RedisServer {
     const args = Object.entries(settings).flatMap(([name, value]) => [`--${name}`, ...String(value).split(" ")])
     const running = new Running("redis-server", [...this.firstArguments, ...args], this.directory)
     this.running = running
-    const answer = async () => {
-      if (!running.isRunning) throw new Error("it ended")
-      return (await this.ask("PING")) === "PONG" ? true : undefined
-    }
-    await until(`redis-server on port ${this.port}`, answer, 60, running.log)
+    const answer = async () => (await this.ask("PING")) === "PONG" || undefined
+    await until(`redis-server on port ${this.port}`, answer, 60, running)
   }
 
   /** Ends it: as by `kill -9` unless another signal is given. */

@@ -1,7 +1,7 @@
 /** Streams of changes of a Redis store that are far behind, and those to which the server pushes. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Queue, Stream } from "effect"
-import { onRedis } from "../services/onRedis.ts"
+import { onRedis, withRedis } from "../services/onRedis.ts"
 import { ask, open, serverOf } from "./support.ts"
 
 /** Commits in one batch, and batches. A change reader keeps fewer commits in memory than these are together. */
@@ -74,36 +74,38 @@ for (const [name, channels] of [
     60_000
   )
 
-it.live(
-  "a process that waits no more gets no pushes, until it waits again",
-  () =>
-    Effect.scoped(
-      Effect.gen(function* () {
-        const server = yield* serverOf()
-        const options = { url: `redis://127.0.0.1:${server.port}` }
-        const [writer, reader] = [yield* open(options), yield* open(options)]
-        const untilSubscribers = (count: number) =>
-          Effect.repeat(Effect.delay(ask(server, "INFO", "stats"), 10), {
-            until: (stats) => stats.includes(`pubsub_channels:${count}`)
+withRedis("a stream of changes on a server of its own", () => {
+  it.live(
+    "a process that waits no more gets no pushes, until it waits again",
+    () =>
+      Effect.scoped(
+        Effect.gen(function* () {
+          const server = yield* serverOf()
+          const options = { url: `redis://127.0.0.1:${server.port}` }
+          const [writer, reader] = [yield* open(options), yield* open(options)]
+          const untilSubscribers = (count: number) =>
+            Effect.repeat(Effect.delay(ask(server, "INFO", "stats"), 10), {
+              until: (stats) => stats.includes(`pubsub_channels:${count}`)
+            })
+          const waitFor = Effect.fnUntraced(function* (key: string) {
+            const changes = reader.store.changes({ from: yield* reader.version, values: false })
+            const first = yield* Effect.forkChild(Stream.runCollect(Stream.take(changes, 1)))
+            yield* untilSubscribers(2)
+            yield* writer.set(key, "")
+            const [change] = yield* Fiber.join(first)
+            assert.deepStrictEqual(change?._tag === "Commit" && change.changes, [{ key }])
           })
-        const waitFor = Effect.fnUntraced(function* (key: string) {
-          const changes = reader.store.changes({ from: yield* reader.version, values: false })
-          const first = yield* Effect.forkChild(Stream.runCollect(Stream.take(changes, 1)))
-          yield* untilSubscribers(2)
-          yield* writer.set(key, "")
-          const [change] = yield* Fiber.join(first)
-          assert.deepStrictEqual(change?._tag === "Commit" && change.changes, [{ key }])
+          yield* waitFor("before")
+          for (let i = 0; i < batches; i++) {
+            const base = yield* writer.version
+            yield* writer.store.commit(
+              Array.from({ length: size }, () => writer.request(base, [{ _tag: "Add", key: "n", delta: 1 }]))
+            )
+          }
+          yield* untilSubscribers(0)
+          yield* waitFor("after")
         })
-        yield* waitFor("before")
-        for (let i = 0; i < batches; i++) {
-          const base = yield* writer.version
-          yield* writer.store.commit(
-            Array.from({ length: size }, () => writer.request(base, [{ _tag: "Add", key: "n", delta: 1 }]))
-          )
-        }
-        yield* untilSubscribers(0)
-        yield* waitFor("after")
-      })
-    ),
-  60_000
-)
+      ),
+    60_000
+  )
+})

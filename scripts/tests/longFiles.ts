@@ -1,0 +1,87 @@
+/**
+ * The project `long`: files that need only Node, but that `npm test` leaves to `.ci/run`. They are listed here, so that
+ * a file keeps its name when it grows. `npm run test:durations` names the files that should join them.
+ */
+
+/** Each takes about 3 s of CPU time or more, or waits for seconds. */
+const takingLong = [
+  "apps/demo/test/conduit.test.ts",
+  "packages/backends/test/file/file.test.ts",
+  "packages/backends/test/file/flippedBits.test.ts",
+  "packages/backends/test/file/flush.test.ts",
+  "packages/backends/test/file/largeFiles.test.ts",
+  "packages/backends/test/raft/machine.test.ts",
+  "packages/backends/test/raft/raft.test.ts",
+  "packages/backends/test/redis/quiet.test.ts",
+  "packages/domain/test/admin/Backup.test.ts",
+  "packages/domain/test/admin/archive.test.ts",
+  "packages/domain/test/admin/fences.test.ts",
+  "packages/domain/test/collections/follow.test.ts",
+  "packages/domain/test/collections/indexDeploys.test.ts",
+  "packages/domain/test/collections/models.test.ts",
+  "packages/domain/test/jobs/groupControls.test.ts",
+  "packages/domain/test/jobs/jobCombinations.test.ts",
+  "packages/domain/test/jobs/model/table.test.ts",
+  "packages/domain/test/locks/LockTable.test.ts",
+  "packages/domain/test/locks/StoreLock.test.ts",
+  "packages/domain/test/sessions/largeCleanup.test.ts",
+  "packages/domain/test/testing/simCluster.test.ts",
+  "packages/domain/test/transaction/besideEffect/programs.test.ts",
+  "packages/domain/test/transaction/edges.test.ts",
+  "packages/domain/test/transaction/engine/memory.test.ts",
+  "packages/domain/test/transaction/engine/snapshots.test.ts",
+  "packages/domain/test/transaction/engine/unacknowledgedWrites.test.ts",
+  "packages/domain/test/transaction/reports.test.ts",
+  "packages/domain/test/transaction/slowWriters.test.ts",
+  "packages/domain/test/transaction/verify/lookups.test.ts",
+  "packages/domain/test/transaction/verify/readYourWrites.test.ts",
+  "packages/domain/test/transaction/verify/wakeups.test.ts",
+  "packages/domain/test/workflows/crashes.test.ts",
+  "packages/domain/test/workflows/engine.test.ts",
+  "packages/domain/test/workflows/mistakes.test.ts",
+  "packages/domain/test/workflows/programs/found.test.ts",
+  "packages/domain/test/workflows/repairs.test.ts",
+  "packages/domain/test/workflows/undoing.test.ts",
+  "packages/domain/test/workflows/unusual.test.ts",
+  "packages/raft/test/node/node.test.ts",
+  "packages/raft/test/replicated/places.test.ts",
+  "packages/raft/test/tcp/tcp.test.ts",
+  "packages/server/test/admin/problems.test.ts",
+  "packages/server/test/admin/secrets.test.ts",
+  "packages/server/test/admin/workflows.test.ts",
+  "packages/server/test/auth/login.test.ts",
+  "packages/server/test/auth/loginQueue.test.ts",
+  "packages/server/test/auth/lostRights.test.ts",
+  "packages/server/test/auth/owners.test.ts",
+  "packages/server/test/auth/rights.test.ts",
+  "packages/server/test/auth/rotation.test.ts",
+  "packages/server/test/auth/security.test.ts",
+  "packages/server/test/collections/collections.test.ts",
+  "packages/server/test/collections/leases.test.ts",
+  "packages/server/test/collections/paging.test.ts",
+  "packages/server/test/collections/queueRules.test.ts",
+  "packages/server/test/live/authorize.test.ts",
+  "packages/server/test/live/mutations.test.ts",
+  "packages/server/test/live/sharing.test.ts",
+  "packages/server/test/locks/remoteLocks.test.ts",
+  "packages/server/test/protocol/declarations.test.ts",
+  "packages/server/test/serve/clientMemory.test.ts",
+  "packages/tuplespace/test/LocalTupleSpace.test.ts",
+  "packages/tuplespace/test/StoreTupleSpace.test.ts",
+  "packages/tuplespace/test/transactions.test.ts",
+  "test/copies/otherVersion.test.ts",
+  "test/copies/sameVersion.test.ts",
+  "test/effect/activities.test.ts",
+  "test/joins/law.test.ts"
+]
+
+/** These skip the tests that don't apply to their store or size, and `npm test` skips nothing. */
+const skipping = [
+  "packages/backends/test/file/suite.test.ts",
+  "packages/domain/test/backend/contract.test.ts",
+  "packages/domain/test/jobs/pages.test.ts",
+  "packages/raft/test/storage/logStorage.test.ts",
+  "test/consumer/backend.test.ts"
+]
+
+export const longFiles: ReadonlyArray<string> = [...takingLong, ...skipping]
