@@ -43,6 +43,7 @@ import { migrationLaws } from "./collections/migrationLaws.ts"
 import { newFieldLaws } from "./collections/newFieldLaws.ts"
 import { optionLaws } from "./collections/optionLaws.ts"
 import { overlapLaw } from "./collections/overlapLaw.ts"
+import { readModelLaw } from "./collections/readModelLaw.ts"
 import { docLaws } from "./collections/subjects/docSubject.ts"
 import { check, type Subject } from "./collections/subjects/Subject.ts"
 import { subjects } from "./collections/subjects/subjects.ts"
@@ -122,10 +123,12 @@ export const suite = <E>(name: string, options: Options<E>): void => {
     for (const law of idleLaws) {
       it(law.name, { timeout }, () => Effect.runPromise(Effect.provide(law.run, options.layer())))
     }
-    it(overlapLaw.name, { timeout }, () => {
-      const onOneConnection = Backend.use((backend) => overlapLaw.run(Layer.succeed(Backend, backend)))
-      return Effect.runPromise(Effect.provide(onOneConnection, options.layer()))
-    })
+    for (const law of [overlapLaw, readModelLaw]) {
+      it(law.name, { timeout }, () => {
+        const onOneConnection = Backend.use((backend) => law.run(Layer.succeed(Backend, backend)))
+        return Effect.runPromise(Effect.provide(onOneConnection, options.layer()))
+      })
+    }
     it(closingLaw.name, { timeout }, () => Effect.runPromise(closingLaw.run(() => Store.layer(options.layer()))))
     for (const law of [
       ...archiveLaws,

@@ -62,6 +62,8 @@ export interface Range<K> extends Bounds<K> {
 /** A range of stored keys. Its reader must drop the first `offset` rows, which `limit` includes. */
 export interface SelectedRange extends Commit.Range {
   readonly offset?: number
+  /** Parts that the reader must skip with `readAroundGaps`, in the order of their starts. */
+  readonly gaps?: ReadonlyArray<Commit.Range>
 }
 
 /** Marks a range whose `after` only continues an earlier read, so that any order will do. */
@@ -111,4 +113,27 @@ export const rangeOf = <K>(items: Key, key: KeyOf<K>, range: Range<K> | undefine
     reverse: range.reverse,
     offset
   }
+}
+
+/** Reads the parts of a range between `gaps`, up to its limit. `read` must fill the limit of a part, unless that has no more rows. */
+export const readAroundGaps = <A>(
+  range: Commit.Range,
+  gaps: SelectedRange["gaps"],
+  read: (part: Commit.Range) => ReadonlyArray<A>
+): ReadonlyArray<A> => {
+  if (gaps === undefined) return read(range)
+  const { end, limit, reverse } = range
+  const parts: Array<Commit.Range> = []
+  let { start } = range
+  for (const gap of gaps) {
+    parts.push({ start, end: gap.start < end ? gap.start : end })
+    if (gap.end > start) start = gap.end
+  }
+  parts.push({ start, end })
+  let rows: ReadonlyArray<A> = []
+  for (const part of reverse === true ? parts.toReversed() : parts) {
+    const rest = limit === undefined ? undefined : limit - rows.length
+    if (part.start < part.end && rest !== 0) rows = rows.concat(read({ ...part, limit: rest, reverse }))
+  }
+  return rows
 }

@@ -1,9 +1,11 @@
 /** What the compiler and `DMap.indexed` make of the declaration of an index. */
 import type * as DateTime from "effect/DateTime"
+import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
-import { expect, expectTypeOf, it } from "vitest"
+import { expect, expectTypeOf, it } from "@effect/vitest"
 import type { KnownOptions } from "../../src/backend/input/knownOptions.ts"
 import * as DMap from "../../src/collections/map/DMap.ts"
+import { Store } from "../../src/store/Store.ts"
 import type * as Tx from "../../src/transaction/Tx.ts"
 
 const value = Schema.Struct({
@@ -23,6 +25,38 @@ it("the type of an index follows from its fields and from `unique`", () => {
   expectTypeOf(by.email).toEqualTypeOf<DMap.UniqueIndex<string, number, Value>>()
   expectTypeOf(by.tag).toEqualTypeOf<DMap.MapIndex<readonly [number, DateTime.Utc], number, Value>>()
 })
+
+it("a later field has the type `null` if an entry may have no value there", () => {
+  const { by } = DMap.indexed("users", { ...options, indexes: { a: { fields: ["home.since", "email", "tags"] } } })
+  expectTypeOf(by.a).toEqualTypeOf<
+    DMap.MapIndex<readonly [DateTime.Utc, string | null, number | null], number, Value>
+  >()
+})
+
+it.effect("a field that a member of a union lacks, or whose struct is absent, is `null`", () =>
+  Effect.gen(function* () {
+    class Open extends Schema.TaggedClass<Open>()("Open", {
+      id: Schema.Int,
+      due: Schema.optionalKey(Schema.Struct({ at: Schema.Date }))
+    }) {}
+    const Task = Schema.Union([Schema.TaggedStruct("Done", { id: Schema.Int, by: Schema.String }), Open])
+    const tasks = DMap.indexed("tasks", {
+      key: Schema.Int,
+      value: Task,
+      totals: { a: { fields: ["id", "due.at", "by"] } }
+    })
+    expectTypeOf(tasks.totals.a).toEqualTypeOf<DMap.MapTotal<readonly [number, Date | null, string | null]>>()
+    const at = new Date(5)
+    yield* tasks.setMany(
+      [new Open({ id: 1, due: { at } }), { _tag: "Done" as const, id: 1, by: "ada" }, new Open({ id: 1 })].entries()
+    )
+    expect((yield* tasks.totals.a.entries({ prefix: [1] })).map(([key]) => key)).toEqual([
+      [1, null, null],
+      [1, null, "ada"],
+      [1, at, null]
+    ])
+  }).pipe(Effect.provide(Store.layerMemory))
+)
 
 it("a wrong declaration is refused", () => {
   // @ts-expect-error There is no such field.

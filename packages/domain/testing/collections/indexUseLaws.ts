@@ -87,6 +87,34 @@ export const indexUseLaws: ReadonlyArray<Law> = [
     })
   },
   {
+    name: "a prefix of an index finds the entries without a value in a later field, and a bound leaves them out",
+    run: Effect.gen(function* () {
+      const products = DMap.indexed("later-nulls", {
+        key: Schema.Int,
+        value: Product,
+        indexes: { code: { fields: ["kind", "code"], unique: true }, city: { fields: ["kind", "origin.city"] } },
+        totals: { tags: { fields: ["kind", "tags"] } }
+      })
+      const { city, code } = products.by
+      yield* products.setMany([
+        [1, product("1", { code: 7, tags: ["a"], origin: Option.some(new Address({ city: "Oslo" })) })],
+        [2, product("1", { code: null })],
+        [3, product("1")],
+        [4, product("1", { kind: "rum", code: undefined })]
+      ])
+      assert.deepEqual(yield* code.keys({ prefix: ["tea"] }), [2, 3, 1])
+      assert.deepEqual(yield* city.keys({ prefix: ["tea"] }), [2, 3, 1])
+      assert.deepEqual(yield* code.keys({ prefix: ["tea"], until: ["tea", 9] }), [1])
+      assert.deepEqual(yield* code.keys({ from: ["tea", null], until: ["tea", 9] }), [2, 3, 1])
+      assert.deepEqual(yield* code.keys({ until: ["tea", 9] }), [4, 1])
+      assert.equal((yield* products.totals.tags.get(["tea", null])).count, 2)
+      assert.match((yield* Effect.flip(code.get(["tea", null]))).message, /many entries may have it.*equals/)
+      assert.equal((yield* code.entries({ equals: ["tea", null] })).length, 2)
+      assert.equal(yield* code.removeRange({ prefix: ["tea"] }), 3)
+      assert.deepEqual(yield* products.keys(), [4])
+    })
+  },
+  {
     name: "an index is built anew if its fields change, also to others of the same type",
     run: Effect.gen(function* () {
       const value = Schema.Struct({ a: Schema.Int, b: Schema.Int })

@@ -13,8 +13,8 @@ const mails = DJobs.make("mails", { value: Schema.String })
 const news = DTopic.make("news", { value: Schema.String })
 const people = DMap.indexed("people", {
   key: Schema.Int,
-  value: Schema.Struct({ email: Schema.String }),
-  indexes: { email: { key: Schema.String, of: ({ email }) => [email] } }
+  value: Schema.Struct({ email: Schema.String, left: Schema.optional(Schema.Date) }),
+  indexes: { email: { key: Schema.String, of: ({ email }) => [email] }, left: { fields: ["email", "left"] } }
 })
 
 const work = Effect.gen(function* () {
@@ -52,6 +52,8 @@ it("the command line says what is wrong, finds entries, and names the process of
       expect(yield* weft("root", "job", "queues")).toMatchObject([0, { name: "mails", dead: 1, paused: false }])
       expect(yield* weft("reader", "find", "people", "ada@")).toMatchObject([0, { key: 7 }])
       expect(yield* weft("reader", "find", "people", "bob", "--index", "email")).toEqual([2])
+      for (const search of ["ada@example.org", '["ada@example.org", null]'])
+        expect(yield* weft("reader", "find", "people", search, "--index", "left")).toMatchObject([0, { key: 7 }])
       expect(yield* weft("reader", "topic", "lag", "news")).toMatchObject([0, { name: "archive", unread: 1 }])
       const client = expect.objectContaining({ name: "billing 1", user: "billing", locks: 1 })
       expect(yield* weft("root", "clients")).toContainEqual(client)

@@ -21,7 +21,7 @@ import { protocol, serve } from "../support/connection.ts"
 import { patient } from "../support/patient.ts"
 import { run } from "../support/served.ts"
 
-const Sale = Schema.Struct({ receipt: Schema.String, day: Schema.Date, price: Schema.BigDecimal })
+const Sale = Schema.Struct({ receipt: Schema.String, day: Schema.Date, price: Schema.NullOr(Schema.BigDecimal) })
 const api = {
   sales: Api.map("sales", {
     key: Schema.Number,
@@ -58,7 +58,12 @@ for (const format of ["ndjson", "binary"] as const) {
         const [streamed] = yield* Stream.runCollect(sales.stream())
         expect(key).toBe(3)
         for (const value of [found, streamed![1]]) expect(Object.keys(value)).toEqual(Object.keys(Sale.fields))
-        expect(yield* day.removeRange({ prefix: [monday] })).toBe(2)
+        yield* sales.set(4, { receipt: "d", day: monday, price: null })
+        expect(yield* day.keys({ prefix: [monday] })).toEqual([4, 2, 1])
+        expect(yield* day.keys({ prefix: [monday, null] })).toEqual([4])
+        expect(yield* day.get([monday, null])).toMatchObject([[4, { price: null }]])
+        expect(yield* day.keys({ through: [monday, BigDecimal.fromNumberUnsafe(20)] })).toEqual([2])
+        expect(yield* day.removeRange({ prefix: [monday] })).toBe(3)
         expect(yield* sales.keys()).toEqual([3])
       })
       yield* Effect.provide(use, Collections.layerRemote(collections).pipe(Layer.provide(protocol(port, format))))

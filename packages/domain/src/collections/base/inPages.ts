@@ -7,7 +7,7 @@ import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range } from "../../core/commits/Commit.ts"
 import { type Key, successor } from "../../core/keys/Key.ts"
-import type { SelectedRange } from "../../schema/KeyRange.ts"
+import { readAroundGaps, type SelectedRange } from "../../schema/KeyRange.ts"
 import { pageItems } from "../../store/scan.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { countWork } from "../../transaction/run/countWork.ts"
@@ -75,7 +75,7 @@ export class RangePage {
     range: SelectedRange,
     find: (page: Range) => ReadonlyArray<R>
   ): ReadonlyArray<R> {
-    const rows = find(this.within(range))
+    const rows = readAroundGaps(this.within(range), range.gaps, find)
     const isLast = rows.length < pageItems || range.limit === (this.#earlierRows ?? 0) + pageItems
     this.lastKey = isLast ? undefined : rows.at(-1)!.key
     if (!isLast && this.#earlierRows === undefined) return []

@@ -1,7 +1,8 @@
 /**
  * The cells of one generation of an index. The key of each cell has an index key, and then the key of an entry. So the
  * cells are in the order of the index keys. In a unique index the entry's key is in the value instead, so a check reads one
- * key. Only a duplicate has the longer form there, and a record of its flaw.
+ * key. Only a duplicate has the longer form there, and a record of its flaw. A key with a null field is not unique, so it
+ * always has the longer form.
  *
  * The invariants: each entry has all its index cells, or a *note* that it has changed. A writer that can't compute the
  * cells of the old value leaves them. Such cells are *stale*, and the entry of each has a *mark* (`Generations.ts`).
@@ -106,6 +107,7 @@ export class IndexCells<K, V> {
   readonly kind: "index" | "total"
   readonly label: string
   readonly key: KeyOf<any>
+  readonly nullableFields: ReadonlyArray<number>
   readonly base: Collection<V>
   /** Prefix of the index cells. The index key follows it. */
   readonly cells: Key
@@ -146,6 +148,7 @@ export class IndexCells<K, V> {
     this.kind = generation.isTotal === true ? "total" : "index"
     this.label = `${this.kind} ${JSON.stringify(this.name)} of map ${JSON.stringify(base.name)}`
     this.key = new KeyOf(options.key, this.label)
+    this.nullableFields = options.nullableFields ?? []
     this.base = base
     this.cells = cellPrefix(base.meta, generation.isTotal === true ? "totalCount" : "by", generation)
     this.changedEntries = cellPrefix(base.meta, "todo", generation)
@@ -155,6 +158,18 @@ export class IndexCells<K, V> {
     this.#entryKey = entryKey
     this.#options = options
     this.#indexKeys = new IndexKeys((tx, cellKey, value) => this.#partsOf(tx, cellKey, value))
+  }
+
+  /** Whether only one entry may have the index key with which a cell or a record begins. */
+  isUniqueCell(cell: Key): boolean {
+    if (!this.isUnique || this.nullableFields.length === 0) return this.isUnique
+    // The cast is right, because only an index of several fields has nullable ones.
+    return !(decodePart(cell, this.cells.length).part as ReadonlyArray<Part>).includes(null)
+  }
+
+  /** Returns those of some cells or records whose index key only one entry may have. */
+  uniqueAmong(cells: Iterable<Key>): ReadonlyArray<Key> {
+    return this.isUnique ? [...cells].filter((cell) => this.isUniqueCell(cell)) : []
   }
 
   suffixOf(cellKey: Key): Key {
@@ -276,9 +291,10 @@ export class IndexCells<K, V> {
     // If the old value has expired, another entry may have taken its unique keys since.
     const hasCells = isKnown && !(this.isUnique && old !== undefined && next !== undefined && isExpiredNow(tx, old))
     const added = [...after].filter((cell) => !hasCells || !before.has(cell))
-    if (this.isUnique && added.length > 0) {
-      catchUp(added)
-      for (const cell of added) {
+    const claimed = this.uniqueAmong(added)
+    if (claimed.length > 0) {
+      catchUp(claimed)
+      for (const cell of claimed) {
         const other = this.otherHolder(tx, cell, entrySuffix)
         if (other !== undefined) throw this.#notUnique(entrySuffix, other)
       }
@@ -289,7 +305,7 @@ export class IndexCells<K, V> {
 
   /** Deletes a cell with its value, so that an interrupted take can write it back (`TakenItems.ts`). */
   #remove(tx: TxView, cell: Key, entrySuffix: Key, isEntryRemoved: boolean): void {
-    if (!this.isUnique) return tx.delete(cell + entrySuffix, presenceMarker)
+    if (!this.isUniqueCell(cell)) return tx.delete(cell + entrySuffix, presenceMarker)
     const owner = tx.get(cell)
     if (owner !== undefined && ownerIn(owner) === entrySuffix) return tx.delete(cell, owner)
     // The entry is a duplicate, or has only a note, or has lost the key when it expired. If it comes back, it needs a note.
@@ -300,7 +316,7 @@ export class IndexCells<K, V> {
 
   /** Writes a cell. It takes a unique key only from an owner that is stale or has expired, and is else a duplicate. */
   #add(tx: TxView, cell: Key, entrySuffix: Key, mayBeDuplicate: boolean): void {
-    if (!this.isUnique) return tx.set(cell + entrySuffix, presenceMarker)
+    if (!this.isUniqueCell(cell)) return tx.set(cell + entrySuffix, presenceMarker)
     const value = tx.get(cell)
     const owner = value && this.#rowOf({ key: cell, value })
     if (owner?.entrySuffix === entrySuffix) return
@@ -318,7 +334,7 @@ export class IndexCells<K, V> {
   store(tx: TxView, entries: ReadonlyArray<IndexedEntry>): void {
     for (const { entrySuffix, found, isLive } of entries) {
       for (const cell of Result.getOrElse(found, () => noCells))
-        if (isLive || !this.isUnique || tx.get(cell) === undefined) this.#add(tx, cell, entrySuffix, true)
+        if (isLive || !this.isUniqueCell(cell) || tx.get(cell) === undefined) this.#add(tx, cell, entrySuffix, true)
     }
   }
 
@@ -350,7 +366,7 @@ export class IndexCells<K, V> {
   prefetchOwn(tx: TxView, items: ReadonlyArray<Item>): void {
     const own = items.flatMap(({ key: cellKey, value }) => {
       const cells = Result.getOrElse(this.cellsToRead(tx, cellKey, value), () => noCells)
-      return Array.from(cells, (cell) => ({ cell, asDuplicate: cell + this.suffixOf(cellKey) }))
+      return this.uniqueAmong(cells).map((cell) => ({ cell, asDuplicate: cell + this.suffixOf(cellKey) }))
     })
     if (own.length === 0) return
     tx.prefetch(
@@ -415,12 +431,12 @@ export class IndexCells<K, V> {
 
   /** Writes records while the generation is `building`. Their entries may have changed since, and then have notes and marks. */
   addRecords(tx: TxView, records: ReadonlyArray<Key>): void {
-    if (!this.isUnique) return records.forEach((record) => tx.set(record, presenceMarker))
-    const pairs = records.map((record) => this.#split(record))
+    const pairs = this.uniqueAmong(records).map((record) => this.#split(record))
     tx.prefetch(
       pairs.map(([cell]) => cell),
       []
     )
+    for (const record of records) if (!this.isUniqueCell(record)) tx.set(record, presenceMarker)
     for (const [cell, entrySuffix] of pairs) {
       const owner = tx.get(cell)
       if (owner === undefined) tx.set(cell, ownerValue(entrySuffix))
@@ -514,7 +530,8 @@ export class IndexCells<K, V> {
   /** Fetches what `#statusOf` reads: the entries, and the cells of the owners beside duplicates. */
   #prefetchStatus(tx: TxView, rows: ReadonlyArray<Row>): void {
     const keys = rows.map(({ cellKey }) => cellKey)
-    if (this.isUnique) for (const { key, next } of rows) if (next < key.length) keys.push(key.slice(0, next))
+    if (this.isUnique)
+      for (const { key, next } of rows) if (next < key.length && this.isUniqueCell(key)) keys.push(key.slice(0, next))
     tx.prefetch(keys, [])
   }
 
@@ -522,7 +539,7 @@ export class IndexCells<K, V> {
     const value = tx.get(cellKey)
     if (value === undefined) return "stale"
     if (isExpiredNow(tx, value)) return "expired"
-    if (this.isUnique && next < key.length) {
+    if (next < key.length && this.isUniqueCell(key)) {
       // The entry was a duplicate once, and has got the key again since.
       const owner = tx.get(key.slice(0, next))
       if (owner !== undefined && ownerIn(owner) === entrySuffix) return "stale"

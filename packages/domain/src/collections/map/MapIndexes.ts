@@ -307,7 +307,9 @@ export class MapIndexes<K, V> {
   prefetch(tx: TxView, writes: ReadonlyArray<readonly [Key, Value]>): void {
     const keys = writes.map(([cellKey]) => cellKey)
     const unique = this.#uniqueIn(tx)
-    const cells = unique.map((index) => writes.flatMap(([key, value]) => cellsIn(index.cellsOf(tx, key, value))))
+    const cells = unique.map((index) =>
+      writes.flatMap(([key, value]) => index.uniqueAmong(cellsIn(index.cellsOf(tx, key, value))))
+    )
     const ranges = unique.flatMap((index) => [Entries.firstNotes(index), index.firstFlaw])
     tx.prefetch([...this.#keysToWrite(tx, keys), ...cells.flat()], ranges)
     if (writes.length === 1) return

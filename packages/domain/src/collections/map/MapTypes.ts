@@ -531,11 +531,20 @@ type Fields<V> = readonly [FieldName<V>, ...ReadonlyArray<FieldName<V>>]
 export interface IndexOptions<D, K, V> {
   /**
    * The fields to index. One field gives keys of its type, and several give tuples. A dot leads into a struct, as in
-   * `"address.city"`. One of the fields may be an array, which gives a key for each element. An entry is left out if one of
-   * the fields is absent, `undefined`, `null` or `None`. If you change them, the index is built anew.
+   * `"address.city"`. One of the fields may be an array, which gives a key for each element. If you change the fields, the
+   * index is built anew.
+   *
+   * A field has no value if it is absent, `undefined`, `null`, `None` or an empty array. An entry without a value in the
+   * first field is left out. In a later field it has the key part `null`, which sorts first. With `["project", "dueAt"]`:
+   * - `{ prefix: [p] }` selects all tasks of a project, and `{ equals: [p, null] }` those without a date.
+   * - `{ prefix: [p], until: [p, now] }` leaves out those without a date. Add `from: [p, null]` to include them.
+   * - Bounds compare as rows do in SQL. So `{ until: [p, now] }` also selects all tasks of the projects before `p`.
    */
   readonly fields?: D extends Fields<V> ? D : NoInfer<Fields<V>>
-  /** Schema of the keys that `of` returns. If you change it, the index is built anew. */
+  /**
+   * Schema of the keys that `of` returns. If you change it, the index is built anew. As in the keys of a map, `null` is an
+   * ordinary value here: it is below every bound, and `unique` applies to it.
+   */
   readonly key?: D & NoInfer<D extends Schema.Constraint ? Check<D> : Schema.Constraint>
   /**
    * Returns the index keys of an entry: usually one, several for a list of tags, none to leave it out. The result must
@@ -555,7 +564,8 @@ export interface IndexOptions<D, K, V> {
    */
   readonly version?: number | undefined
   /**
-   * Whether two entries can't share an index key. Then setting the second one fails with `NotUnique`.
+   * Whether two entries can't share an index key. Then setting the second one fails with `NotUnique`. As in SQL, any
+   * number of entries may share a key in which one of the `fields` has no value.
    *
    * Duplicates are still possible among entries that were there before the index, that were imported, or that a process
    * without the index has set. Such a process logs a warning, and so does the one that finds the duplicates. `get` then
@@ -734,7 +744,8 @@ export interface UniqueIndex<in out I, in out K, in out V, out R = Store> extend
   /**
    * Returns the entry with this index key, or `None`.
    *
-   * - Errors: `NotUnique` if several entries have the key (see `unique`). `entries({ equals: key })` returns them all.
+   * - Errors: `NotUnique` if several entries have the key (see `unique`), and `InvalidInput` if one of its `fields` is
+   *   `null`. In both cases, `entries({ equals: key })` returns all entries with the key.
    * - Conflicts: writers that add or remove this index key, and writers of the entry.
    * - Cost: 1 index cell, and 1 read.
    */
@@ -762,6 +773,8 @@ export interface TotalOptions<D, K, V> extends Pick<IndexOptions<D, K, V>, "fiel
 export interface Keyed<K, V>
   extends Pick<IndexOptions<any, K, V>, "unique">, Pick<TotalOptions<any, K, V>, "sum" | "version"> {
   readonly fields?: ReadonlyArray<string> | undefined
+  /** The positions of those `fields` that give `null` for an entry without a value. */
+  readonly nullableFields?: ReadonlyArray<number> | undefined
   readonly key: Schema.Constraint
   readonly of: (value: V, key: K) => ReadonlyArray<unknown>
 }

@@ -40,29 +40,60 @@ type At<V, Name> = V extends unknown
       : never
   : never
 
+/** `null` if a value may be absent. */
+type NullIfAbsent<A> = A extends null | undefined | Option.None<unknown> ? null : never
+
+/** `null` if a value may be an empty array. */
+type NullIfList<A> = A extends ReadonlyArray<unknown> ? (number extends A["length"] ? null : never) : never
+
+/** `null` if an entry may have no value in a field. `mayLack` decides the same for a Schema. */
+type NullAt<V, Name> = V extends unknown
+  ? Name extends keyof V
+    ? NullIfAbsent<V[Name]> | NullIfList<V[Name]>
+    : Name extends `${infer N extends keyof V & string}.${infer Rest}`
+      ? NullIfAbsent<V[N]> | NullAt<Present<V[N]>, Rest>
+      : null
+  : never
+
 /** The type of the keys of an index. `D` is its `key`, or its `fields`. Several fields give a tuple. */
 export type IndexKey<D, V> = D extends Schema.Constraint
   ? D["Type"]
   : D extends readonly [infer Name]
     ? At<V, Name>
-    : { readonly [I in keyof D]: At<V, D[I]> }
+    : { readonly [I in keyof D]: At<V, D[I]> | (I extends "0" ? never : NullAt<V, D[I]>) }
+
+const isNullish = (ast: AST): boolean => ast._tag === "Null" || ast._tag === "Undefined"
+
+const isOption = (ast: AST): boolean => typeIdOf(ast) === "effect/schema/Option"
+
+const fieldTypeOf = (ast: AST, field: string): AST | undefined =>
+  ast._tag === "Objects" ? ast.propertySignatures.find(({ name }) => name === field)?.type : undefined
 
 /** Returns the types that a field can have if it has a value. */
 const presentOf = (ast: AST): ReadonlyArray<AST> =>
   membersOf(ast).flatMap((member) => {
-    if (member._tag === "Null" || member._tag === "Undefined") return []
-    const isWrapper = member._tag === "Declaration" && (isClass(member) || typeIdOf(member) === "effect/schema/Option")
+    if (isNullish(member)) return []
+    const isWrapper = member._tag === "Declaration" && (isClass(member) || isOption(member))
     return isWrapper ? presentOf(member.typeParameters[0]!) : [member]
   })
 
 const typesAt = (ast: AST, path: ReadonlyArray<string>): ReadonlyArray<AST> =>
   presentOf(ast).flatMap((member) => {
     if (path.length === 0) return [member]
-    const field = member._tag === "Objects" ? member.propertySignatures.find(({ name }) => name === path[0]) : undefined
-    return field === undefined ? [] : typesAt(field.type, path.slice(1))
+    const type = fieldTypeOf(member, path[0]!)
+    return type === undefined ? [] : typesAt(type, path.slice(1))
   })
 
 const isList = (ast: AST): ast is SchemaAST.Arrays => ast._tag === "Arrays" && ast.rest.length > 0
+
+/** Whether an entry may have no value at a path. An array may be empty, and a member of a union may lack the field. */
+const mayLack = (ast: AST, path: ReadonlyArray<string>): boolean =>
+  membersOf(ast).some((member) => {
+    if (member._tag === "Declaration" && isClass(member)) return mayLack(member.typeParameters[0]!, path)
+    if (path.length === 0) return isNullish(member) || isOption(member) || isList(member)
+    const type = fieldTypeOf(member, path[0]!)
+    return type === undefined || SchemaAST.isOptional(type) || mayLack(type, path.slice(1))
+  })
 
 /**
  * Returns the Schema of a type without its checks and literals. So a bound may be any value of the type, and a wider check
@@ -82,10 +113,15 @@ const widen = (ast: AST): ReadonlyArray<AST> => {
 interface Field {
   readonly path: ReadonlyArray<string>
   readonly isList: boolean
+  /**
+   * Whether the field gives `null` for an entry without a value, so that a prefix of the earlier fields finds the entry.
+   * The first field leaves such an entry out.
+   */
+  readonly isNullable: boolean
   readonly schema: Schema.Constraint
 }
 
-const fieldOf = (value: AST, name: string, label: string): Field => {
+const fieldOf = (value: AST, name: string, isFirst: boolean, label: string): Field => {
   const path = name.split(".")
   const types = typesAt(value, path)
   if (types.length === 0)
@@ -93,16 +129,23 @@ const fieldOf = (value: AST, name: string, label: string): Field => {
   const single = types.flatMap((type) => (isList(type) ? [...type.elements, ...type.rest].flatMap(presentOf) : [type]))
   // Several members of a union may have a field of the same type.
   const distinct = new Map(single.flatMap(widen).map((type) => [typeIdOf(type) || type, schemaOf(type)]))
-  const members = [...distinct.values()]
-  return { path, isList: types.some(isList), schema: members.length === 1 ? members[0]! : Schema.Union(members) }
+  const isNullable = !isFirst && mayLack(value, path)
+  const members = [...distinct.values(), ...(isNullable ? [Schema.Null] : [])]
+  return {
+    path,
+    isList: types.some(isList),
+    isNullable,
+    schema: members.length === 1 ? members[0]! : Schema.Union(members)
+  }
 }
 
 const unwrap = (value: unknown): unknown => (Option.isOption(value) ? Option.getOrUndefined(value) : value)
 
-const valuesOf = ({ isList, path }: Field, value: unknown): ReadonlyArray<unknown> => {
+const valuesOf = ({ isList, isNullable, path }: Field, value: unknown): ReadonlyArray<unknown> => {
   let found: any = unwrap(value)
   for (const name of path) found = unwrap(found?.[name])
   const all: ReadonlyArray<unknown> = isList && Array.isArray(found) ? found.map(unwrap) : [found]
+  if (isNullable) return all.length === 0 ? [null] : all.map((each) => each ?? null)
   return all.filter((each) => each !== undefined && each !== null)
 }
 
@@ -111,7 +154,7 @@ const valuesOf = ({ isList, path }: Field, value: unknown): ReadonlyArray<unknow
  * two arrays, whose combinations could be far more than an entry has elements.
  */
 export const byFields = (value: Schema.Constraint, names: ReadonlyArray<string>, label: string) => {
-  const fields = names.map((name) => fieldOf(SchemaAST.toType(value.ast), name, label))
+  const fields = names.map((name, i) => fieldOf(SchemaAST.toType(value.ast), name, i === 0, label))
   if (fields.length === 0 || fields.filter((field) => field.isList).length > 1)
     throw new RangeError(`The ${label} needs one or more \`fields\`, of which at most one is an array`)
   if (fields.length === 1) return { key: fields[0]!.schema, of: (entry: unknown) => valuesOf(fields[0]!, entry) }
@@ -120,5 +163,6 @@ export const byFields = (value: Schema.Constraint, names: ReadonlyArray<string>,
       (keys, field) => keys.flatMap((parts) => valuesOf(field, entry).map((part) => [...parts, part])),
       [[]]
     )
-  return { key: Schema.Tuple(fields.map(({ schema }) => schema)), of }
+  const nullableFields = fields.flatMap(({ isNullable }, i) => (isNullable ? [i] : []))
+  return { key: Schema.Tuple(fields.map(({ schema }) => schema)), of, nullableFields }
 }

@@ -143,7 +143,9 @@ const flawsOf = (index: Index, tx: TxView, entries: ReadonlyArray<IndexedEntry>)
     )
   }
   if (!index.isUnique) return flaws
-  const uniqueCells = live.flatMap(({ cells, entrySuffix }) => [...cells].map((cell) => ({ cell, entrySuffix })))
+  const uniqueCells = live.flatMap(({ cells, entrySuffix }) =>
+    index.uniqueAmong(cells).map((cell) => ({ cell, entrySuffix }))
+  )
   const ranges = uniqueCells.map(({ cell }) => holdersOf(cell))
   tx.prefetch(
     uniqueCells.map(({ cell }) => cell),

@@ -2,7 +2,7 @@
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
-import { isDenial } from "../../backend/errors.ts"
+import { invalidInput, isDenial } from "../../backend/errors.ts"
 import { ifBounded } from "../../backend/selections.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
@@ -10,7 +10,7 @@ import type { Reads } from "../../core/commits/Reads.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { scheduleEviction } from "../../due/scheduleEviction.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
-import { type Range, rangeOf, type SelectedRange } from "../../schema/KeyRange.ts"
+import { type Range, readAroundGaps, type SelectedRange } from "../../schema/KeyRange.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { attemptOf, transact } from "../../transaction/run/runTransaction.ts"
 import { outdatedIndex } from "../base/Collection.ts"
@@ -22,6 +22,7 @@ import { catchUp, firstNotes, maxIndexWrites, mayBelongTo, type UnreadableEntry 
 import { rangeWithin } from "./IndexRecords.ts"
 import type { MapIndexes } from "./MapIndexes.ts"
 import type { DMap, MapIndex, UniqueIndex } from "./MapTypes.ts"
+import { selectCells } from "./nullGaps.ts"
 import { planPage } from "./pages.ts"
 
 /**
@@ -152,6 +153,15 @@ const matchesOf = (reading: Reading<any, any>, skipped?: ReadonlyMap<Key, unknow
   })
 }
 
+/** Encodes the key for `get` of a unique index. Throws `StoreError` (`InvalidInput`) if entries may share that key. */
+const uniqueCellOf = (index: IndexCells<any, any>, key: unknown): Key => {
+  const cell = index.key.encode(index.cells, key)
+  if (index.isUniqueCell(cell)) return cell
+  throw invalidInput(
+    `This key of the unique ${index.label} has a null, so many entries may have it. Nothing was read. \`entries({ equals: key })\` returns them`
+  )
+}
+
 /** Makes the handle of an index. */
 export const indexHandle = <K, V>(
   map: DMap<K, V, any>,
@@ -187,7 +197,7 @@ export const indexHandle = <K, V>(
     return [...placed, ...[...unplaced].map(([cellKey, error]) => row(cellKey, undefined, Result.fail(error)))]
   }
   const results = (reading: Reading<K, V>) => rows(reading).map(([, { key, value }]) => [key, value] as const)
-  const within = (range: Range<any> | undefined) => (index: IndexCells<K, V>) => rangeOf(index.cells, index.key, range)
+  const within = (range: Range<any> | undefined) => (index: IndexCells<K, V>) => selectCells(index, range)
   const handle: MapIndex<any, K, V, any> = {
     get: (at) => readRange(indexes, name, "get", (index) => rangeWithin(index.key.encode(index.cells, at)), entries),
     keys: (range) => readRange(indexes, name, "keys", within(range), keys),
@@ -208,10 +218,12 @@ export const indexHandle = <K, V>(
       return followIndex(readRows, base.store, `${base.name}.${name}.follow`)
     },
     page: (options) => {
-      const planOf = (index: IndexCells<K, V>) =>
-        planPage({ label: index.label, prefix: index.cells }, within(options)(index), options)
+      const planOf = (index: IndexCells<K, V>) => {
+        const range = selectCells(index, options)
+        return { ...planPage({ label: index.label, prefix: index.cells }, range, options), gaps: range.gaps }
+      }
       return read(indexes, name, "page", planOf, ({ index, plan, tx }) => {
-        const page = plan.pageOf(index.matches(tx, plan.cells))
+        const page = plan.pageOf(readAroundGaps(plan.cells, plan.gaps, (cells) => index.matches(tx, cells)))
         return { ...page, entries: entriesOf(tx, page.entries) }
       })
     }
@@ -222,7 +234,7 @@ export const indexHandle = <K, V>(
     if (found.length > 1) throw reading.index.sharedBy(found.map(({ item }) => item.key))
     return entriesOf(reading.tx, found)
   }
-  const holders = (at: unknown) => (index: IndexCells<K, V>) => holdersOf(index.key.encode(index.cells, at))
+  const holders = (at: unknown) => (index: IndexCells<K, V>) => holdersOf(uniqueCellOf(index, at))
   const get = (at: unknown) => readRange(indexes, name, "get", holders(at), onlyEntry)
   return { ...handle, get: (at) => Effect.map(get(at), ([entry]) => Option.fromUndefinedOr(entry)) }
 }

@@ -4,7 +4,6 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import { type Key, successor } from "../../core/keys/Key.ts"
 import { toCounter } from "../../core/values/Value.ts"
-import { rangeOf } from "../../schema/KeyRange.ts"
 import { inSmallSteps } from "../../store/StepLimit.ts"
 import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import type { IndexCells } from "./IndexCells.ts"
@@ -12,6 +11,7 @@ import { read, readRange } from "./indexReads.ts"
 import { rangeWithin } from "./IndexRecords.ts"
 import type { MapIndexes } from "./MapIndexes.ts"
 import type { MapTotal } from "./MapTypes.ts"
+import { selectCells } from "./nullGaps.ts"
 import { TotalCounters } from "./TotalCells.ts"
 
 /** Most keys without entries whose counters one transaction removes. */
@@ -58,7 +58,7 @@ export const totalHandle = <K, V>(indexes: MapIndexes<K, V>, name: string): MapT
     get: (key) => Effect.map(getMany("get", [key]), ([total]) => total!),
     getMany: (keys) => getMany("getMany", Array.from(keys)),
     entries: (range) => {
-      const cellsOf = (total: IndexCells<K, V>) => rangeOf(total.cells, total.key, range)
+      const cellsOf = (total: IndexCells<K, V>) => selectCells(total, range)
       return readRange(indexes, name, "entries", cellsOf, ({ index, plan, tx }) => {
         const counters = countersOf(index)
         return plan.page

@@ -20,9 +20,13 @@ export const concat = (first: Reads, second: Reads): Reads => {
 /** Returns the range that holds only this key. */
 export const rangeOf = (key: Key): Range => ({ start: key, end: `${key}\0` })
 
-/** Returns the part of a range that a read depends on: up to the last row if the limit was reached, else all. */
+/**
+ * Returns the part of a range that a read depends on: up to the last row if the limit was reached, else all. With the
+ * limit 0, that part is empty.
+ */
 export const readPartOf = ({ end, limit, reverse, start }: Range, found: ReadonlyArray<Entry>): Range => {
   if (limit === undefined || found.length < limit) return { start, end }
+  if (limit === 0) return { start, end: start }
   const last = found[found.length - 1]!.key
   return reverse === true ? { start: last, end } : { start, end: `${last}\0` }
 }

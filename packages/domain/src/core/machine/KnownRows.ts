@@ -7,6 +7,7 @@
  * Cost of reading a range: O(log n) and the rows returned.
  */
 import type { Entry, Range } from "../commits/Commit.ts"
+import { readPartOf } from "../commits/Reads.ts"
 import type { Key } from "../keys/Key.ts"
 import { KeyRanges } from "../keys/KeyRanges.ts"
 import { OrderedKeys } from "../keys/OrderedKeys.ts"
@@ -72,7 +73,7 @@ export class KnownRows {
    * again without end. So the reader passes as `since` the value that `overflows` had when it began. If the cache has
    * overflowed since then, the next overflow doubles the limit.
    */
-  addRead({ end, limit, reverse, start }: Range, rows: ReadonlyArray<Entry>, since: number): void {
+  addRead(range: Range, rows: ReadonlyArray<Entry>, since: number): void {
     const isAgain = since < this.overflows
     if (this.bytes > (isAgain ? this.maxBytes : this.initialMaxBytes)) {
       const maxBytes = isAgain ? 2 * this.maxBytes : this.initialMaxBytes
@@ -80,10 +81,8 @@ export class KnownRows {
       this.maxBytes = maxBytes
       this.overflows++
     }
-    const last = limit !== undefined && rows.length >= limit ? rows[rows.length - 1]!.key : undefined
-    if (last === undefined) this.knownRanges.add(start, end)
-    else if (reverse === true) this.knownRanges.add(last, end)
-    else this.knownRanges.add(start, `${last}\0`)
+    const { end, start } = readPartOf(range, rows)
+    if (start < end) this.knownRanges.add(start, end)
     this.bytes += rowBytes
     for (const row of rows) this.insert(row)
     this.bytesRead = this.bytes
