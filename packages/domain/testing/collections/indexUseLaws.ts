@@ -10,6 +10,7 @@ import * as Stream from "effect/Stream"
 import type { StoreError } from "../../src/backend/StoreError.ts"
 import * as DSet from "../../src/collections/DSet.ts"
 import * as DMap from "../../src/collections/map/DMap.ts"
+import { Migrations } from "../../src/index.ts"
 import { pageItems } from "../../src/store/scan.ts"
 import type { Store } from "../../src/store/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
@@ -112,6 +113,12 @@ export const indexUseLaws: ReadonlyArray<Law> = [
       assert.equal((yield* code.entries({ equals: ["tea", null] })).length, 2)
       assert.equal(yield* code.removeRange({ prefix: ["tea"] }), 3)
       assert.deepEqual(yield* products.keys(), [4])
+
+      // Nulls that a release without the index has written are no duplicates either.
+      const withoutIndexes = DMap.make("later-nulls", { key: Schema.Int, value: Product })
+      yield* withoutIndexes.setMany([5, 6].map((key) => [key, product("1")] as const))
+      assert.deepEqual(yield* code.keys({ prefix: ["tea"] }), [5, 6])
+      assert.deepEqual(yield* Migrations.check([products]), [])
     })
   },
   {
