@@ -1,0 +1,16 @@
+import { expect, it } from "vitest"
+import { Situations } from "../../testing/Situations.ts"
+
+it("fixed seeds fail until each situation has come", () => {
+  const situations = new Situations(["a join", "a gap"])
+  situations.note("a join")
+  situations.note("a join")
+  situations.note("a gap", false)
+  expect(() => situations.assertAllReached(true)).toThrow("\n0: a gap\n2: a join")
+  situations.note("a gap")
+  expect(() => situations.assertAllReached(true)).not.toThrow()
+})
+
+it("other seeds may miss a situation", () => {
+  expect(() => new Situations(["a gap"]).assertAllReached(false)).not.toThrow()
+})
