@@ -2,6 +2,7 @@
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
 import type { Backend } from "../../backend/Backend.ts"
+import { isTooLarge } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Cell, Entry, Range, ReadReply } from "../../core/commits/Commit.ts"
 import { noReads, type Reads } from "../../core/commits/Reads.ts"
@@ -125,12 +126,23 @@ export class HeldVersion implements OpenSnapshot {
   ): Effect.Effect<ReadonlyArray<Entry>, StoreError> {
     const { entries, rest } = this.owner.log.range(range, present, this.version, wanted)
     if (rest === undefined) return Effect.succeed(entries)
-    const more = Effect.flatMap(this.readPresent(source, { keys: [], ranges: [rest] }), (reply) =>
-      this.whenKnown(source, reply.version, () =>
-        this.undoRange(source, rest, reply.ranges[0]!, wanted - entries.length)
-      )
-    )
-    return Effect.map(more, (others) => entries.concat(others))
+    return Effect.map(this.readRest(source, rest, wanted - entries.length), (others) => entries.concat(others))
+  }
+
+  /**
+   * To pass newer keys in few round trips, `rest` asks for more entries than are wanted. If their values are large, the
+   * store refuses that response, and no lower limit of the caller would help. So the read then asks for fewer.
+   */
+  private readRest(source: Source, rest: Range, wanted: number): Effect.Effect<ReadonlyArray<Entry>, StoreError> {
+    const { limit = wanted } = rest
+    return Effect.matchEffect(this.readPresent(source, { keys: [], ranges: [rest] }), {
+      onSuccess: ({ ranges, version }) =>
+        this.whenKnown(source, version, () => this.undoRange(source, rest, ranges[0]!, wanted)),
+      onFailure: (error) =>
+        isTooLarge(error) && limit > wanted
+          ? this.readRest(source, { ...rest, limit: Math.max(wanted, Math.ceil(limit / 4)) }, wanted)
+          : Effect.fail(error)
+    })
   }
 
   /** Calls `next` in the very step in which the log can undo a version. At a later one, the snapshot might be lost. */
