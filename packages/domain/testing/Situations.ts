@@ -12,7 +12,7 @@ export class Situations<const Name extends string> {
 
   /** Counts a situation, unless `isReached` is false. */
   note(name: Name, isReached = true): void {
-    if (isReached) this.counts.set(name, this.counts.get(name)! + 1)
+    if (isReached) this.counts.set(name, (this.counts.get(name) ?? 0) + 1)
   }
 
   /**

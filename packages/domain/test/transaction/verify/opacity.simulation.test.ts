@@ -1,9 +1,11 @@
 /** No attempt of a transaction ever sees two states of the store at once, even if it is discarded later. */
+import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { describe, expect, it } from "vitest"
 import { Backend } from "../../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as FaultyBackend from "../../../testing/FaultyBackend.ts"
+import { Situations } from "../../../testing/Situations.ts"
 import * as Workloads from "../../../testing/Workloads.ts"
 import { mover } from "./support/foreign.ts"
 import { withoutHistory } from "./support/withoutHistory.ts"
@@ -20,6 +22,8 @@ interface Course {
   readonly moving: boolean
   /** Whether the store can read the past. Default true. */
   readonly history?: false
+  /** The answers that the course is meant for. */
+  readonly answers?: ReadonlyArray<Answer>
   /** Discarded attempts are validated by the history, too, where nothing they ran on can fail later. */
   readonly attempts: Workloads.Attempts
 }
@@ -30,16 +34,26 @@ const courses: ReadonlyArray<Course> = [
   { name: "in process", rates: undefined, moving: false, attempts: "ended" },
   { name: "in process, while others move the store", rates: undefined, moving: true, attempts: "ended" },
   { name: "by batches with delays", rates: delays, moving: false, attempts: "ignored" },
-  { name: "by batches with delays, while others move the store", rates: delays, moving: true, attempts: "ignored" },
+  {
+    name: "by batches with delays, while others move the store",
+    rates: delays,
+    answers: ["the old cells"],
+    moving: true,
+    attempts: "ignored"
+  },
   {
     name: "by batches on a store without history",
     rates: delays,
+    history: false,
+    answers: ["new cells, and which keys have changed", "new cells, and unknown changes"],
     moving: false,
     attempts: "ignored"
   },
   {
     name: "by batches on a store without history, while others move it",
     rates: delays,
+    history: false,
+    answers: ["new cells, and which keys have changed", "new cells, and unknown changes"],
     moving: true,
     attempts: "ignored"
   },
@@ -51,16 +65,39 @@ const courses: ReadonlyArray<Course> = [
   }
 ]
 
+/** How a store answers a read at a version that is no longer its newest. */
+type Answer = "the old cells" | "new cells, and which keys have changed" | "new cells, and unknown changes"
+
+const noting = (
+  situations: Situations<Answer>,
+  store: Backend["Service"],
+  newest: () => number
+): Backend["Service"] => ({
+  ...store,
+  read: (request) =>
+    Effect.map(store.read(request), (reply) => {
+      situations.note("the old cells", reply.version < newest())
+      situations.note("new cells, and which keys have changed", Array.isArray(reply.changed))
+      situations.note("new cells, and unknown changes", reply.changed === "unknown")
+      return reply
+    })
+})
+
 describe("opacity: no attempt ever sees two states at once", () => {
   const programs = scale(1_500, 20_000)
   for (const course of courses) {
     it(course.name, async () => {
+      const situations = new Situations(course.answers ?? [])
       let ran = 0
       let injected = 0
       for (let seed = seedOf(1); ran < programs; seed++) {
         const faults = FaultyBackend.make({ seed, rates: course.rates })
         const shared = MemoryBackend.make()
-        const memory = Layer.succeed(Backend, course.history === false ? withoutHistory(shared, seed) : shared)
+        const store = course.history === false ? withoutHistory(shared, seed) : shared
+        const memory = Layer.succeed(
+          Backend,
+          noting(situations, store, () => shared.sync!.version)
+        )
         const transactions = scale(25, 100)
         const result = await runOn(
           course.rates === undefined ? memory : faults.layer(memory),
@@ -83,6 +120,7 @@ describe("opacity: no attempt ever sees two states at once", () => {
         injected += faults.total
       }
       if (course.rates !== undefined) expect(injected).toBeGreaterThan(programs / 20)
+      situations.assertAllReached()
     })
   }
 })

@@ -11,6 +11,7 @@ import { ReadCache } from "../../../../src/backend/ReadCache.ts"
 import * as ReadBatcher from "../../../../src/backend/ReadBatcher.ts"
 import { withTurns } from "../../../../src/backend/withTurns.ts"
 import { Value } from "../../../../src/core/values/Value.ts"
+import type { StoreOptions } from "../../../../src/store/Store.ts"
 import * as FarStore from "../../../../testing/FarStore.ts"
 import type { Faults } from "../../../../testing/FaultyBackend.ts"
 
@@ -21,6 +22,7 @@ export interface Link {
   readonly millis?: () => number
   /** What else happens to the calls of the process. */
   readonly faults?: Faults
+  readonly options?: StoreOptions
 }
 
 /** About the size of a message without the names of its fields. */
@@ -66,7 +68,7 @@ const turnsOf = (server: Backend["Service"]) => {
 
 /** Makes a store. The result opens a process. */
 export const farStore = (server = MemoryBackend.make(), turns = turnsOf(server)) =>
-  Effect.fnUntraced(function* ({ faults, hasCache = false, millis = () => 1 }: Link = {}) {
+  Effect.fnUntraced(function* ({ faults, hasCache = false, millis = () => 1, options }: Link = {}) {
     const served = yield* turns
     const travel = Effect.suspend(() => Effect.sleep(millis()))
     const route = { there: travel, back: travel }
@@ -109,5 +111,5 @@ export const farStore = (server = MemoryBackend.make(), turns = turnsOf(server))
     })
     const backend = hasCache ? cached : plain
     const faulty = faults && Context.get(yield* Layer.build(faults.layer(Layer.succeed(Backend, backend))), Backend)
-    return { ...(yield* FarStore.openProcess({ ...backend, ...faulty })), counts }
+    return { ...(yield* FarStore.openProcess({ ...backend, ...faulty }, options)), counts }
   })

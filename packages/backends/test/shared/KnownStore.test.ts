@@ -1,0 +1,143 @@
+/** What a process does with each description of a store, as tables of cases. `test/identity` tries real servers. */
+import { maxEpoch, make as v } from "@weft/domain/core/commits/Version"
+import { StoreError } from "@weft/domain/StoreError"
+import { describe, expect, it } from "vitest"
+import { KnownStore, type Opened, type Opening } from "../../src/internal/shared/KnownStore.ts"
+
+const home: Opened = {
+  place: { name: "home" },
+  origin: undefined,
+  version: v(1, 50),
+  server: "first",
+  nowMillis: 1000,
+  createdMillis: 0,
+  isNew: false
+}
+const elsewhere = { place: { name: "new" }, server: "second" }
+const restored = (upTo: number) => ({
+  ...elsewhere,
+  version: v(2, 0),
+  origin: { identity: "home", epoch: 2, upTo, hasReplaced: false }
+})
+
+/** What a server responds, as far as it differs from `home`, and the step that must follow. */
+type Exchange = readonly [Partial<Opened>, string]
+
+const inWords = (known: KnownStore, step: ReturnType<KnownStore["next"]>): string => {
+  if (step === undefined) return `accept ${known.place.loss?.kind ?? "same"}`
+  if (StoreError.is(step)) return step.reason._tag
+  return step.above === known.version ? `new epoch at ${step.place}` : `open ${step.place}`
+}
+
+const play = (known: KnownStore, exchanges: ReadonlyArray<Exchange>, first?: Opening): void => {
+  let asked = first
+  for (const [found, expected] of exchanges) {
+    const step = known.next(asked ?? known.opening(), { ...home, ...found })
+    expect(inWords(known, step)).toBe(expected)
+    asked = StoreError.is(step) ? undefined : step
+  }
+}
+
+const openHome = (reconnect = () => {}) => {
+  const known = new KnownStore("the test", reconnect)
+  play(known, [[{}, "accept same"]])
+  return known
+}
+
+/** A server in the next epoch, whose previous one lacks the version that the process has seen. */
+const diverged = (server: string, epoch: number) => ({
+  server,
+  version: v(epoch, 50),
+  place: { name: "home", epochBounds: [v(epoch - 1, 0), v(epoch - 1, 9), v(epoch, 0)] }
+})
+
+const cases: Record<string, ReadonlyArray<Exchange>> = {
+  "its store after a restart": [[{ server: "second" }, "accept same"]],
+  "a harmless epoch": [[{ version: v(2, 0) }, "accept same"]],
+  "a loss in its epoch": [
+    [{ version: v(1, 49) }, "new epoch at home"],
+    [{ version: v(2, 0) }, "accept wentBack"]
+  ],
+  "an earlier epoch": [[{ version: v(0, 90) }, "new epoch at home"]],
+  "a loss after which another process has begun an epoch": [[diverged("second", 2), "accept wentBack"]],
+  "a copy that has made that version itself": [[{ server: "second", hasMadeSeen: true }, "new epoch at home"]],
+  "the server that has made that version": [[{ hasMadeSeen: true }, "accept same"]],
+  "another store that is older, and then its own": [
+    [{ ...elsewhere, createdMillis: 999 }, "Denied"],
+    [{}, "accept same"]
+  ],
+  "a store that was created at that time": [[{ ...elsewhere, createdMillis: 1000 }, "new epoch at new"]],
+  "a store that was created since": [[{ ...elsewhere, createdMillis: 1001 }, "new epoch at new"]],
+  "no store, and later its own again": [
+    [{ ...elsewhere, isNew: true }, "new epoch at new"],
+    [{ ...elsewhere, version: v(2, 0) }, "accept emptied"],
+    [{}, "new epoch at home"],
+    [{ version: v(3, 0) }, "accept wentBack"]
+  ],
+  "a complete backup in a new place": [
+    [restored(v(1, 50)), "open new"],
+    [restored(v(1, 50)), "accept same"]
+  ],
+  "an older backup in a new place": [
+    [restored(v(1, 49)), "open new"],
+    [restored(v(1, 49)), "accept wentBack"]
+  ],
+  "two servers in turn that lack each other's commits": [
+    [diverged("second", 2), "accept wentBack"],
+    [diverged("first", 3), "accept wentBack"],
+    [diverged("second", 4), "accept wentBack"],
+    [diverged("first", 5), "Denied"],
+    [diverged("second", 4), "accept wentBack"]
+  ],
+  "two servers in turn that lack nothing, and then a loss on the present one": [
+    ...["second", "first", "second", "first"].map((server): Exchange => [{ server }, "accept same"]),
+    [diverged("first", 2), "accept wentBack"]
+  ],
+  "a loss in the last epoch": [
+    [{ version: v(maxEpoch, 50) }, "accept same"],
+    [{ version: v(maxEpoch, 49) }, "LimitExceeded"]
+  ]
+}
+
+describe("a process has seen version 1:50 at time 1000, and finds", () => {
+  for (const [name, exchanges] of Object.entries(cases)) it(name, () => play(openHome(), exchanges))
+})
+
+it.for<[string, ...Exchange]>([
+  ["the same history", {}, "accept same"],
+  ["another server", { server: "second" }, "new epoch at home"],
+  [
+    "another epoch",
+    { version: v(2, 0), place: { name: "home", epochBounds: [v(1, 0), v(1, 50), v(2, 0)] } },
+    "accept wentBack"
+  ]
+])("a call sees a later version while an opening finds %s", ([, ...exchange]) => {
+  const known = openHome()
+  const asked = known.opening()
+  known.note(v(1, 51), 1001)
+  play(known, [exchange], asked)
+  expect(known.version).toBeGreaterThanOrEqual(v(1, 51))
+})
+
+it("a store that was created while the process still used its own is no successor", () => {
+  const known = openHome()
+  known.note(home.version, 2000)
+  play(known, [[{ ...elsewhere, createdMillis: 1500 }, "Denied"]])
+})
+
+it("an epoch that the caller has asked for is still asked for in a new place", () => {
+  const known = openHome()
+  expect(known.next(known.opening(v(5, 0)), { ...home, ...restored(home.version) })).toMatchObject({ above: v(5, 0) })
+})
+
+it.for([
+  ["first", 0],
+  ["second", 1]
+] as const)("another store on the %s server causes %i new connections", ([server, count]) => {
+  let connections = 0
+  play(
+    openHome(() => connections++),
+    [[{ ...elsewhere, server }, "Denied"]]
+  )
+  expect(connections).toBe(count)
+})

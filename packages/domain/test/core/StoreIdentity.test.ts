@@ -1,0 +1,99 @@
+/** Whether a store still has what a process has seen, as tables of cases. `test/identity` tries real stores. */
+import { describe, expect, it } from "vitest"
+import { make as v, type Version } from "../../src/core/commits/Version.ts"
+import {
+  compare,
+  type Found,
+  maxPastEpochs,
+  type Origin,
+  type Place,
+  type Seen,
+  seenOf,
+  type Verdict,
+  withEpoch
+} from "../../src/core/StoreIdentity.ts"
+
+const seen: Seen = { identity: "home", place: "home", version: v(1, 50), atMillis: 1000 }
+
+const atHome = (version: Version, place: Partial<Place> = {}): Found => ({
+  place: { name: "home", ...place },
+  origin: undefined,
+  version
+})
+
+/** A place that a move or a restore has filled. */
+const filled = (name: string, origin: Partial<Origin>, place: Partial<Place> = {}): Found => ({
+  place: { name, ...place },
+  origin: { identity: "home", epoch: 2, upTo: seen.version, hasReplaced: false, ...origin },
+  version: v(2, 90)
+})
+
+const bounded = (...epochBounds: ReadonlyArray<Version>) => atHome(epochBounds.at(-1)! + 90, { epochBounds })
+const checked = (version: Version, atMillis: number) => atHome(v(1, 90), { checkpoint: { version, atMillis } })
+const shortEpoch = { epochBounds: [v(1, 0), v(1, 49), v(2, 0)] }
+
+describe("a process has seen version 1:50, and finds", () => {
+  it.for<[string, Found, Verdict]>([
+    ["that version", atHome(v(1, 50)), "same"],
+    ["the next version", atHome(v(1, 51)), "same"],
+    ["the previous version", atHome(v(1, 49)), "wentBack"],
+    ["an earlier epoch", atHome(v(0, 90)), "wentBack"],
+    ["a later epoch without bounds", atHome(v(2, 0)), "same"],
+
+    ["an epoch that began at that version", bounded(v(1, 50)), "same"],
+    ["an epoch that ended at that version", bounded(v(1, 0), v(1, 50), v(2, 0)), "same"],
+    ["an epoch that ended before it", bounded(v(1, 0), v(1, 49), v(2, 0)), "wentBack"],
+    ["its epoch among several", bounded(0, 9, v(1, 0), v(1, 60), v(2, 0)), "same"],
+    ["a copy that has skipped its epoch", bounded(0, 9, v(2, 0)), "wentBack"],
+    ["a copy that has begun its epoch again", bounded(0, 9, v(1, 51)), "wentBack"],
+    ["a store that began after that version", bounded(v(1, 51)), "emptied"],
+
+    ["a later checkpoint below that version", checked(v(1, 49), 1001), "wentBack"],
+    ["a later checkpoint at that version", checked(v(1, 50), 1001), "same"],
+    ["a lower checkpoint of the same time", checked(v(1, 49), 1000), "same"],
+    ["an earlier checkpoint", checked(v(1, 49), 999), "same"],
+
+    ["a new place with all commits", filled("new", {}), "same"],
+    ["a new place with later commits", filled("new", { upTo: v(1, 51) }), "same"],
+    ["an older backup in a new place", filled("new", { upTo: v(1, 49) }), "wentBack"],
+    ["an older backup in a younger place", filled("new", { upTo: v(1, 49) }, { epochBounds: [v(2, 0)] }), "wentBack"],
+    ["its data replaced by a complete backup", filled("home", { hasReplaced: true }), "same"],
+    ["its data replaced by an older backup", filled("home", { hasReplaced: true, upTo: v(1, 49) }), "wentBack"],
+    ["its empty store filled from a backup", filled("home", { identity: "foreign", upTo: 3 }), "same"],
+    ["a restore from before that version", filled("home", { hasReplaced: true, upTo: 3, epoch: 1 }), "same"],
+    ["a loss since that restore", filled("home", { upTo: 3, epoch: 1 }, shortEpoch), "wentBack"],
+    ["a restore that has not opened yet", filled("home", { hasReplaced: true, upTo: 3, epoch: 3 }), "same"]
+  ])("%s", ([, found, verdict]) => {
+    expect([compare(seen, found, false), compare(seen, found, true)]).toEqual([verdict, verdict])
+  })
+
+  it.for<[string, Found]>([
+    ["another store with that version", atHome(v(1, 50), { name: "new" })],
+    ["another store that is empty", atHome(0, { name: "new" })],
+    ["the backup of another store", filled("new", { identity: "foreign" })]
+  ])("%s, which counts as emptied only if it is the successor", ([, found]) => {
+    expect([compare(seen, found, false), compare(seen, found, true)]).toEqual(["other", "emptied"])
+  })
+})
+
+it("the place that a store has left lacks the commits of the new one, whatever its version", () => {
+  expect(compare(seenOf(filled("new", {}), 0), atHome(v(3, 0)), false)).toBe("wentBack")
+})
+
+it.for([
+  [maxPastEpochs, "wentBack"],
+  [maxPastEpochs + 1, "same"]
+] as const)("a loss %i epochs ago counts as %s", ([count, verdict]) => {
+  let bounds: ReadonlyArray<Version> = [v(1, 0)]
+  for (let epoch = 1; epoch <= count; epoch++) bounds = withEpoch(bounds, v(epoch, 49), v(epoch + 1, 0))
+  expect(compare(seen, bounded(...bounds), false)).toBe(verdict)
+})
+
+it.for([
+  [500, 1000],
+  [2000, 2000]
+] as const)("a look at time %i is no older than the checkpoint", ([nowMillis, atMillis]) => {
+  const found = filled("new", {}, { checkpoint: { version: v(2, 0), atMillis: 1000 } })
+  expect(seenOf(found, nowMillis)).toEqual({ identity: "home", place: "new", version: v(2, 90), atMillis })
+  expect(compare(seenOf(found, nowMillis), found, false)).toBe("same")
+})

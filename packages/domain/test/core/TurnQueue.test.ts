@@ -1,0 +1,78 @@
+/** The rules of the queue for turns on keys, as tables of cases. */
+import { expect, it } from "vitest"
+import type { CommitRequest, Write } from "../../src/core/commits/Commit.ts"
+import { TurnQueue, turnUseOf } from "../../src/core/commits/Turns.ts"
+import { Value } from "../../src/core/values/Value.ts"
+
+/** "A:xy" lets client A ask for the keys x and y, and "A" lets it leave. `begun` has the turns that each step begins. */
+const play = (steps: string) => {
+  const queue = new TurnQueue<string>()
+  const begun = steps.split(" ").map((step) => {
+    const [client, keys] = step.split(":") as [string, string?]
+    if (keys === undefined) queue.leave(client)
+    else queue.join(client, keys.split(""), client)
+    return queue.advance().join("") || "-"
+  })
+  return { queue, begun: begun.join(" ") }
+}
+
+it.for([
+  ["clients of different keys don't wait", "A:x B:y", "A B"],
+  ["clients of one key go in the order of their arrival", "A:x B:x C:x A B", "A - - B C"],
+  ["a client waits for all its keys", "A:x B:y C:xy A B", "A B - - C"],
+  ["no client overtakes one that waits for several keys", "A:x B:xy C:y A B", "A - - B C"],
+  ["a client passes those that wait for other keys", "A:x B:x C:y", "A - C"],
+  ["a client that gives up lets the next one begin", "A:x B:xy C:y B", "A - - C"],
+  ["a client that gives up ends no turn", "A:x B:x C:x B A", "A - - - C"],
+  ["the end of one turn can begin several", "A:xy B:x C:y A", "A - - BC"],
+  ["keys in opposite orders cause no deadlock", "A:xy B:yx C:xy A B", "A - - B C"],
+  ["a client that returns is the last", "A:x B:x C:x A A:x B C", "A - - B - C A"],
+  ["a client without a ticket changes nothing", "A:x B:x C", "A - -"]
+] as const)("%s", ([, steps, begun]) => expect(play(steps).begun).toBe(begun))
+
+it("a client has a ticket until it leaves", () => {
+  const { queue } = play("A:x B:x C:x A")
+  expect([queue.size, ...["A", "B", "C"].map((client) => queue.waiterOf(client))]).toEqual([2, undefined, "B", "C"])
+})
+
+const value = new Value(new Uint8Array(3))
+const set = (key: string): Write => ({ _tag: "Set", key, value })
+const append: Write = { _tag: "Append", prefix: "x", index: 0, suffix: "", value }
+
+/** By default, client B sets x, and obeys turns. */
+const request = (changes: Partial<CommitRequest>): CommitRequest => ({
+  id: { client: "B", sequence: 1 },
+  resolvedBelow: 0,
+  base: 0,
+  atMillis: 0,
+  reads: [],
+  ranges: [],
+  writes: [set("x")],
+  turn: "obeys",
+  ...changes
+})
+
+it.for<[string, string, Partial<CommitRequest>, string | undefined]>([
+  ["a turn stops a set", "A:x", {}, "x"],
+  ["a turn stops a delete", "A:x", { writes: [{ _tag: "Delete", key: "x" }] }, "x"],
+  ["a turn stops an addition", "A:x", { writes: [{ _tag: "Add", key: "x", delta: 1 }] }, "x"],
+  ["a turn stops a request that ends another turn", "A:x B:y", { turn: "ends" }, "x"],
+  ["the first taken key is reported", "A:xy", { writes: [append, set("z"), set("y"), set("x")] }, "y"],
+  ["a turn stops no append", "A:x", { writes: [append] }, undefined],
+  ["a turn does not stop its holder", "B:x A:x", {}, undefined],
+  ["a turn stops no request that ignores turns", "A:x", { turn: undefined }, undefined],
+  ["a turn stops no request without an id", "A:x", { id: undefined }, undefined],
+  ["a key that is only waited for is free", "A:y C:xy", {}, undefined],
+  ["all keys are free after a turn", "A:yx A", {}, undefined],
+  ["a key stays taken when a waiter leaves", "A:x C:x C", {}, "x"],
+  ["the next turn stops the last holder", "B:x A:x B", {}, "x"]
+])("%s", ([, steps, changes, taken]) => expect(play(steps).queue.takenKeyOf(request(changes))).toBe(taken))
+
+it.for<[ReadonlyArray<CommitRequest["turn"]>, ReturnType<typeof turnUseOf>]>([
+  [[undefined], undefined],
+  [["obeys", undefined], { client: "B", endsTurn: false }],
+  [["obeys", "ends"], { client: "B", endsTurn: true }],
+  [["ends", "obeys"], { client: "B", endsTurn: true }]
+])("a batch of %j uses turns as %j", ([turns, use]) =>
+  expect(turnUseOf(turns.map((turn) => request({ turn })))).toEqual(use)
+)
