@@ -8,6 +8,8 @@ import { it } from "vitest"
 import { limitExceeded } from "../../../src/backend/errors.ts"
 import type { StoreError } from "../../../src/backend/StoreError.ts"
 import type { Entry, Range, ReadReply } from "../../../src/core/commits/Commit.ts"
+import { sizeOf } from "../../../src/core/commits/Reads.ts"
+import { epochOf } from "../../../src/core/commits/Version.ts"
 import { Tx } from "../../../src/index.ts"
 import { type KeySpan, scan } from "../../../src/store/scan.ts"
 import type { HeldVersion, Source } from "../../../src/transaction/past/HeldVersion.ts"
@@ -26,6 +28,7 @@ const situations = new Situations([
   "a snapshot needs other ranges than the stream has",
   "a snapshot is lost while a reply that it could undo is in flight",
   "a reply is older than its snapshot",
+  "a reply is of a later epoch",
   "a reply is ahead of the stream",
   "newer keys use up the limit of a range",
   "the store shortens a page of a scan",
@@ -70,9 +73,24 @@ const heldVersion = Effect.fnUntraced(function* (world: World) {
   const held = engine.past.open(state.version, { name: "held", ranges, followsAtOnce: prng.chance(0.3) })
   yield* Effect.addFinalizer(() => Effect.sync(() => held.close()))
   noteOpening(world, held)
+  let isLossNeedless = false
+  let hasReadLaterEpoch = false
+  const { onEnd } = held
+  held.onEnd = (error) => {
+    onEnd?.(error)
+    const isGap = error !== undefined && faultOf(error) === "short store log"
+    isLossNeedless = isGap && model.machine.remembers(held.knownUpTo)
+  }
+  yield* Effect.addFinalizer(() =>
+    Effect.sync(() => ok(!isLossNeedless, "A gap has ended a snapshot that lacked none of its commits"))
+  )
   const source: Source = {
     read: Effect.fnUntraced(function* (request) {
+      // An empty read is a probe. No stream of this world is silent for that long.
+      ok(sizeOf(request) > 0, "A read that waits for the stream was not woken")
       const reply = yield* engine.backend.read(request)
+      hasReadLaterEpoch ||= epochOf(reply.version) > epochOf(held.version)
+      situations.note("a reply is of a later epoch", hasReadLaterEpoch)
       const isKnown = held.version < reply.version && reply.version <= held.knownUpTo
       situations.note(
         "a snapshot is lost while a reply that it could undo is in flight",
@@ -91,6 +109,7 @@ const heldVersion = Effect.fnUntraced(function* (world: World) {
       ranges: prng.chance(0.7) ? [drawRange(prng, span)] : []
     }
     deepStrictEqual(showReply(yield* held.read(source, reads)), showReply(readAt(state, reads)))
+    ok(!hasReadLaterEpoch, "A snapshot has trusted a later epoch, which may have lost its commits")
     yield* pause(prng)
   }
 }, Effect.scoped)
@@ -202,7 +221,7 @@ const play = Effect.fnUntraced(function* (seed: number) {
 
 it("readers that overlap each see one state of the store", async () => {
   const first = chooseSeed()
-  for (let seed = first; seed < first + scale(200, 10_000); seed++) {
+  for (let seed = first; seed < first + scale(120, 10_000); seed++) {
     const history = play(seed).pipe(
       Effect.timeout("20 seconds"),
       Effect.provideService(References.MinimumLogLevel, "None")

@@ -52,10 +52,13 @@ const connect = (
     case "read cache":
       return farStore(server)({ hasCache: true, millis, options })
     case "replica": {
+      // The replica may apply a commit only after a reply has shown it.
+      const lag = prng.pick([0, 3])
+      const applied = () => model.states.at(-1 - lag) ?? model.states[0]!
       const readCache: Service["readCache"] = {
-        version: () => machine.version,
-        cell: (key) => machine.cell(key),
-        range: (range) => machine.range(range),
+        version: () => applied().version,
+        cell: (key) => readAt(applied(), { keys: [key], ranges: [] }).cells[0],
+        range: (range) => readAt(applied(), { keys: [], ranges: [range] }).ranges[0],
         recentKeys: (from, to) => machine.recentKeys(from, to)
       }
       return FarStore.openProcess({ ...distant(server), readCache }, options)
@@ -88,7 +91,7 @@ export const makeWorld = Effect.fnUntraced(function* (prng: Prng, connection: (t
       Stream.mapArrayEffect(
         Effect.fnUntraced(function* (all) {
           yield* Effect.sleep(prng.between(0, maxStreamMillis))
-          if (faults.has("failing streams") && prng.chance(0.06)) return yield* prng.pick([brokenStream, refusedStream])
+          if (faults.has("failing streams") && prng.chance(0.15)) return yield* prng.pick([brokenStream, refusedStream])
           for (const change of all) if (change._tag !== "Gap") streams.set(request, change.version)
           return all
         })
@@ -110,7 +113,7 @@ export const makeWorld = Effect.fnUntraced(function* (prng: Prng, connection: (t
     yield* Effect.sleep(prng.between(1, maxWriteMillis))
     model.change(prng, prng.between(1, 3))
     if (streams.size > 0 && prng.chance(0.5) && floods-- > 0) model.flood(prng.pick(spans))
-    if (faults.has("new epochs") && prng.chance(0.02)) {
+    if (faults.has("new epochs") && prng.chance(0.04)) {
       yield* server.raiseEpoch!(model.machine.version)
       model.noteState()
     }

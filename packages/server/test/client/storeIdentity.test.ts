@@ -1,0 +1,84 @@
+/** What a client remembers of its store, and which clients a server admits. `test/identity` tries real servers. */
+import { make as v } from "@weft/domain/core/commits/Version"
+import { lossKey, type Seen } from "@weft/domain/core/StoreIdentity"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { Effect } from "effect"
+import { expect, it } from "vitest"
+import { SeenStore } from "../../src/client/SeenStore.ts"
+import { headerOf, identityHeader, seenIn } from "../../src/protocol/store/storeIdentity.ts"
+import { StoreCheck } from "../../src/serve/store/StoreCheck.ts"
+
+const seen: Seen = { identity: "home", place: "home", version: v(1, 50), atMillis: 1000 }
+const headersOf = (changes: Partial<Seen>) => ({ [identityHeader]: headerOf({ ...seen, ...changes }) })
+const ahead = { version: v(1, 51) }
+const foreign = { identity: "foreign", place: "foreign" }
+
+type Client = Parameters<StoreCheck["identify"]>[1]
+
+const serve = (capabilities: { readonly reads?: "local" } = {}) => {
+  const store = MemoryBackend.make({ version: seen.version })
+  const check = StoreCheck.of({
+    ...store,
+    capabilities: { ...store.capabilities, ...capabilities },
+    place: () => ({ name: "home" })
+  })
+  const ask = (client: Client, changes: Partial<Seen>) =>
+    Effect.runPromise(
+      Effect.match(check.identify(headersOf(changes), client), {
+        onSuccess: ({ verdict }) => verdict,
+        onFailure: ({ reason }) => reason._tag
+      })
+    )
+  const admits = (client: Client, changes: Partial<Seen>) =>
+    Effect.runPromise(Effect.isSuccess(check.admit(headersOf(changes), client, Effect.void)))
+  return { admits, ask, store }
+}
+
+it.for<[Client, string, Partial<Seen>, string, boolean]>([
+  ["raw", "the same", {}, "same", false],
+  ["raw", "less", { version: v(1, 49) }, "same", false],
+  ["raw", "more", ahead, "Denied", true],
+  ["typed", "more", ahead, "wentBack", true],
+  ["endUser", "more", ahead, "wentBack", false],
+  ["raw", "another store", foreign, "Denied", false],
+  ["typed", "another store", foreign, "Denied", false],
+  ["endUser", "another store", foreign, "Denied", false]
+])("a client of the kind %s has seen %s", async ([client, , changes, verdict, isRecorded]) => {
+  const { admits, ask, store } = serve()
+  expect(await ask(client, changes)).toBe(verdict)
+  expect(store.sync!.cell(lossKey) !== undefined).toBe(isRecorded)
+  expect(await admits(client, changes)).toBe(verdict !== "Denied")
+})
+
+it("a raw client is refused by an older copy that has passed its version, until a new epoch", async () => {
+  const { admits, ask, store } = serve()
+  await ask("raw", ahead)
+  expect([await ask("raw", ahead), store.sync!.version]).toEqual(["Denied", ahead.version])
+  await Effect.runPromise(store.raiseEpoch!(ahead.version))
+  expect([await ask("raw", ahead), await admits("raw", ahead)]).toEqual(["wentBack", true])
+})
+
+it("a server with local reads may be behind its client", async () => {
+  expect(await serve({ reads: "local" }).ask("raw", ahead)).toBe("same")
+})
+
+it.for([seen, { ...seen, place: "new" }])("the header carries %j", (sent) =>
+  expect(seenIn(headersOf(sent))).toEqual(sent)
+)
+
+const older = { ...seen, version: v(1, 49), atMillis: 2000 }
+
+it.for<[string, (client: SeenStore) => unknown, Partial<Seen>]>([
+  ["a later version", (client) => client.note(v(1, 51), 2000), { ...ahead, atMillis: 2000 }],
+  ["a clock that was set back", (client) => client.note(v(1, 51), 500), ahead],
+  ["a late response", (client) => client.note(v(1, 49), 2000), {}],
+  ["the same version again", (client) => client.note(v(1, 50), 2000), {}],
+  ["an epoch that it has not asked about", (client) => client.note(v(2, 0), 2000), {}],
+  ["a server that is behind", (client) => client.accept({ seen: older, verdict: "same" }), { atMillis: 2000 }],
+  ["a loss", (client) => client.accept({ seen: older, verdict: "wentBack" }), older]
+])("what a client has seen after %s", ([, step, changes]) => {
+  const client = new SeenStore()
+  client.seen = seen
+  step(client)
+  expect(client.seen).toEqual({ ...seen, ...changes })
+})
