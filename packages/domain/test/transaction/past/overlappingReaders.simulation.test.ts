@@ -81,9 +81,6 @@ const heldVersion = Effect.fnUntraced(function* (world: World) {
     const isGap = error !== undefined && faultOf(error) === "short store log"
     isLossNeedless = isGap && model.machine.remembers(held.knownUpTo)
   }
-  yield* Effect.addFinalizer(() =>
-    Effect.sync(() => ok(!isLossNeedless, "A gap has ended a snapshot that lacked none of its commits"))
-  )
   const source: Source = {
     read: Effect.fnUntraced(function* (request) {
       // An empty read is a probe. No stream of this world is silent for that long.
@@ -108,7 +105,9 @@ const heldVersion = Effect.fnUntraced(function* (world: World) {
       keys: [drawKey(prng, span), drawKey(prng, span)],
       ranges: prng.chance(0.7) ? [drawRange(prng, span)] : []
     }
-    deepStrictEqual(showReply(yield* held.read(source, reads)), showReply(readAt(state, reads)))
+    const exit = yield* Effect.exit(held.read(source, reads))
+    ok(!isLossNeedless, "A gap has ended a snapshot that lacked none of its commits")
+    deepStrictEqual(showReply(yield* exit), showReply(readAt(state, reads)))
     ok(!hasReadLaterEpoch, "A snapshot has trusted a later epoch, which may have lost its commits")
     yield* pause(prng)
   }
