@@ -27,7 +27,7 @@ const run = (path: string) =>
     const last = yield* Effect.exit(commit(set("c", "1")))
     const error = Exit.isFailure(last) ? Cause.squash(last.cause) : undefined
     tell(`last ${error instanceof StoreError.StoreError ? error.reason._tag : last._tag}`)
-    if (process.argv[3] === "die") process.exit(0)
+    if (process.argv[3] === "die") process.kill(process.pid, "SIGKILL")
   })
 
 await Effect.runPromise(Effect.scoped(run(process.argv[2]!)))
