@@ -18,7 +18,8 @@ const run = (path: string) =>
   Effect.gen(function* () {
     const backend = yield* FileBackend.make({ path })
     const { commit } = client(backend, "sync")
-    yield* commit(set("a", "1"))
+    // After the checkpoint of opening, the log is overwritten first. Its length must count only these commits.
+    for (let i = 0; i < 10; i++) yield* commit(set("a", "1"))
     // The first one is synced, with the note that there may be such.
     yield* commit(set("b", "0"), "relaxed")
     tell(`synced ${fs.statSync(`${path}-wal`).size}`)

@@ -202,7 +202,7 @@ const tuples: Rebuild = (collection) => {
 const mayBeBytes = (collection: Salvaged, { key, value }: Item): boolean => {
   const block = Result.getOrUndefined(Result.try(() => new Codec(Schema.Uint8Array).decode(value, key)))
   const isOnlyBlock = key === collection.items + encodePart(0) && collection.count(collection.items) === 1
-  return block !== undefined && (block.length === blockBytes || isOnlyBlock)
+  return ArrayBuffer.isView(block) && (block.byteLength === blockBytes || isOnlyBlock)
 }
 
 const isConsecutive = (collection: Salvaged, position: number): boolean => {
