@@ -174,18 +174,20 @@ export const collectionRows: ReadonlyArray<Row> = [
   ...rowsOf("DRef", ref, {
     joins: {
       get: (h) => h.get,
-      getVersioned: (h) => h.getVersioned,
       set: (h) => h.set(7),
       getAndSet: (h) => h.getAndSet(7),
       update: (h) => h.update(next),
       updateAndGet: (h) => h.updateAndGet(next),
       getAndUpdate: (h) => h.getAndUpdate(next),
       modify: (h) => h.modify((n) => [n, 7]),
-      compareAndSet: (h) => Effect.flatMap(h.getVersioned, ({ version }) => h.compareAndSet(version, 7)),
+      compareAndSet: (h) => Effect.andThen(h.reset, h.compareAndSet("empty", 7)),
       reset: (h) => h.reset
     },
     isRefused: { changes: (h) => h.changes() }
   }),
+  // A value gets its version at its commit.
+  ...rowsOf("DRef", { ...ref, seesOnlyCommits: true }, { joins: { getVersioned: (h) => h.getVersioned } }),
+  ...rowsOf("DMap", { ...map, seesOnlyCommits: true }, { joins: { getVersioned: (h) => h.getVersioned(1) } }),
   ...rowsOf("DSet", set, {
     joins: {
       has: (h) => h.has(1),
@@ -257,7 +259,6 @@ export const collectionRows: ReadonlyArray<Row> = [
       get: (h) => h.get(1),
       getMany: (h) => h.getMany([1]),
       has: (h) => h.has(1),
-      getVersioned: (h) => h.getVersioned(1),
       set: (h) => h.set(2, 7),
       getAndSet: (h) => h.getAndSet(1, 7),
       setMany: (h) => h.setMany([[2, 7]]),

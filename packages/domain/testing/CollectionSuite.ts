@@ -43,6 +43,7 @@ import { migrationLaws } from "./collections/migrationLaws.ts"
 import { newFieldLaws } from "./collections/newFieldLaws.ts"
 import { optionLaws } from "./collections/optionLaws.ts"
 import { overlapLaw } from "./collections/overlapLaw.ts"
+import { ownWriteLaws } from "./collections/ownWriteLaws.ts"
 import { docLaws } from "./collections/subjects/docSubject.ts"
 import { check, type Subject } from "./collections/subjects/Subject.ts"
 import { subjects } from "./collections/subjects/subjects.ts"
@@ -133,6 +134,7 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...atomicityLaws,
       ...counterLaws,
       ...optionLaws,
+      ...ownWriteLaws,
       ...liveTimeLaws,
       ...indexChangeTimeLaws,
       ...timeLaws,

@@ -20,6 +20,7 @@ import type { Migration } from "../schema/SchemaRegistry.ts"
 import type { Store } from "../store/Store.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import type { TxView } from "../transaction/kernel/TxView.ts"
+import { committedVersion, hasVersion } from "../transaction/run/ownWrites.ts"
 import * as Changes from "./base/Changes.ts"
 import { codecOf, Collection, type SetOptions } from "./base/Collection.ts"
 import { withDescription } from "./base/Description.ts"
@@ -51,6 +52,7 @@ export interface DRef<in out A, out R = Store> {
   /**
    * Returns the value and the version of its commit. The version is 0 for the initial value.
    *
+   * - Errors: also `InvalidInput` if the same transaction has written the value, which has no version yet.
    * - Conflicts: writers of the ref.
    * - Cost: 1 read.
    */
@@ -104,7 +106,8 @@ export interface DRef<in out A, out R = Store> {
   readonly modify: <B>(f: (value: A) => readonly [result: B, next: A]) => Effect.Effect<B, StoreError, R>
   /**
    * Sets the value only if its version is `expected`. `"empty"`, like 0, expects that the ref has its initial value.
-   * Returns whether it did. Like `update`, it keeps the expiry time, unless `options` has a time to live.
+   * Returns whether it did. Like `update`, it keeps the expiry time, unless `options` has a time to live. An earlier
+   * write of the same transaction changes the version, too.
    *
    * - Conflicts: writers of the ref.
    * - Cost: 1 read, at most 1 write.
@@ -216,7 +219,8 @@ class Impl<A> implements DRef<A, any> {
   get getVersioned() {
     return this.#base.operation("getVersioned", (tx) => {
       const live = this.#liveValue(tx)
-      return { value: this.#read(tx, live), version: live === undefined ? 0 : tx.versionOf(this.#base.items) }
+      const version = live === undefined ? 0 : committedVersion(tx, this.name, this.#base.items)
+      return { value: this.#read(tx, live), version }
     })
   }
 
@@ -258,7 +262,9 @@ class Impl<A> implements DRef<A, any> {
       const { items } = this.#base
       const current = this.#liveValue(tx)
       const isExpected =
-        current === undefined ? expected === "empty" || expected === 0 : tx.versionOf(items) === expected
+        expected === "empty" || expected === 0
+          ? current === undefined
+          : current !== undefined && hasVersion(tx, items, expected)
       if (!isExpected) return false
       if (current !== undefined) this.#base.values.beginUpdate(tx, current, items)
       this.#write(tx, value, options, current)

@@ -119,18 +119,6 @@ export const topicLaws: ReadonlyArray<Law> = [
       // From JSON.
       assert.deepEqual(valuesOf(yield* read({ ...storedPosition }, 2)), [3, 4])
     })
-  },
-  {
-    name: "topic: a transaction does not read what it publishes",
-    run: Effect.gen(function* () {
-      const topic = topicOf("topic-own")
-      const subscription = yield* topic.subscribe("own", { from: "start" })
-      yield* topic.publish(1)
-      const value = Effect.map(subscription.take, (message) => message.value)
-      const publishAndTake = Effect.all([topic.publish(2), value, Tx.orElse(value, () => Effect.succeed("nothing"))])
-      assert.deepEqual(yield* Tx.transact(publishAndTake), [undefined, 1, "nothing"])
-      assert.equal(yield* Tx.transact(value), 2)
-    })
   }
 ]
 

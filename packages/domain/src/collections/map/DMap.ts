@@ -35,6 +35,7 @@ import type { Migration } from "../../schema/SchemaRegistry.ts"
 import type { Store } from "../../store/Store.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
+import { committedVersion, hasVersion } from "../../transaction/run/ownWrites.ts"
 import { transact } from "../../transaction/run/runTransaction.ts"
 import {
   type Collection as CollectionOf,
@@ -354,8 +355,10 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
   readonly getVersioned = (key: K) =>
     this.base.operation("getVersioned", (tx): Option.Option<Versioned<V>> => {
       const cellKey = this.cellKey(key)
-      const version = tx.versionOf(cellKey)
-      return Option.map(this.base.read(tx, cellKey), (value) => ({ value, version }))
+      return Option.map(this.base.read(tx, cellKey), (value) => ({
+        value,
+        version: committedVersion(tx, this.name, cellKey)
+      }))
     })
 
   readonly set = (key: K, value: V, options?: SetOptions) =>
@@ -432,7 +435,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
       const stored = this.#indexes.readToWrite(tx, cellKey)
       const current = this.base.unlessExpired(tx, stored)
       const isExpected =
-        expected === "empty" ? current === undefined : current !== undefined && tx.versionOf(cellKey) === expected
+        expected === "empty" ? current === undefined : current !== undefined && hasVersion(tx, cellKey, expected)
       if (!isExpected) return false
       if (current !== undefined) this.base.values.beginUpdate(tx, current, cellKey)
       const next = this.base.values.encode(tx, value, cellKey)

@@ -132,6 +132,7 @@ export interface DMap<in out K, in out V, out R = Store> {
   /**
    * Returns the value and the version of its commit, which `compareAndSet` expects.
    *
+   * - Errors: also `InvalidInput` if the same transaction has written the value, which has no version yet.
    * - Conflicts: writers of the key.
    * - Cost: 1 read.
    */
@@ -199,8 +200,8 @@ export interface DMap<in out K, in out V, out R = Store> {
    */
   readonly getOrSet: (key: K, value: () => V, options?: SetOptions) => Effect.Effect<V, StoreError, R>
   /**
-   * Sets the value only if its version is `expected` (`"empty"`: absent or expired). Returns whether it did. The
-   * version is as of the start of the transaction. Keeps the expiry time as `modify` does.
+   * Sets the value only if its version is `expected` (`"empty"`: absent or expired). Returns whether it did. An
+   * earlier write of the same transaction changes the version, too. Keeps the expiry time as `modify` does.
    *
    * - Conflicts: writers of the key.
    * - Cost: 1 read, at most 1 write.

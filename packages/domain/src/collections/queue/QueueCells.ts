@@ -23,6 +23,7 @@ import { scheduleEviction } from "../../due/scheduleEviction.ts"
 import { nextPageLength } from "../../store/scan.ts"
 import { checkRoomToGrow, limitsOf } from "../../transaction/kernel/refusals.ts"
 import { type Item, retry, type TxView } from "../../transaction/kernel/TxView.ts"
+import { committedStamp } from "../../transaction/run/ownWrites.ts"
 import { waitInQueue } from "../../transaction/run/waits.ts"
 import { type Collection, isExpiredNow } from "../base/Collection.ts"
 import { ShardedCapacity } from "../base/ShardedCapacity.ts"
@@ -204,9 +205,9 @@ export class QueueCells {
     return this.items + (this.#first === undefined ? "" : suffix.slice(-numberLength)) + suffix
   }
 
-  /** The stamp of an item, whichever section its key is in. */
+  /** The stamp of an item, whichever section its key is in. Refuses an item that the transaction has offered itself. */
   stampOf(key: Key): Stamp {
-    return decodePart(this.keySuffix(key), 0).part as Stamp
+    return decodePart(committedStamp(this.#base.name, this.keySuffix(key)), 0).part as Stamp
   }
 
   /** The end of an item's key, from the stamp on. It is the same in all sections. */

@@ -316,6 +316,7 @@ export interface DQueue<in out A, out R = Store> {
    * Returns up to `limit` (256) items that are not due yet, earliest first. They were offered with a delay, or wait for
    * their next delivery.
    *
+   * - Errors: also `InvalidInput` if the same transaction has offered one of them, which has no stamp yet.
    * - Conflicts: writers of such items, up to the last one returned.
    * - Cost: 1 range.
    */
@@ -326,6 +327,7 @@ export interface DQueue<in out A, out R = Store> {
    * Returns up to `limit` (256) dead letters, oldest first. These items failed `maxDeliveries` times. For the next
    * page, pass the last stamp as `after`.
    *
+   * - Errors: also `InvalidInput` if the same transaction has offered one of them, which has no stamp yet.
    * - Conflicts: writers of such items, up to the last one returned.
    * - Cost: 1 range.
    */

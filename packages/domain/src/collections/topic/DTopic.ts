@@ -18,7 +18,7 @@ import { undefinedSelection } from "../../backend/selections.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { epochOf } from "../../core/commits/Version.ts"
 import { type Key, prefixEnd, type Stamp, successor } from "../../core/keys/Key.ts"
-import { encodePart, placeholderStamp } from "../../core/keys/KeyCodec.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import { fromCounter, toCounter } from "../../core/values/Value.ts"
 import { withExpiry } from "../../core/values/ValueMetadata.ts"
@@ -35,6 +35,7 @@ import { type StoreKey, storeIn } from "../../transaction/engine/StoreKey.ts"
 import type { Transaction } from "../../transaction/kernel/Transaction.ts"
 import { type Item, retry, type TxView } from "../../transaction/kernel/TxView.ts"
 import { onlyOutside } from "../../transaction/run/onlyOutside.ts"
+import { committedStamp } from "../../transaction/run/ownWrites.ts"
 import { patiently } from "../../transaction/run/patiently.ts"
 import { codecOf, Collection, type Hooks } from "../base/Collection.ts"
 import { withDescription } from "../base/Description.ts"
@@ -114,6 +115,9 @@ export interface Subscription<out A, out R = Store> {
  *
  * No reader skips a message that its process cannot read, perhaps because a newer one published it. The reader fails
  * with `Undecodable` there, and continues once it is upgraded.
+ *
+ * A message gets its position at its commit. So the transaction that publishes it can't take it, trim it away, or put a
+ * subscription after it. Such a call fails with `InvalidInput`.
  *
  * - Errors: those of all collections. {@link Store} lists them, and explains conflicts and costs.
  */
@@ -256,11 +260,7 @@ class Impl<A> implements DTopic<A, any> {
   readonly #names: KeyOf<string>
   /** Prefix of the cells with the cursors of subscriptions: `(name, false, "subscription", subscription)`. */
   readonly #subscriptionPrefix: Key
-  /**
-   * The key after all committed messages. Messages that the running transaction has published have placeholder keys
-   * beyond it, so readers don't get a message whose position is not known yet.
-   */
-  readonly #committedEnd: Key
+  readonly #itemsEnd: Key
   readonly #retention: Retention
 
   constructor(base: Collection<A>, retention: Retention) {
@@ -268,16 +268,17 @@ class Impl<A> implements DTopic<A, any> {
     this.#base = base
     this.#names = new KeyOf(Schema.String, `the subscriptions of topic ${JSON.stringify(base.name)}`)
     this.#subscriptionPrefix = subscriptionPrefixOf(base.index)
-    this.#committedEnd = base.items + placeholderStamp(0)
+    this.#itemsEnd = prefixEnd(base.items)
     this.#retention = retention
   }
 
+  /** Refuses a message that the transaction has published itself. */
   #cursorOf(key: Key): Cursor {
-    return key.slice(this.#base.items.length)
+    return committedStamp(this.name, key.slice(this.#base.items.length))
   }
 
   /** Returns the cursor from which a reader gets exactly the newest `count` messages, or all if there are fewer. */
-  #beforeLast(tx: TxView, count: number, until: Key = this.#committedEnd): Cursor {
+  #beforeLast(tx: TxView, count: number, until: Key = this.#itemsEnd): Cursor {
     let end = until
     // The first page is small, because the size of the messages is not known yet. Too many large messages would not fit
     // into one response of the store.
@@ -313,7 +314,7 @@ class Impl<A> implements DTopic<A, any> {
   }
 
   /**
-   * Returns up to `max` committed messages after a cursor, and waits if there is none.
+   * Returns up to `max` messages after a cursor, and waits if there is none.
    *
    * A message that this process can't decode must not be skipped. So the result ends before such a message. If that
    * message is the first, the read fails.
@@ -323,7 +324,7 @@ class Impl<A> implements DTopic<A, any> {
     let start = cursor === "" ? items : successor(items + cursor)
     let hasMissed = this.#retention.removedUpTo(tx) > cursor
     for (let limit = max; ;) {
-      const found = tx.range({ start, end: this.#committedEnd, limit })
+      const found = tx.range({ start, end: this.#itemsEnd, limit })
       if (found.length === 0) throw retry
       const live: Array<Item & Pick<Message<A>, "hasMissed">> = []
       for (const { key, value } of found) {
@@ -401,7 +402,7 @@ class Impl<A> implements DTopic<A, any> {
   #isLost(tx: TxView, cursor: Cursor): boolean {
     const { items } = this.#base
     if (cursor <= this.#retention.removedUpTo(tx)) return false
-    const [next] = tx.range({ start: items + cursor, end: this.#committedEnd, limit: 1 })
+    const [next] = tx.range({ start: items + cursor, end: this.#itemsEnd, limit: 1 })
     // A sweep may have removed the cursor's message from the middle of the topic. A sweep leaves the last of the
     // expired messages, so the next message is then an expired one.
     if (next !== undefined && (next.key === items + cursor || this.#base.isExpired(tx, next.value))) return false
@@ -448,7 +449,7 @@ class Impl<A> implements DTopic<A, any> {
   #afterExpired(tx: TxView, cursor: Cursor): Cursor {
     const { items } = this.#base
     const start = cursor === "" ? items : successor(items + cursor)
-    const end = this.#committedEnd
+    const end = this.#itemsEnd
     const [first] = liveItems(this.#base, tx, { start, end, limit: 1 })
     const [last] = tx.range({ start, end: first?.key ?? end, limit: 1, reverse: true })
     return last === undefined ? cursor : this.#cursorOf(last.key)
@@ -639,7 +640,7 @@ class Impl<A> implements DTopic<A, any> {
       if (page === undefined)
         throw invalidInput(`A topic can't be read as a whole. Use values({ limit }) of ${JSON.stringify(this.name)}`)
       const { items } = this.#base
-      const range = { start: items, end: prefixEnd(items), limit: wholeNumber("The limit", page.limit) }
+      const range = { start: items, end: this.#itemsEnd, limit: wholeNumber("The limit", page.limit) }
       const live = rangePage.read(range, (cells) => liveItems(this.#base, tx, cells))
       return this.#base.values.convertAll(live, ({ key, value }) => this.#base.values.decode(tx, value, key))
     })

@@ -3,6 +3,7 @@ import type { Range } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
+import { peekWithOwnWrites } from "../../transaction/run/ownWrites.ts"
 import type { JobCells } from "../stored/JobCells.ts"
 import { keysAfter } from "../stored/JobKeys.ts"
 import { firstOf } from "../stored/limits/groups.ts"
@@ -27,7 +28,7 @@ const maxGroups = 128
 
 /** Returns since when the oldest job has waited for its turn in a group, or for the group's gate. */
 const oldestInGroups = (tx: TxView, cells: JobCells, slots: Range): number => {
-  const all = tx.peek(slots).map((item) => cells.groups.slotAt(item))
+  const all = peekWithOwnWrites(tx, slots).map((item) => cells.groups.slotAt(item))
   // A tenant may be paused for weeks. If its jobs counted, they would hide that the other jobs are late.
   const paused = new Set(
     all.flatMap(({ group, heldSince, place }) => (heldSince !== undefined && place[0] === "blocked" ? [group] : []))
@@ -36,7 +37,7 @@ const oldestInGroups = (tx: TxView, cells: JobCells, slots: Range): number => {
   const groups = new Set(taken.toSorted((a, b) => a.added - b.added).map(({ group }) => group))
   const queues = [...groups].slice(0, maxGroups).map((group) => firstOf(cells, group))
   tx.prefetch([], queues)
-  const queued = queues.flatMap((queue) => tx.peek(queue)).map((entry) => cells.jobAt(entry).record.ready)
+  const queued = queues.flatMap((queue) => peekWithOwnWrites(tx, queue)).map((entry) => cells.jobAt(entry).record.ready)
   return Math.floor(Math.min(...queued, ...taken.flatMap(({ heldSince }) => heldSince ?? [])))
 }
 
@@ -52,7 +53,7 @@ export const oldestAge = (tx: TxView, cells: JobCells): number => {
   const slots = { ...keysAfter(cells.groups.slots), limit: maxSlots }
   const firstWaiting = (start: Key) => ({ start, end: prefixEnd(waiting), limit: 1 })
   tx.prefetch([], [firstDelayed, slots, firstWaiting(waiting)])
-  const [due] = tx.peek(firstDelayed)
+  const [due] = peekWithOwnWrites(tx, firstDelayed)
   let oldest = Math.min(
     now,
     due === undefined ? now : cells.timeAt("delayed", due.key),
@@ -60,7 +61,7 @@ export const oldestAge = (tx: TxView, cells: JobCells): number => {
   )
   let start = waiting
   for (let i = 0; i < maxPriorities; i++) {
-    const [first] = tx.peek(firstWaiting(start))
+    const [first] = peekWithOwnWrites(tx, firstWaiting(start))
     if (first === undefined) break
     const { ready, since = ready } = cells.jobAt(first).record
     oldest = Math.min(oldest, Math.floor(since))

@@ -139,17 +139,27 @@ class Bulk<A> {
    * Whether a job has arrived after the call began. That includes a job that this call has retried, and that has failed
    * again. It also includes a job that has entered the filter's states from outside, perhaps because of this call, such as
    * the next job of a group. A clock may be ahead, so the times count only if the entry was written since.
+   *
+   * An own write has no version that could tell this. But within a transaction, only the call itself makes jobs arrive,
+   * and its times are not ahead.
    */
-  #isLate(tx: TxView, { since, version }: Cursor, key: Key, { record }: StoredJob): boolean {
+  #isLate(tx: TxView, { since, version }: Cursor, key: Key, job: StoredJob): boolean {
+    if (!this.#hasArrived(job, since, Infinity)) return false
+    if (!tx.hasWritten(key)) return tx.versionOf(key) > version
+    return this.#hasArrived(job, since, Math.max(startMillis(tx), since))
+  }
+
+  /** Whether the times of a job say that it has arrived in this period. */
+  #hasArrived({ record }: StoredJob, since: number, until: number): boolean {
+    const isWithin = (millis: number) => millis > since && millis <= until
     const { added, delayedAt, finished = since, isHeld, ready, retried = -Infinity, state } = record
     // A job that gets a slot of its group may be held at once, or be taken before this call comes to it.
-    const isFreed = isTaken(state) ? ready > since : isHeld === true && (delayedAt ?? 0) >= Math.floor(since)
+    const isFreed = isTaken(state) ? isWithin(ready) : isHeld === true && (delayedAt ?? 0) >= Math.floor(since)
     const mayBeFromBlocked = (record.since ?? record.children) !== undefined
     const isNewlyWaiting =
       isFreed && !this.#states.includes("blocked") && (mayBeFromBlocked || !this.#states.includes("delayed"))
-    const isNewlyDone = finished > since && !this.#states.includes("active")
-    const seemsLate = added > since || retried >= since || isNewlyWaiting || isNewlyDone
-    return seemsLate && (tx.hasWritten(key) || tx.versionOf(key) > version)
+    const isNewlyDone = isWithin(finished) && !this.#states.includes("active")
+    return isWithin(added) || retried === since || isWithin(retried) || isNewlyWaiting || isNewlyDone
   }
 
   /** Whether the action would do anything to a job. */
@@ -210,7 +220,7 @@ class Bulk<A> {
    * Returns the keys of the children that this call has yet to retry. A parent often ends before its children, and so comes
    * first in the lists. If it were retried first, it would start without their results.
    */
-  #childrenToRetry(tx: TxView, { version }: Cursor, parent: StoredJob): ReadonlyArray<Key> {
+  #childrenToRetry(tx: TxView, cursor: Cursor, parent: StoredJob): ReadonlyArray<Key> {
     if (!this.#mayRetryChildren(parent)) return []
     const { cells } = this.#queue
     const { criteria, where } = this.#search
@@ -226,7 +236,9 @@ class Bulk<A> {
       if (job === undefined || !isRetried(job.record.state)) return []
       const key = cells.listKey(job.id, job.record)
       const isChild = job.record.told?.some((link) => Flows.isSameLink(link, { ...ref, index })) === true
-      const isMatch = isChild && !tx.hasWritten(key) && tx.versionOf(key) <= version
+      // The caller's transaction may have ended the child before this call.
+      const isMatch =
+        isChild && (tx.hasWritten(key) ? !this.#isLate(tx, cursor, key, job) : tx.versionOf(key) <= cursor.version)
       return isMatch && foundAt(tx, cells, criteria, key) !== undefined ? [{ key, job }] : []
     })
     const jobs = matches.map(({ job }) => job)

@@ -209,6 +209,16 @@ const writes = <V>(drawTimeToLive: typeof sometimesTimeToLive): ReadonlyArray<Dr
       text: `compareAndSet(${show(key)}, its version)`,
       effect: Effect.flatMap(map.getVersioned(key), (seen) =>
         map.compareAndSet(key, Option.isSome(seen) ? seen.value.version : Number.MAX_SAFE_INTEGER, newValue)
+      ).pipe(
+        // After a write of the same transaction, the entry has no version yet.
+        Effect.catchIf(
+          ({ message }) => message.includes("has no version before"),
+          () =>
+            Effect.map(
+              map.modify(key, () => newValue),
+              Option.isSome
+            )
+        )
       ),
       model: (m, now) => {
         if (liveValue(m, key, now) === undefined) return false

@@ -62,7 +62,7 @@ const publishStep = (topic: Topic, random: Prng.Prng): Step<Model> => {
   }
 }
 
-/** Steps that move a subscription. In a transaction they would not see its own messages. */
+/** Steps that move a subscription. In a transaction they could not pass its own messages. */
 const subscriptionStep = (topic: Topic, model: Model, random: Prng.Prng, now: number): Step<Model> => {
   const name = random.pick(names)
   const last = random.below(4)
