@@ -110,7 +110,7 @@ export const run = (program: Program, expected?: Results): Promise<Results> => {
   const server = MemoryBackend.make()
   const backend = program.isRemote ? FarStore.remote(server, { there: Effect.yieldNow, back: Effect.yieldNow }) : server
   const inProcess = Effect.flatMap(FarStore.openProcess(backend), (process) => process.run(Effect.scoped(all)))
-  const quietly = Effect.provideService(inProcess, References.MinimumLogLevel, "Error")
+  const quietly: Step = Effect.provideService(Effect.scoped(inProcess), References.MinimumLogLevel, "Error")
   // The cast is right: a step needs only a store and a scope.
-  return Sim.make({ taskMillis: 0, idleTurns: 2 }).run(Effect.scoped(quietly) as Effect.Effect<Results, unknown>)
+  return Sim.make({ taskMillis: 0, idleTurns: 2 }).run(quietly as Effect.Effect<Results, unknown>)
 }
