@@ -10,6 +10,7 @@ import { encode } from "@weft/domain/core/keys/KeyCodec"
 import * as Prng from "@weft/domain/testing/Prng"
 import * as RemoteStore from "@weft/server/RemoteStore"
 import { isFullScale } from "@weft/domain/testing/scale"
+import { patientStore } from "@weft/domain/testing/patience"
 import { onPgBouncer, onPostgres, type OnPostgres } from "../packages/backends/test/services/onPostgres.ts"
 import { onRedis } from "../packages/backends/test/services/onRedis.ts"
 import { serve } from "../packages/server/test/support/served.ts"
@@ -50,7 +51,7 @@ const openProcess = Effect.fnUntraced(function* ({ layer, url }: Place, delayMil
   )
   // A server on TCP has an address with a port.
   address.port = String((proxy.address() as net.AddressInfo).port)
-  const context = yield* Layer.build(Store.layer(layer(address.href)))
+  const context = yield* Layer.build(patientStore(layer(address.href)))
   const cache = Context.get(context, Store).engine.backend.readCache!
   return Object.assign(line, { cache, run: Effect.provideContext(context) })
 })

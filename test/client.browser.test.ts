@@ -9,6 +9,7 @@ import { type Browser, chromium } from "playwright-core"
 import { afterAll, beforeAll, expect, it, onTestFinished } from "vitest"
 import { Backend } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { hangMillis } from "@weft/domain/testing/patience"
 import { describeUnless } from "../packages/backends/test/services/describeUnless.ts"
 import { missing } from "../packages/backends/test/services/kit.ts"
 import * as StoreServer from "../packages/server/src/StoreServer.ts"
@@ -51,7 +52,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "a clie
   const open = async (urls: ReadonlyArray<string>, given = token) => {
     const page = await browser.newPage()
     onTestFinished(() => page.close())
-    page.setDefaultTimeout(120_000)
+    page.setDefaultTimeout(hangMillis)
     await page.goto(site)
     await page.evaluate(`import("/page.js").then(({ start }) => {
       window.app = start(${JSON.stringify(urls)}, "${given}", (text) => (document.querySelector("p").textContent = text))
@@ -89,7 +90,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "a clie
     await holder.run(`lock("/a")`)
     await holder.shows("locked /a")
     await waiter.run(`lock("/a/b")`)
-    await expect.poll(() => waiter.run("isAnyWaiting()"), { timeout: 120_000 }).toBe(true)
+    await expect.poll(() => waiter.run("isAnyWaiting()"), { timeout: hangMillis }).toBe(true)
     expect(await waiter.text()).toBe("leaders: ")
     await holder.run("finish()")
     await waiter.shows("locked /a/b")

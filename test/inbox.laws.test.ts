@@ -2,8 +2,9 @@
 import { assert, it } from "@effect/vitest"
 import { Deferred, Effect, Layer, Schema } from "effect"
 import * as PostgresBackend from "@weft/backends/PostgresBackend"
-import { DJobs, Store } from "@weft/domain"
+import { DJobs } from "@weft/domain"
 import { until } from "@weft/domain/testing/until"
+import { patientStore } from "@weft/domain/testing/patience"
 import * as Client from "@weft/server/Client"
 import * as Collections from "@weft/server/Collections"
 import * as RemoteStore from "@weft/server/RemoteStore"
@@ -64,7 +65,7 @@ onPostgres("the inbox", ({ url }) => {
         yield* until(jobs.counts, ({ active }) => active === 0)
       }, Effect.scoped)
       yield* Effect.provide(gets(Collections.remote({ mails }).mails, "typed"), Client.layer({ mails }, server))
-      yield* Effect.provide(gets(mails, "raw"), Store.layer(RemoteStore.layer({ url: server })))
+      yield* Effect.provide(gets(mails, "raw"), patientStore(RemoteStore.layer({ url: server })))
     }).pipe(
       Effect.provide(Layer.provide(StoreServer.layerWith({ mails }, { port: 0, rawStore: true }), storeAt("served")))
     )

@@ -7,6 +7,7 @@ import * as path from "node:path"
 import { createInterface } from "node:readline"
 import { type Browser, chromium, type Page } from "playwright-core"
 import { afterAll, beforeAll, expect, it, onTestFinished } from "vitest"
+import { hangMillis } from "@weft/domain/testing/patience"
 import { describeUnless } from "../packages/backends/test/services/describeUnless.ts"
 import { missing } from "../packages/backends/test/services/kit.ts"
 
@@ -59,7 +60,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the pa
   it("opens with the token, also beside another server, but not for other web sites", async () => {
     const [first, second, other] = await Promise.all([servePage("secret"), servePage("second"), serveOtherSite()])
     const page = await browser.newPage()
-    page.setDefaultTimeout(120_000)
+    page.setDefaultTimeout(hangMillis)
     // This needs a response of the server.
     const awaitData = () => page.getByText("Nothing is wrong").waitFor()
 

@@ -15,6 +15,7 @@ import * as PostgresBackend from "@weft/backends/PostgresBackend"
 import { Backend, Store } from "@weft/domain"
 import * as Page from "@weft/server/Page"
 import { isFullScale } from "@weft/domain/testing/scale"
+import { hangMillis } from "@weft/domain/testing/patience"
 import { describeUnless } from "../packages/backends/test/services/describeUnless.ts"
 import { missing, until } from "../packages/backends/test/services/kit.ts"
 import { startPostgres, withoutPostgres } from "../packages/backends/test/services/postgres.ts"
@@ -103,7 +104,7 @@ describeUnless(whyNot, "the person on call, with four processes on PostgreSQL", 
     const browser = await chromium.launch({ executablePath })
     onTestFinished(() => browser.close())
     const tab = await browser.newPage({ timezoneId: "UTC", viewport: desktop })
-    tab.setDefaultTimeout(180_000)
+    tab.setDefaultTimeout(hangMillis)
     const errors: Array<unknown> = []
     tab.on("pageerror", (error) => errors.push(error))
     // The browser counts, so no click of the test can go uncounted.

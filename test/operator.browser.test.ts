@@ -15,6 +15,7 @@ import { DCounter, DMap, Sessions, Store } from "@weft/domain"
 import * as Page from "@weft/server/Page"
 import { rights } from "@weft/server/Rights"
 import { isFullScale } from "@weft/domain/testing/scale"
+import { hangMillis, longLease } from "@weft/domain/testing/patience"
 import { customers, invoices, mails } from "../apps/billing/src/data.ts"
 import { leader } from "../apps/billing/src/reminders.ts"
 import { seed } from "../apps/billing/src/seed.ts"
@@ -44,10 +45,7 @@ const start = async () => {
     Layer.provideMerge(NodeHttpServer.layer(createServer, { host: "127.0.0.1", port: 0 })),
     Layer.provide(file())
   )
-  const settings = [
-    Layer.succeed(Sessions.Owner, "billing on web-1"),
-    Layer.succeed(Sessions.Lease, "10 minutes")
-  ] as const
+  const settings = [Layer.succeed(Sessions.Owner, "billing on web-1"), longLease] as const
   const service = ManagedRuntime.make(Layer.mergeAll(Store.layer(file()), http, ...settings))
   onTestFinished(() => service.dispose().then(() => rmSync(directory, { recursive: true })))
   await service.runPromise(Effect.andThen(seed(sizes), rights.set("colleague", { read: ["mails", "customers"] })))
@@ -71,7 +69,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the pe
     const browser = await chromium.launch({ executablePath })
     onTestFinished(() => browser.close())
     const tab = await browser.newPage()
-    tab.setDefaultTimeout(120_000)
+    tab.setDefaultTimeout(hangMillis)
     const errors: Array<unknown> = []
     tab.on("pageerror", (error) => errors.push(error))
     // The browser counts, so no click of the test can go uncounted.

@@ -13,6 +13,7 @@ import * as FileBackend from "@weft/backends/FileBackend"
 import { Store, Tx } from "@weft/domain"
 import * as Prng from "@weft/domain/testing/Prng"
 import { isFullScale } from "@weft/domain/testing/scale"
+import { hangMillis } from "@weft/domain/testing/patience"
 import { customers, invoices } from "../../apps/billing/src/data.ts"
 import { dollars, type Invoice } from "../../apps/billing/src/model.ts"
 import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
@@ -23,7 +24,7 @@ import { root } from "../../scripts/files.ts"
 const commits = isFullScale ? 1_000 : 60
 const app = join(root, "apps", "billing")
 const secret = "only for this test, and 32 letters"
-const patience = { timeout: 170_000, interval: 10 }
+const patience = { timeout: hangMillis, interval: 10 }
 
 /** Ada has the even numbers, and Bob the odd ones. */
 const [ada, bob] = [1, 2]

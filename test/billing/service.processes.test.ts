@@ -8,6 +8,7 @@ import { promisify } from "node:util"
 import { Effect } from "effect"
 import { afterAll, beforeAll, expect, it, onTestFinished } from "vitest"
 import { isFullScale } from "@weft/domain/testing/scale"
+import { hangMillis } from "@weft/domain/testing/patience"
 import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
 import { onRedis } from "../../packages/backends/test/services/onRedis.ts"
 import { weftServe } from "../../packages/server/test/support/serveProcess.ts"
@@ -63,7 +64,7 @@ const start = async (project: "half" | "whole", store: string) => {
   let log = ""
   for (const output of [child.stdout, child.stderr]) output.on("data", (text) => (log += text))
   const logged = async (pattern: RegExp) => {
-    await expect.poll(() => pattern.test(log) || child.exitCode !== null, { timeout: 170_000 }).toBe(true)
+    await expect.poll(() => pattern.test(log) || child.exitCode !== null, { timeout: hangMillis }).toBe(true)
     expect(log).toMatch(pattern)
   }
   const listening = /Listening on (http:[/\d.:]+)[^\d.:/]/

@@ -7,6 +7,7 @@ import { type Browser, chromium } from "playwright-core"
 import { afterAll, beforeAll, expect, it, onTestFinished } from "vitest"
 import { Tx } from "@weft/domain"
 import { isFullScale } from "@weft/domain/testing/scale"
+import { hangMillis } from "@weft/domain/testing/patience"
 import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
 import { missing } from "../../packages/backends/test/services/kit.ts"
 import { proxy } from "../../packages/server/test/support/connection.ts"
@@ -14,7 +15,7 @@ import { edits, members, secret, tasksOf } from "./data.ts"
 import { startSite } from "./site.ts"
 
 const offlineMillis = isFullScale ? 120_000 : 3_000
-const patience = { timeout: 170_000, interval: 50 }
+const patience = { timeout: hangMillis, interval: 50 }
 const team = "red"
 
 type Site = Awaited<ReturnType<typeof startSite>>

@@ -18,7 +18,7 @@ const makeLog = () => {
     const [, what] = /^Calls to the \w+ (fail|succeed again)/.exec(String(message)) ?? []
     if (what !== undefined) lines.push(what)
   })
-  const has = (what: string) => until(() => lines.includes(what), { what, pause: Effect.sleep(50), maxPauses: 1000 })
+  const has = (what: string) => until(() => lines.includes(what), { pause: Effect.sleep(50) })
   /** `call` succeeds, so the warning came before any caller saw a failure. */
   const check = Effect.fnUntraced(function* (call: Effect.Effect<unknown, unknown>, mend: Effect.Effect<unknown>) {
     const waiting = yield* Effect.forkChild(call)
@@ -46,7 +46,7 @@ const register = <R>(place: Place<R>) =>
     place.lacking,
     place.name,
     () => {
-      for (const how of ["refuses", "is silent"] as const) it.live(`the server ${how}`, () => law(place, how), 120_000)
+      for (const how of ["refuses", "is silent"] as const) it.live(`the server ${how}`, () => law(place, how))
     },
     { concurrent: true }
   )
@@ -77,4 +77,4 @@ const raftLaw = Effect.fnUntraced(function* () {
 })
 
 // The start of a server blocks this process, which would be an outage for the nodes in it. So this test runs alone.
-it.live("a Raft node loses its majority", raftLaw, 120_000)
+it.live("a Raft node loses its majority", raftLaw)

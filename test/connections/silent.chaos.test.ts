@@ -1,18 +1,20 @@
 /**
- * The law for silent connections, on each store with default settings. The tests mostly wait, so they run together.
+ * The law for silent connections, on each store with its default checks. The tests mostly wait, so they run together.
  * `npm run test:full -- connections/silent --silent=false` makes three passes, and prints each stall.
  */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Stream } from "effect"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { until } from "@weft/domain/testing/until"
+import { hangMillis, withLongLease } from "@weft/domain/testing/patience"
 import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
 import { type Network, networkTo, type Wire } from "./Network.ts"
 import { type Place, stores, typedClients } from "./places.ts"
 
-const pause = Effect.sleep(50)
+const pauseMillis = 50
 
-const waitUntil = (what: string, isTrue: () => boolean) => until(isTrue, { what, pause, maxPauses: 1000 })
+const waitUntil = (what: string, isTrue: () => boolean) =>
+  until(isTrue, { what, pause: Effect.sleep(pauseMillis), maxPauses: hangMillis / pauseMillis })
 
 const nameOf = ({ purpose, server }: Wire): string => `${purpose} of server ${server}`
 
@@ -56,7 +58,7 @@ const follow = Effect.fnUntraced(function* <R>({ layer, office, push }: Place<R>
   const isWoken = () => wakeUps > 0 && pushes > 0
   return Effect.gen(function* () {
     wakeUps = pushes = 0
-    yield* until(isWoken, { what: "the first push", pause: Effect.andThen(ring, Effect.sleep(200)), maxPauses: 250 })
+    yield* until(isWoken, { pause: Effect.andThen(ring, Effect.sleep(200)) })
     for (let i = 0; i < 3; i++) {
       wakeUps = pushes = 0
       yield* ring
@@ -114,7 +116,11 @@ const law = Effect.fnUntraced(function* <R>(place: Place<R>, mode: "under traffi
     })
     yield* wakesUp
     yield* desk.write("/import").withLock(Effect.replicateEffect(inTurn, isFullScale ? 3 : 1, { discard: true }))
-  }).pipe(Effect.scoped, Effect.provide(Layer.provideMerge(place.layer(network.through(url)), network.logger)))
+  }).pipe(
+    Effect.scoped,
+    Effect.provide(Layer.provideMerge(place.layer(network.through(url)), network.logger)),
+    withLongLease
+  )
 })
 
 const register = <R>(place: Place<R>) =>
@@ -122,10 +128,8 @@ const register = <R>(place: Place<R>) =>
     place.lacking,
     place.name,
     () =>
-      it.live(
-        "each silent connection is replaced and logged, and costs no lock, call or wake-up",
-        () => Effect.all([law(place, "under traffic"), law(place, "at rest")], { concurrency: 2 }),
-        300_000
+      it.live("each silent connection is replaced and logged, and costs no lock, call or wake-up", () =>
+        Effect.all([law(place, "under traffic"), law(place, "at rest")], { concurrency: 2 })
       ),
     { concurrent: true }
   )

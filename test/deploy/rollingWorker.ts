@@ -6,8 +6,9 @@ import { NodeRuntime } from "@effect/platform-node"
 import { Effect, Layer, Logger, Schema } from "effect"
 import { Activity, Workflow } from "effect/workflow"
 import { Backends } from "@weft/backends"
-import { DJobs, DQueue, Sessions, Store } from "@weft/domain"
+import { DJobs, DQueue } from "@weft/domain"
 import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
+import { patientMillis, patientStore } from "@weft/domain/testing/patience"
 
 export type Release = "old" | "new"
 
@@ -32,13 +33,9 @@ export const releaseOf = (release: Release) => {
   }
 }
 
-/** No busy machine takes this long. So it loses no lease, and all work is shorter than the grace. */
-const grace = "5 minutes"
-
 export const servicesAt = (address: string) =>
-  WeftWorkflow.layer({ grace, concurrency: 64 }).pipe(
-    Layer.provideMerge(Store.layer(Backends.layer(address))),
-    Layer.provideMerge(Layer.succeed(Sessions.Lease, grace))
+  WeftWorkflow.layer({ grace: patientMillis, concurrency: 64 }).pipe(
+    Layer.provideMerge(patientStore(Backends.layer(address)))
   )
 
 const work = (name: string, millis: number, attempt = 1) =>
@@ -56,10 +53,13 @@ if (process.argv[1] === import.meta.filename) {
     })
   )
   const takeItems = Effect.forever(
-    items.process(({ millis, n }, { deliveries }) => work(`item ${n}`, millis, deliveries), { grace })
+    items.process(({ millis, n }, { deliveries }) => work(`item ${n}`, millis, deliveries), { grace: patientMillis })
   )
   const workers = [
-    jobs.worker(({ millis, n }, { attempts }) => work(`job ${n}`, millis, attempts), { concurrency: 16, grace }),
+    jobs.worker(({ millis, n }, { attempts }) => work(`job ${n}`, millis, attempts), {
+      concurrency: 16,
+      grace: patientMillis
+    }),
     ...Array.from({ length: 16 }, () => takeItems),
     Layer.launch(workflows),
     Effect.sync(() => process.send!("ready"))

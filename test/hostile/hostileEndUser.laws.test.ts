@@ -7,13 +7,14 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { SocketServer } from "effect/socket/SocketServer"
 import { expect, it } from "vitest"
-import { Sessions, Store } from "@weft/domain"
+import { Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import { format } from "@weft/domain/core/keys/KeyDecode"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as Prng from "@weft/domain/testing/Prng"
 import * as StoreServer from "@weft/server/StoreServer"
 import { isFullScale } from "@weft/domain/testing/scale"
+import { hangMillis, withLongLease } from "@weft/domain/testing/patience"
 import { planOf } from "../../packages/server/src/collections/plan.ts"
 import { liveTag } from "../../packages/server/src/protocol/live/liveFrames.ts"
 import { run } from "../../packages/server/test/support/served.ts"
@@ -122,7 +123,7 @@ const hostileRun = Effect.gen(function* () {
       Effect.asVoid(locally(tick.set(round)))
     ])
     yield* Effect.timeoutOrElse(Effect.all(steps, { concurrency: prng.pick([1, 4]) }), {
-      duration: "100 seconds",
+      duration: hangMillis,
       orElse: () => Effect.die(new Error(`No response to ${clients.flatMap((each) => each.unanswered).join(", ")}`))
     })
     expect(clients.flatMap(({ leaks }) => leaks)).toEqual([])
@@ -157,6 +158,6 @@ const hostileRun = Effect.gen(function* () {
 
 it(
   `a hostile visitor learns nothing of others, also by shared queries, totals and errors (WEFT_SEED=${seed})`,
-  () => run(Effect.provideService(hostileRun, Sessions.Lease, "10 minutes")),
+  () => run(withLongLease(hostileRun)),
   isFullScale ? 7_200_000 : undefined
 )

@@ -16,7 +16,7 @@ import * as Schema from "effect/Schema"
 import { SocketServer } from "effect/socket/SocketServer"
 import { expect, it, onTestFinished } from "vitest"
 import * as Backends from "@weft/backends/Backends"
-import { DCounter, DJobs, Sessions, Store } from "@weft/domain"
+import { DCounter, DJobs, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import * as Catalog from "@weft/domain/Catalog"
 import * as Coordination from "@weft/domain/Coordination"
@@ -34,6 +34,7 @@ import * as RemoteStore from "@weft/server/RemoteStore"
 import { rights } from "@weft/server/Rights"
 import * as StoreServer from "@weft/server/StoreServer"
 import { isFullScale } from "@weft/domain/testing/scale"
+import { hangMillis, withLongLease } from "@weft/domain/testing/patience"
 import { onRedis } from "../../packages/backends/test/services/onRedis.ts"
 import { kinds } from "../../packages/server/src/collections/kinds.ts"
 import { planOf } from "../../packages/server/src/collections/plan.ts"
@@ -164,7 +165,7 @@ const hostileRun = Effect.fnUntraced(function* (address: string) {
       raw.learn(state.ranges[0]!, state.version)
       const sent = [openSession, ...(yield* Effect.replicateEffect(next, perRound))]
       yield* Effect.timeoutOrElse(eve.round(sent), {
-        duration: "100 seconds",
+        duration: hangMillis,
         orElse: () => Effect.die(new Error(`No response to ${eve.unanswered.join(", ")}`))
       })
     }
@@ -205,7 +206,7 @@ const hostileRun = Effect.fnUntraced(function* (address: string) {
 const test = (name: string, address: () => string) =>
   it(
     `a hostile user learns and changes nothing of others, whose work goes on: ${name} (WEFT_SEED=${seed})`,
-    () => run(Effect.provideService(withoutReports(hostileRun(address())), Sessions.Lease, "10 minutes")),
+    () => run(withLongLease(withoutReports(hostileRun(address())))),
     isFullScale ? 7_200_000 : undefined
   )
 

@@ -1,53 +1,27 @@
 /**
- * A process whose handlers compute, until it is killed: `busyWorker.ts ADDRESS [LEASE_MILLIS]`. It tells its parent of each
- * run. With the address of a server, it is a client without a store.
+ * A worker that gets stuck in its first job, and tells its parent before: `busyWorker.ts ADDRESS`. With the address of a
+ * server, it is a client without a store.
  */
-import { writeSync } from "node:fs"
-import { Worker } from "node:worker_threads"
-import * as NodeWorker from "@effect/platform-node/NodeWorker"
 import { Effect, Schema } from "effect"
 import { Backends } from "@weft/backends"
-import { DJobs, JobThreads, Sessions, Store } from "@weft/domain"
-import type { Remote } from "@weft/server/Collections"
-import { compute, orders } from "./thread.ts"
+import { DJobs, Sessions, Store } from "@weft/domain"
+import { patientMillis } from "@weft/domain/testing/patience"
 
-const Work = Schema.Struct({ waitMillis: Schema.Number, millis: Schema.Number, usesCpu: Schema.Boolean })
-export const collections = { orders, pdfs: DJobs.make("pdfs", { value: Work, keepCompleted: "1 day" }) }
+export const leaseMillis = 3_000
+export const collections = { pdfs: DJobs.make("pdfs", { value: Schema.Int, keepCompleted: "1 day" }) }
 
-const report = ({ id }: DJobs.JobRef) => Effect.sync(() => writeSync(1, `started ${id}\n`))
+/** Blocks the event loop without using the CPU. */
+const block = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, patientMillis)
+const getStuck = () => Effect.callback<void>(() => void process.send!("started", block))
 
-const render = ({ millis, usesCpu, waitMillis }: typeof Work.Type, run: DJobs.JobRef) =>
-  Effect.all([report(run), waitMillis > 0 ? Effect.sleep(waitMillis) : Effect.void, compute(millis, usesCpu)])
-
-type Queues<R> = {
-  readonly [K in keyof typeof collections]: {
-    readonly worker: (
-      handler: (value: any, run: JobThreads.ThreadRun<R, any>) => Effect.Effect<any, unknown, R>,
-      options: DJobs.WorkerOptions
-    ) => Effect.Effect<never, unknown, R>
-  }
-}
-
-const work = <R>(queues: Queues<R>) =>
-  Effect.gen(function* () {
-    const threads = NodeWorker.layer(() => new Worker(new URL("thread.ts", import.meta.url)))
-    const inThread = yield* Effect.provide(JobThreads.handler(orders), threads)
-    const long = queues.orders.worker((order, run) => Effect.andThen(report(run), inThread(order, run)), {
-      concurrency: 5
-    })
-    yield* Effect.all([long, queues.pdfs.worker(render, { concurrency: 16 })], { concurrency: 2 })
-  }).pipe(
-    Effect.scoped,
-    Effect.provideService(Sessions.Lease, process.argv[3] === undefined ? undefined : Number(process.argv[3]))
-  )
+const run = (worker: Effect.Effect<never, unknown>) =>
+  Effect.runPromise(Effect.provideService(worker, Sessions.Lease, leaseMillis))
 
 if (process.argv[1] === import.meta.filename) {
   process.on("disconnect", () => process.exit(0))
   const address = process.argv[2]!
   if (address.startsWith("weft:")) {
     const [Client, Collections] = await Promise.all([import("@weft/server/Client"), import("@weft/server/Collections")])
-    await Effect.runPromise(
-      Effect.provide(work<Remote>(Collections.remote(collections)), Client.layer(collections, address))
-    )
-  } else await Effect.runPromise(Effect.provide(work<Store>(collections), Store.layer(Backends.layer(address))))
+    await run(Effect.provide(Collections.remote(collections).pdfs.worker(getStuck), Client.layer(collections, address)))
+  } else await run(Effect.provide(collections.pdfs.worker(getStuck), Store.layer(Backends.layer(address))))
 }

@@ -1,4 +1,4 @@
-/** A thread that does what its jobs say. The tests and their workers also use the queue. */
+/** A thread that does what its jobs say. The tests also use the queue. */
 import { appendFileSync } from "node:fs"
 import { isMainThread, threadId } from "node:worker_threads"
 import * as NodeWorkerRunner from "@effect/platform-node/NodeWorkerRunner"
@@ -9,7 +9,7 @@ export class TooLarge extends Schema.TaggedError<TooLarge>()("TooLarge", { bytes
 
 const Order = Schema.TaggedUnion({
   Double: { amount: Schema.BigInt },
-  Compute: { millis: Schema.Number, usesCpu: Schema.Boolean },
+  Compute: {},
   Wait: { farewellFile: Schema.String },
   PutOff: {},
   Fail: {},
@@ -25,12 +25,9 @@ export const orders = DJobs.make("orders", {
   checkpoint: Schema.BigInt
 })
 
-/** Blocks the thread. Without `usesCpu`, that costs the other tests nothing. */
-export const compute = (millis: number, usesCpu: boolean) =>
-  Effect.sync(() => {
-    if (!usesCpu) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, millis)
-    else for (const end = performance.now() + millis; performance.now() < end;);
-  })
+function computeForever(): never {
+  for (;;);
+}
 
 function renderTemplate(): never {
   throw new TypeError("no template")
@@ -40,7 +37,7 @@ const handle = Effect.fnUntraced(function* (order: typeof Order.Type, run: JobTh
   yield* run.progress(`attempt ${run.attempts} of ${run.id}`)
   const work: Effect.Effect<bigint | void, TooLarge | DJobs.JobLost | StoreError> = Order.match(order, {
     Double: ({ amount }) => Effect.succeed(2n * amount),
-    Compute: ({ millis, usesCpu }) => compute(millis, usesCpu),
+    Compute: () => Effect.sync(computeForever),
     Wait: ({ farewellFile }) =>
       Effect.ensuring(
         Effect.andThen(run.progress("waiting"), Effect.never),

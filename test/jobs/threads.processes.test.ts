@@ -8,6 +8,7 @@ import { Duration, Effect, Fiber, Logger, Option } from "effect"
 import { CloseTimeout } from "effect/workers/Worker"
 import { JobThreads, Store } from "@weft/domain"
 import { until } from "@weft/domain/testing/until"
+import { longLease } from "@weft/domain/testing/patience"
 import { memoryDirectory } from "../../packages/backends/test/file/support.ts"
 import { orders, TooLarge } from "./thread.ts"
 
@@ -23,7 +24,7 @@ const makeHandler = (running = new Set<Worker>()) => {
 const jobOf = (id: string) => Effect.map(orders.get(id), Option.getOrThrow)
 const untilProgress = (id: string, text: RegExp) =>
   until(Effect.map(jobOf(id), ({ progress }) => text.test(String(progress))))
-const inMemory = Effect.provide([Store.layerMemory, Logger.layer([])])
+const inMemory = Effect.provide([Store.layerMemory, longLease, Logger.layer([])])
 const once = { maxAttempts: 1 }
 
 it.live("values, results, checkpoints and errors keep their types, and one thread runs job after job", () =>
@@ -81,7 +82,7 @@ it.live("a cancel and a time limit end a thread that computes without yielding",
   Effect.gen(function* () {
     const running = new Set<Worker>()
     const next = orders.process(yield* makeHandler(running))
-    const endless = { _tag: "Compute", millis: 1e9, usesCpu: true } as const
+    const endless = { _tag: "Compute" } as const
     yield* orders.add(endless, { id: "cancelled" })
     const first = yield* Effect.forkChild(Effect.flip(next))
     yield* untilProgress("cancelled", /attempt 1/)

@@ -2,6 +2,7 @@
 import { Effect, Layer, Logger } from "effect"
 import * as PostgresBackend from "@weft/backends/PostgresBackend"
 import { Sessions, Store } from "@weft/domain"
+import { longLease } from "@weft/domain/testing/patience"
 import { work } from "./shop.ts"
 
 const [url, name] = process.argv.slice(2)
@@ -11,10 +12,6 @@ process.stdin.on("end", () => process.exit(0)).resume()
 
 const store = Store.layer(PostgresBackend.layer({ url: url! }), { reportMillis: 500 })
 
-const settings = Layer.mergeAll(
-  Layer.succeed(Sessions.Owner, name),
-  Layer.succeed(Sessions.Lease, "10 minutes"),
-  Logger.layer([])
-)
+const settings = Layer.mergeAll(Layer.succeed(Sessions.Owner, name), longLease, Logger.layer([]))
 
 await Effect.runPromise(Effect.provide(work, Layer.provideMerge(store, settings)))

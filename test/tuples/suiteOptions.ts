@@ -1,7 +1,8 @@
 /** How the suite of tuple spaces runs on any store. */
 import { Effect, Layer } from "effect"
 import * as Backends from "@weft/backends/Backends"
-import { Store } from "@weft/domain/Store"
+import type { Store } from "@weft/domain/Store"
+import { patientStore } from "@weft/domain/testing/patience"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { provideStore, countRangeReads, countWakeUps } from "@weft/tuplespace/testing/provideStore"
 import type * as TupleSpaceSuite from "@weft/tuplespace/testing/TupleSpaceSuite"
@@ -17,7 +18,7 @@ interface Place {
   /** Where workers run. Default: in fibers. */
   readonly workers?: "threads" | "processes" | undefined
   readonly steps?: number
-  /** Opens the store. Default: `Store.layer`. */
+  /** Opens the store. Default: `patientStore`. */
   readonly storeLayer?: typeof Store.layer
 }
 
@@ -25,7 +26,7 @@ export const suiteOptions = ({
   address,
   open = Backends.layer,
   steps = 60,
-  storeLayer = Store.layer,
+  storeLayer = patientStore,
   workers
 }: Place): TupleSpaceSuite.Options => ({
   backend: () => open(address()),

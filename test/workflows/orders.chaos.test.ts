@@ -15,6 +15,7 @@ import { Sessions, Store, Tx } from "@weft/domain"
 import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import { chooseSeed, Prng } from "@weft/domain/testing/Prng"
 import { isFullScale } from "@weft/domain/testing/scale"
+import { hangMillis } from "@weft/domain/testing/patience"
 import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
 import { temporaryDirectory, untilTrue } from "../../packages/backends/test/services/kit.ts"
 import { startPostgres, withoutPostgres } from "../../packages/backends/test/services/postgres.ts"
@@ -160,7 +161,7 @@ const scenario = (address: string, outage: Effect.Effect<unknown>) =>
     // The key of each cell of an execution has its id.
     const isOfExecution = (key: string) => /[\da-f]{32}/.test(key)
     const isSmall = (keys: ReadonlyArray<string>) => keys.length <= maxKeysLeft && !keys.some(isOfExecution)
-    yield* Effect.timeoutOption(eventually(allKeys, isSmall), "2 minutes")
+    yield* Effect.timeoutOption(eventually(allKeys, isSmall), hangMillis)
     const left = yield* allKeys
     assert.isTrue(isSmall(left), left.join("\n"))
   }).pipe(

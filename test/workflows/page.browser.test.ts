@@ -6,6 +6,7 @@ import { chromium } from "playwright-core"
 import { expect, it, onTestFinished } from "vitest"
 import { Backend } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { hangMillis } from "@weft/domain/testing/patience"
 import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
 import { missing } from "../../packages/backends/test/services/kit.ts"
 import { served } from "../../packages/server/test/admin/servedPage.ts"
@@ -18,7 +19,7 @@ const onCall = async (url: string, mend: () => void) => {
   const browser = await chromium.launch({ executablePath })
   onTestFinished(() => browser.close())
   const tab = await browser.newPage()
-  tab.setDefaultTimeout(120_000)
+  tab.setDefaultTimeout(hangMillis)
   const errors: Array<unknown> = []
   tab.on("pageerror", (error) => errors.push(error))
   const panel = tab.getByRole("dialog")

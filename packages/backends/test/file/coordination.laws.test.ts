@@ -5,11 +5,11 @@ import * as path from "node:path"
 import { afterAll } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import * as Coordination from "@weft/domain/Coordination"
-import { Store } from "@weft/domain/Store"
 import * as CoordinationSuite from "@weft/domain/testing/CoordinationSuite"
 import { provideCoordinationStore } from "@weft/domain/testing/internal/provideStore"
 import * as FileBackend from "../../src/FileBackend.ts"
 import { StoreCalls } from "@weft/domain/testing/internal/StoreCalls"
+import { patientStore } from "@weft/domain/testing/patience"
 
 const directory = fs.mkdtempSync(path.join(os.tmpdir(), "weft-coordination-"))
 afterAll(() => fs.rmSync(directory, { recursive: true, force: true }))
@@ -21,7 +21,7 @@ CoordinationSuite.suite("coordination in a file", {
   coordination: () =>
     provideCoordinationStore(
       Coordination.make(),
-      Store.layer(calls.counted(FileBackend.layer({ path: path.join(directory, `${++stores}.weft`) })))
+      patientStore(calls.counted(FileBackend.layer({ path: path.join(directory, `${++stores}.weft`) })))
     )
 })
 
@@ -29,7 +29,7 @@ CoordinationSuite.deadSessionSuite("coordination on a file", {
   processes: Effect.suspend(() => {
     const file = path.join(directory, `${++stores}.weft`)
     // Two layers are two stores on the one file, as of two processes.
-    const layer = () => Layer.build(Store.layer(FileBackend.layer({ path: file })))
+    const layer = () => Layer.build(patientStore(FileBackend.layer({ path: file })))
     return Effect.all([layer(), layer()])
   })
 })

@@ -4,19 +4,19 @@ import * as os from "node:os"
 import * as path from "node:path"
 import { afterAll, assert, describe, it } from "@effect/vitest"
 import { Effect, Layer } from "effect"
-import { Store } from "@weft/domain/Store"
 import * as Lock from "@weft/domain/Lock"
 import * as LockSuite from "@weft/domain/testing/LockSuite"
 import { provideStore } from "@weft/domain/testing/internal/provideStore"
 import * as FileBackend from "../../src/FileBackend.ts"
 import { StoreCalls } from "@weft/domain/testing/internal/StoreCalls"
+import { patientStore } from "@weft/domain/testing/patience"
 
 const directory = fs.mkdtempSync(path.join(os.tmpdir(), "weft-locks-"))
 afterAll(() => fs.rmSync(directory, { recursive: true, force: true }))
 
 const calls = new StoreCalls()
 let files = 0
-const layer = () => Store.layer(calls.counted(FileBackend.layer({ path: path.join(directory, `${files}.weft`) })))
+const layer = () => patientStore(calls.counted(FileBackend.layer({ path: path.join(directory, `${files}.weft`) })))
 
 LockSuite.suite("locks in a file", {
   settle: calls.settle,

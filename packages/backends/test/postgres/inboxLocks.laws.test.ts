@@ -67,7 +67,7 @@ onPostgres("add_job", (on) => {
     const slow = yield* session(t.place.url)
     yield* Effect.andThen(slow("begin"), t.add("mails", "1", "{}", slow))
     const relay = yield* (yield* setUp(t)).watch
-    yield* until(() => relay.wakes > 5, { maxPauses: 3000 })
+    yield* until(() => relay.wakes > 5)
     const before = relay.wakes
     yield* Effect.andThen(
       slow("commit"),

@@ -4,10 +4,11 @@ import { assert, it } from "@effect/vitest"
 import { Effect, Queue } from "effect"
 import { Store } from "@weft/domain/Store"
 import { isFullScale } from "@weft/domain/testing/scale"
+import * as PostgresBackend from "../../src/PostgresBackend.ts"
 import { onPostgres } from "../services/onPostgres.ts"
 import { query } from "../services/postgres.ts"
 import { numbers, type Plan } from "./killedRelay.ts"
-import { placeAt, storeLayer, untilAllEnded } from "./withSql/support.ts"
+import { placeAt, untilAllEnded } from "./withSql/support.ts"
 
 /** The longest one lets the commit take effect, and the relay dies at its reply. */
 const delaysMillis = isFullScale ? [0, 1, 2, 5, 10, 20, 50, 60_000] : [0, 60_000]
@@ -51,6 +52,6 @@ onPostgres("a relay that is killed", (on) => {
       const got = yield* Queue.unbounded<number>()
       yield* Effect.andThen(numbers.resume, Effect.forkScoped(numbers.worker((n) => Queue.offer(got, n))))
       assert.deepStrictEqual(yield* Queue.takeN(got, count), all)
-    }).pipe(Effect.scoped, Effect.provide(storeLayer(place)))
+    }).pipe(Effect.scoped, Effect.provide(Store.layer(PostgresBackend.layer(place))))
   })
 })

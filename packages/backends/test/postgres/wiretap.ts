@@ -1,6 +1,7 @@
 /** Settings of a client that count its connections, and record which functions it calls. */
 import * as net from "node:net"
 import { Redacted } from "effect"
+import { patientMillis } from "@weft/domain/testing/patience"
 
 export class Wiretap {
   openConnections = 0
@@ -12,7 +13,7 @@ export class Wiretap {
 
   constructor(url: string) {
     const config = { url: Redacted.make(url), prepare: false, stream: () => this.connect(new URL(url)) }
-    this.options = { client: { config }, replyMillis: 120_000 }
+    this.options = { client: { config }, replyMillis: patientMillis }
   }
 
   private connect({ hostname, port }: URL): net.Socket {

@@ -1,6 +1,7 @@
 /** Pushes are in order only within one connection. A follower with channels on two would skip commits without a sign. */
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
+import { patientMillis } from "@weft/domain/testing/patience"
 import { headOf } from "../../src/internal/redis/connections/clientInternals.ts"
 import { nodeClient } from "../../src/internal/redis/connections/clients.ts"
 import { Endpoint, type NodeClient } from "../../src/internal/redis/connections/Endpoint.ts"
@@ -16,7 +17,7 @@ withRedis("the subscriptions of a link", () => {
       Effect.gen(function* () {
         const [server, redis] = [yield* serverOf(), yield* Effect.promise(loadRedis)]
         const create = () => nodeClient(redis, server.url, {})
-        const options = { replyMillis: 60_000, leaseMillis: 600_000, warn: ignore, logs: new Set<never>() }
+        const options = { replyMillis: patientMillis, leaseMillis: patientMillis, warn: ignore, logs: new Set<never>() }
         const endpoint = new Endpoint({ label: "Redis", kind: "server", create }, options)
         const link = new Link(endpoint)
         yield* Effect.addFinalizer(() => Effect.sync(() => endpoint.close()))
@@ -39,7 +40,7 @@ withRedis("a client whose queue has a limit", () => {
       const settings = { url, RESP: 2, disableClientInfo: true, commandsQueueMaxLength: 1 } as const
       // The cast drops the type arguments of the client, which a store does not use.
       const create = () => redis.createClient(settings).on("error", ignore) as unknown as NodeClient
-      const options = { replyMillis: 60_000, leaseMillis: 600_000, warn: ignore, logs: new Set<never>() }
+      const options = { replyMillis: patientMillis, leaseMillis: patientMillis, warn: ignore, logs: new Set<never>() }
       const endpoint = new Endpoint({ label: "Redis", kind: "server", create }, options)
       const link = new Link(endpoint)
       yield* Effect.addFinalizer(() => Effect.sync(() => endpoint.close()))

@@ -2,10 +2,11 @@
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Queue, Schema, Stream } from "effect"
 import { createClient } from "redis"
-import { DJobs, Store } from "@weft/domain"
+import { DJobs } from "@weft/domain"
 import { prefixEnd } from "@weft/domain/core/keys/Key"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { until } from "@weft/domain/testing/until"
+import { patientStore } from "@weft/domain/testing/patience"
 import { keysOf } from "../../src/internal/redis/keys.ts"
 import { nameOf } from "../../src/internal/redis/Pushes.ts"
 import * as RedisBackend from "../../src/RedisBackend.ts"
@@ -19,7 +20,7 @@ const scenario = Effect.fnUntraced(function* (channels: "allchannels" | "resetch
   const url = `redis://127.0.0.1:${server.port}`
   // With settings of its own, each store has connections of its own, like a process.
   let replyMillis = 3000
-  const open = Effect.suspend(() => Layer.build(Store.layer(RedisBackend.layer({ url, replyMillis: replyMillis++ }))))
+  const open = Effect.suspend(() => Layer.build(patientStore(RedisBackend.layer({ url, replyMillis: replyMillis++ }))))
   const done = yield* Queue.unbounded<number>()
   const untilCancelled = (n: number) =>
     Effect.onInterrupt(Effect.andThen(Queue.offer(done, n), Effect.never), () => Queue.offer(done, n))

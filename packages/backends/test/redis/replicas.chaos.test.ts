@@ -1,6 +1,7 @@
 /** What a copy of a server has, what its acknowledgements are worth, and what the store says of it. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber } from "effect"
+import { patientMillis } from "@weft/domain/testing/patience"
 import { discover } from "../../src/internal/redis/topology/topology.ts"
 import { until } from "../services/kit.ts"
 import { onRedis } from "../services/onRedis.ts"
@@ -118,7 +119,12 @@ onRedis("copies of a Redis server", ({ server: shared }) => {
       Effect.gen(function* () {
         const warnings = (url: string) =>
           Effect.promise(async () => {
-            const topology = await discover({ urls: [url], replyMillis: 3000, leaseMillis: 10_000, warn: () => {} })
+            const topology = await discover({
+              urls: [url],
+              replyMillis: patientMillis,
+              leaseMillis: 10_000,
+              warn: () => {}
+            })
             const { warnings } = await (await topology.routeTo("a")).primary().health.start()
             topology.close()
             return warnings.join(" ")

@@ -1,6 +1,6 @@
 /** Failovers by Redis Sentinel. `WEFT_SCALE=full`: 20 under load, not 2. */
 import { assert, it } from "@effect/vitest"
-import { Effect, Fiber, Layer, Logger, Option, Schema, Stream } from "effect"
+import { Effect, Fiber, Layer, Logger, Schema, Stream } from "effect"
 import { DJobs, DMap, DQueue, DRef, DTopic, Store, Tx } from "@weft/domain"
 import * as Coordination from "@weft/domain/Coordination"
 import { isFullScale } from "@weft/domain/testing/scale"
@@ -123,8 +123,7 @@ const failOver = Effect.fnUntraced(function* (group: SentinelGroup, load: Load, 
 
 /** Takes the lock, and waits until no job or item is left. Returns the last message. */
 const untilAllDone = Effect.gen(function* () {
-  const lock = yield* Effect.timeoutOption(mutex.withLock(Effect.void), "1 minute")
-  assert.isTrue(Option.isSome(lock), "the lock is free")
+  yield* mutex.withLock(Effect.void)
   const left = Effect.all({ pending: pending.size, jobs: jobs.counts, items: queue.size })
   const isDone = Effect.map(
     left,

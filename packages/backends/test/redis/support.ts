@@ -6,6 +6,7 @@ import type { Backend } from "@weft/domain/Backend"
 import type { Change, CommitRequest, Reply, Write } from "@weft/domain/core/commits/Commit"
 import * as Version from "@weft/domain/core/commits/Version"
 import type { StoreError } from "@weft/domain/StoreError"
+import { patientMillis } from "@weft/domain/testing/patience"
 import { connect } from "../../src/internal/redis/connections/Connection.ts"
 import { keysOf } from "../../src/internal/redis/keys.ts"
 import { discover } from "../../src/internal/redis/topology/topology.ts"
@@ -60,7 +61,7 @@ export const open = (options: RedisBackend.Options): Effect.Effect<Client, Store
 /** Connects to the keys of a store for the scope, without opening the store. */
 export const connectionTo = Effect.fnUntraced(function* (url: string, namespace: string, keyPrefix = "") {
   const topology = yield* Effect.acquireRelease(
-    Effect.promise(() => discover({ urls: [url], replyMillis: 30_000, leaseMillis: 10_000, warn: () => {} })),
+    Effect.promise(() => discover({ urls: [url], replyMillis: patientMillis, leaseMillis: 10_000, warn: () => {} })),
     ({ close }) => Effect.sync(close)
   )
   return { topology, connection: yield* Effect.promise(() => connect(topology, keysOf(namespace, keyPrefix))) }
@@ -71,8 +72,7 @@ export const nextChange = ({ store }: Client, from: Version.Version): Effect.Eff
   store.changes({ from, values: false }).pipe(
     Stream.take(1),
     Stream.runCollect,
-    Effect.map(([change]) => change!),
-    Effect.timeout("1 minute")
+    Effect.map(([change]) => change!)
   )
 
 /**
@@ -98,8 +98,7 @@ export const distrustsLost = Effect.fnUntraced(function* (
   const [gap] = yield* client.store.changes({ from: lost, values: false }).pipe(
     Stream.filter((change) => change._tag === "Gap"),
     Stream.take(1),
-    Stream.runCollect,
-    Effect.timeout("1 minute")
+    Stream.runCollect
   )
   assert.strictEqual(gap?.reason, "epoch")
 })

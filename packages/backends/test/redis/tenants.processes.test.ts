@@ -5,6 +5,7 @@ import { afterAll, assert, beforeAll, it } from "@effect/vitest"
 import { Effect, Exit, Fiber, Logger, Queue, Schema, Scope, Stream } from "effect"
 import { DJobs, DMap, Namespaces, Partitions, Tx } from "@weft/domain"
 import { isFullScale } from "@weft/domain/testing/scale"
+import { patientMillis } from "@weft/domain/testing/patience"
 import { quietMillis } from "../../src/internal/redis/Pushes.ts"
 import { keysOf } from "../../src/internal/redis/keys.ts"
 import * as RedisBackend from "../../src/RedisBackend.ts"
@@ -65,7 +66,8 @@ withRedis("a Redis Cluster of three", () => {
     `${tenantCount} tenants share their connections, need 100 kB each at most, and send nothing while idle`,
     () => {
       class Tenants extends Namespaces.Service<Tenants>()("Tenants", {
-        backend: (n: number) => RedisBackend.layer({ url: cluster.url, namespace: `tenant ${n}`, replyMillis: 30_000 }),
+        backend: (n: number) =>
+          RedisBackend.layer({ url: cluster.url, namespace: `tenant ${n}`, replyMillis: patientMillis }),
         idleTimeToLive: "1 hour"
       }) {}
       const inEach = <E, R>(self: (n: number) => Effect.Effect<unknown, E, R>) =>
@@ -107,7 +109,8 @@ withRedis("a Redis Cluster of three", () => {
   it.live("each node gets its share of 16 partitions, and jobs cross from node to node", () => {
     class Shards extends Partitions.Service<Shards>()("Shards", {
       count: 16,
-      backend: (index) => RedisBackend.layer({ url: cluster.url, namespace: `shop-${index}`, replyMillis: 30_000 })
+      backend: (index) =>
+        RedisBackend.layer({ url: cluster.url, namespace: `shop-${index}`, replyMillis: patientMillis })
     }) {}
     const count = 300
     return Effect.gen(function* () {
@@ -143,7 +146,7 @@ withRedis("a Redis Cluster of three", () => {
 
   it.live("pushes follow a store whose slot has moved", () =>
     Effect.gen(function* () {
-      const client = yield* open({ url: cluster.url, namespace: "moving", replyMillis: 30_000 })
+      const client = yield* open({ url: cluster.url, namespace: "moving", replyMillis: patientMillis })
       const keys = keysOf("moving")
       const changes = yield* following(client)
       const { node: from, slot } = yield* Effect.promise(() => cluster.ownerOf(keys[0]!))
@@ -170,7 +173,7 @@ withRedis("stores that share a server", () => {
     Effect.gen(function* () {
       const server = yield* serverOf()
       yield* ask(server, "ACL", "SETUSER", "default", "resetkeys", "~{weft:t*")
-      const tenant = (namespace: string) => open({ url: server.url, namespace, replyMillis: 30_000 })
+      const tenant = (namespace: string) => open({ url: server.url, namespace, replyMillis: patientMillis })
       const scope = yield* Scope.fork(yield* Effect.scope)
       // The first one opens the connections, and follows the same store as another.
       const closed = yield* Scope.provide(Effect.tap(tenant("t1"), following), scope)
@@ -198,7 +201,7 @@ withRedis("stores that share a server", () => {
       const server = yield* serverOf()
       yield* ask(server, "ACL", "SETUSER", "default", "resetchannels")
       const clients = yield* Effect.forEach(numbers(12), (n) =>
-        open({ url: server.url, namespace: `t${n}`, replyMillis: 30_000 })
+        open({ url: server.url, namespace: `t${n}`, replyMillis: patientMillis })
       )
       const changes = yield* Effect.forEach(clients, following)
       yield* Effect.promise(() =>

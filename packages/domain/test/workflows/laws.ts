@@ -3,8 +3,8 @@ import { it as test } from "@effect/vitest"
 import { Effect, Logger, type Scope } from "effect"
 import { WebCrypto } from "effect/crypto/WebCrypto"
 import { Workflow } from "effect/workflow"
+import { withLongLease } from "../../testing/patience.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
-import * as Sessions from "../../src/sessions/Sessions.ts"
 import type { Store } from "../../src/store/Store.ts"
 import * as Workflows from "../../src/workflows/inspect.ts"
 import { openProcess, remote } from "../../testing/FarStore.ts"
@@ -52,7 +52,7 @@ export const law = (
     return Effect.flatMap(opened, ({ run }) => run(Effect.scoped(Effect.gen(() => body(tools))))).pipe(
       Effect.timeout("1 hour"),
       Effect.scoped,
-      Effect.provideService(Sessions.Lease, 600_000),
+      withLongLease,
       Effect.provideService(WebCrypto, promptCrypto),
       Effect.provide(Logger.layer([])),
       (self) => new Sim().run(self)

@@ -17,6 +17,7 @@ import {
 } from "@weft/domain"
 import * as Lock from "@weft/domain/Lock"
 import { isFullScale } from "@weft/domain/testing/scale"
+import { withLongLease } from "@weft/domain/testing/patience"
 import { valueTest } from "../../src/admin/jobSearch.ts"
 import type { JobList, JobSearch } from "../../src/protocol/operators/AdminAnswers.ts"
 import { runWeft } from "../support/runWeft.ts"
@@ -135,7 +136,7 @@ for (const by of ["page", "command line"]) {
       yield* Effect.andThen(Fiber.join(next), goesOn.open)
       assert.include((yield* Fiber.join(stuck)).message, "lost")
       assert.strictEqual(yield* visits.get, 1)
-    }).pipe(Effect.provideService(Sessions.Lease, "10 minutes"), Effect.scoped, Effect.provide(served()))
+    }).pipe(withLongLease, Effect.scoped, Effect.provide(served()))
   )
 }
 

@@ -4,6 +4,7 @@ import { expect, it } from "vitest"
 import { Backend, DJobs, DMap, DTopic, Sessions, Store } from "@weft/domain"
 import * as Lock from "@weft/domain/Lock"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { withLongLease } from "@weft/domain/testing/patience"
 import { rights } from "../../src/auth/Rights.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import { runWeft } from "../support/runWeft.ts"
@@ -21,7 +22,7 @@ const work = Effect.gen(function* () {
   yield* Effect.all([people.set(7, { email: "ada@example.org" }), news.subscribe("archive"), news.publish("hello")])
   yield* Effect.andThen(mails.add("hi", { maxAttempts: 1 }), Effect.flip(mails.process(() => Effect.fail("full"))))
   yield* Lock.write("/reports").scoped
-}).pipe(Effect.provideService(Sessions.Owner, "billing 1"), Effect.provideService(Sessions.Lease, "10 minutes"))
+}).pipe(Effect.provideService(Sessions.Owner, "billing 1"), withLongLease)
 
 it("the command line says what is wrong, finds entries, and names the process of a user", () =>
   run(

@@ -18,6 +18,7 @@ import { Backend } from "@weft/domain/Backend"
 import { Value } from "@weft/domain/core/values/Value"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as StoreError from "@weft/domain/StoreError"
+import { patientMillis } from "@weft/domain/testing/patience"
 import * as RemoteBackend from "../../src/client/RemoteBackend.ts"
 import { layerHandlers, StoreRpcs } from "../../src/StoreRpcs.ts"
 import * as RpcServer from "effect/rpc/RpcServer"
@@ -165,7 +166,7 @@ it("a response that is too long for a message arrives in chunks, and other calls
       ),
       Store.layer(served)
     )
-    const remote = RemoteBackend.layer({ timeout: "1 minute" }).pipe(Layer.provide(protocol(port, "binary")))
+    const remote = RemoteBackend.layer({ timeout: patientMillis }).pipe(Layer.provide(protocol(port, "binary")))
     yield* Effect.gen(function* () {
       const waiting = yield* Effect.forkChild(Stream.runHead(Store.changes()))
       expect((yield* photos.values()).map(({ length }) => length)).toEqual(Array(count).fill(photo.length))

@@ -7,12 +7,13 @@ import * as Layer from "effect/Layer"
 import * as References from "effect/References"
 import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
-import { DCounter, Sessions, Store } from "@weft/domain"
+import { DCounter, Store } from "@weft/domain"
 import * as Lock from "@weft/domain/Lock"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
 import { until } from "@weft/domain/testing/until"
 import { isFullScale } from "@weft/domain/testing/scale"
+import { patientMillis, withLongLease } from "@weft/domain/testing/patience"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import { directory, weftServe } from "../support/serveProcess.ts"
 
@@ -29,7 +30,7 @@ it("are served in their order, and each once", { timeout: 600_000 }, () =>
     yield* Effect.addFinalizer(() => Effect.sync(() => server.process.kill("SIGKILL")))
     const { port } = server
     const connect = Layer.build(
-      Layer.fresh(Store.layer(RemoteStore.layer({ url: `weft://127.0.0.1:${port}`, timeout: "2 minutes" })))
+      Layer.fresh(Store.layer(RemoteStore.layer({ url: `weft://127.0.0.1:${port}`, timeout: patientMillis })))
     )
     const clients = yield* Effect.all([connect, connect, connect])
     const on = (client: number) => Effect.provideContext(clients[client % clients.length]! as Context.Context<Store>)
@@ -83,7 +84,7 @@ it("are served in their order, and each once", { timeout: 600_000 }, () =>
     expect(yield* on(0)(total.get)).toBe(acknowledged)
   }).pipe(
     // A busy machine may take longer than the default lease to start the server again.
-    Effect.provideService(Sessions.Lease, "3 minutes"),
+    withLongLease,
     Effect.provideService(References.MinimumLogLevel, "None"),
     Effect.scoped,
     Effect.runPromise

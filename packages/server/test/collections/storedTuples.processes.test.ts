@@ -14,11 +14,11 @@ import * as Layer from "effect/Layer"
 import * as Scope from "effect/Scope"
 import { afterAll, beforeAll, expect } from "vitest"
 import * as Prng from "@weft/domain/testing/Prng"
-import * as Sessions from "@weft/domain/Sessions"
 import { provideStore } from "@weft/tuplespace/testing/provideStore"
 import * as TupleSpaceSuite from "@weft/tuplespace/testing/TupleSpaceSuite"
 import { any } from "@weft/tuplespace/TupleSpace"
 import { isFullScale } from "@weft/domain/testing/scale"
+import { longLease } from "@weft/domain/testing/patience"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
 import { directory, weftServe } from "../support/serveProcess.ts"
@@ -51,7 +51,7 @@ const connect = Effect.fnUntraced(function* () {
   // A busy machine must not make it leave a server that lives, or lose its session.
   const client = Client.layer(spaces, urls, { failoverMillis: 20_000 })
   const scope = Scope.makeUnsafe()
-  const context = yield* Layer.buildWithScope(Layer.provide(client, Layer.succeed(Sessions.Lease, "2 minutes")), scope)
+  const context = yield* Layer.buildWithScope(Layer.provide(client, longLease), scope)
   return { context, scope }
 })
 

@@ -27,6 +27,7 @@ import { removeSession } from "@weft/domain/testing/locks/deadSessions"
 import * as Prng from "@weft/domain/testing/Prng"
 import { until } from "@weft/domain/testing/until"
 import { isFullScale } from "@weft/domain/testing/scale"
+import { longLease } from "@weft/domain/testing/patience"
 import { rights } from "../../src/auth/Rights.ts"
 import { sessionId } from "../../src/serve/locks/sessionHandlers.ts"
 import * as Collections from "../../src/Collections.ts"
@@ -262,7 +263,7 @@ describe("a client's session", () => {
     served((port) =>
       Effect.gen(function* () {
         // So long that only the fence can tell the client.
-        const as = yield* connect(Layer.provide(clientOf([port]), Layer.succeed(Sessions.Lease, "10 minutes")))
+        const as = yield* connect(Layer.provide(clientOf([port]), longLease))
         const removal = Effect.flatMap(sessionName, (name) => removeSession(sessionId(undefined, name)))
         const work = Effect.all([writes.add(1), removal, writes.add(10)])
         expect(yield* as(reasonOf(desk.write("/a").withLock(Effect.uninterruptible(work))))).toBe("LockLost")

@@ -14,11 +14,11 @@ import * as Scope from "effect/Scope"
 import { afterAll, beforeAll, expect, it } from "vitest"
 import type * as Coordination from "@weft/domain/Coordination"
 import * as Lock from "@weft/domain/Lock"
-import * as Sessions from "@weft/domain/Sessions"
 import * as CoordinationSuite from "@weft/domain/testing/CoordinationSuite"
 import { provideCoordinationStore, provideStore } from "@weft/domain/testing/internal/provideStore"
 import * as LockSuite from "@weft/domain/testing/LockSuite"
 import { isFullScale } from "@weft/domain/testing/scale"
+import { longLease } from "@weft/domain/testing/patience"
 import type { Remote } from "../../src/Collections.ts"
 import { clientOf, remote, Traffic } from "../support/lockModule.ts"
 import { weftServe } from "../support/serveProcess.ts"
@@ -56,7 +56,7 @@ beforeAll(async () => {
     { traffic }
   )
   // A busy machine may stop the client for long.
-  const patient = Layer.provide(layer, Layer.succeed(Sessions.Lease, "2 minutes"))
+  const patient = Layer.provide(layer, longLease)
   client = await Effect.runPromise(Layer.buildWithScope(patient, scope))
 })
 

@@ -7,6 +7,7 @@ import * as Schema from "effect/Schema"
 import { describe, expect, it } from "vitest"
 import { DRef, Store } from "@weft/domain"
 import { isFullScale } from "@weft/domain/testing/scale"
+import { patientMillis } from "@weft/domain/testing/patience"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import { freePort } from "../support/freePort.ts"
 import { run, version } from "../support/served.ts"
@@ -53,7 +54,7 @@ describe("clients go on while servers are killed and started again, and each com
             Effect.sync(() => servers.forEach((server) => server.process.kill("SIGKILL")))
           )
           const url = `weft://${servers.map(({ port }) => `127.0.0.1:${port}`).join(",")}`
-          const backend = RemoteStore.layer({ url, timeout: "2 minutes" })
+          const backend = RemoteStore.layer({ url, timeout: patientMillis })
           let acknowledged = 0
           let isOver = false
           const increments = Effect.whileLoop({

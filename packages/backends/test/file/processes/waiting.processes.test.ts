@@ -5,6 +5,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { Store } from "@weft/domain/Store"
 import * as Cells from "@weft/domain/testing/internal/Cells"
+import { hangMillis } from "@weft/domain/testing/patience"
 import * as FileBackend from "../../../src/FileBackend.ts"
 import { memoryDirectory } from "../support.ts"
 
@@ -16,7 +17,7 @@ const endOf = (args: ReadonlyArray<string>): Effect.Effect<string> =>
   Effect.callback((resume) => {
     const child = spawn(process.execPath, [idleFile, ...args], {
       stdio: ["ignore", "pipe", "inherit"],
-      timeout: 60_000
+      timeout: hangMillis
     })
     let said = ""
     child.stdout.on("data", (data) => (said += String(data)))

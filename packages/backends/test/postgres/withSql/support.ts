@@ -7,6 +7,7 @@ import { SqlClient } from "effect/sql/SqlClient"
 import * as DMap from "@weft/domain/DMap"
 import { Store, type StoreOptions } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
+import { patientStore } from "@weft/domain/testing/patience"
 import * as PostgresBackend from "../../../src/PostgresBackend.ts"
 import type { PostgresServer } from "../../services/postgres.ts"
 
@@ -21,7 +22,7 @@ let places = 0
 export const placeAt = (url: string): Place => ({ url, namespace: `test${++places}` })
 
 export const storeLayer = (place: PostgresBackend.Options, options?: StoreOptions) =>
-  Store.layer(PostgresBackend.layer(place), options)
+  patientStore(PostgresBackend.layer(place), options)
 
 export const clientLayer = (url: string, config: PgClient.PgPoolConfig = {}) =>
   PgClient.layer({ url: Redacted.make(url), ...config })

@@ -2,6 +2,7 @@
 import { Effect } from "effect"
 import { Pool } from "pg"
 import type { SqlCall } from "@weft/domain/DJobs"
+import { patientMillis } from "@weft/domain/testing/patience"
 import * as PostgresTx from "../../../../src/PostgresTx.ts"
 
 export interface Client<T = any> {
@@ -107,7 +108,7 @@ const opening = {
       import("./prismaClient.ts")
     ])
     const prisma = makePrismaClient(new PrismaPg({ connectionString: url, max, connectionTimeoutMillis: waitMillis }))
-    return client(PostgresTx.prisma(prisma, { maxWait: waitMillis ?? 600_000, timeout: 600_000 }), {
+    return client(PostgresTx.prisma(prisma, { maxWait: waitMillis ?? patientMillis, timeout: patientMillis }), {
       pool: prisma,
       insert: (tx, name) => tx.users.create({ data: { name } }),
       call: (tx, { strings, values }) => tx.$queryRaw(strings, ...values),
