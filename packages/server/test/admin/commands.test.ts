@@ -4,6 +4,7 @@ import { expect, it } from "vitest"
 import { Backend, DJobs, DMap, DTopic, Sessions, Store } from "@weft/domain"
 import * as Lock from "@weft/domain/Lock"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { withLongLease } from "@weft/domain/testing/patience"
 import { rights } from "../../src/auth/Rights.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import { runWeft } from "../support/runWeft.ts"
@@ -13,15 +14,15 @@ const mails = DJobs.make("mails", { value: Schema.String })
 const news = DTopic.make("news", { value: Schema.String })
 const people = DMap.indexed("people", {
   key: Schema.Int,
-  value: Schema.Struct({ email: Schema.String }),
-  indexes: { email: { key: Schema.String, of: ({ email }) => [email] } }
+  value: Schema.Struct({ email: Schema.String, left: Schema.optional(Schema.Date) }),
+  indexes: { email: { key: Schema.String, of: ({ email }) => [email] }, left: { fields: ["email", "left"] } }
 })
 
 const work = Effect.gen(function* () {
   yield* Effect.all([people.set(7, { email: "ada@example.org" }), news.subscribe("archive"), news.publish("hello")])
   yield* Effect.andThen(mails.add("hi", { maxAttempts: 1 }), Effect.flip(mails.process(() => Effect.fail("full"))))
   yield* Lock.write("/reports").scoped
-}).pipe(Effect.provideService(Sessions.Owner, "billing 1"), Effect.provideService(Sessions.Lease, "10 minutes"))
+}).pipe(Effect.provideService(Sessions.Owner, "billing 1"), withLongLease)
 
 it("the command line says what is wrong, finds entries, and names the process of a user", () =>
   run(
@@ -52,6 +53,8 @@ it("the command line says what is wrong, finds entries, and names the process of
       expect(yield* weft("root", "job", "queues")).toMatchObject([0, { name: "mails", dead: 1, paused: false }])
       expect(yield* weft("reader", "find", "people", "ada@")).toMatchObject([0, { key: 7 }])
       expect(yield* weft("reader", "find", "people", "bob", "--index", "email")).toEqual([2])
+      for (const search of ["ada@example.org", '["ada@example.org", null]'])
+        expect(yield* weft("reader", "find", "people", search, "--index", "left")).toMatchObject([0, { key: 7 }])
       expect(yield* weft("reader", "topic", "lag", "news")).toMatchObject([0, { name: "archive", unread: 1 }])
       const client = expect.objectContaining({ name: "billing 1", user: "billing", locks: 1 })
       expect(yield* weft("root", "clients")).toContainEqual(client)
