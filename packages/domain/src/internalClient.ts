@@ -33,6 +33,7 @@ export { describeCause, messageOf, RemoteFailure, shorten } from "./collections/
 export {
   exitWithinGrace,
   failIfInterruptedByItself,
+  failUnlessGone,
   runWhileLeased,
   withGraceOf
 } from "./collections/queue/leases/leasedRuns.ts"

@@ -97,6 +97,7 @@ export interface JobsForClients<A, B> {
     any
   >
   readonly end: ClientLeases<ActiveJob<A>, B>["end"]
+  readonly acknowledge: (id: RequestId, result: B) => Effect.Effect<boolean, StoreError, any>
   /** Calls a method of `Run` for a client's handler. Returns `None` if the job no longer belongs to that run. */
   readonly use: <C>(
     id: RequestId,
@@ -199,6 +200,8 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
           }))
         ),
       end: (id, exit) => leases.end(id, exit),
+      // `end` would record a result that can't be stored as a failure of the run, and the client would see a success.
+      acknowledge: (id, result) => leases.acknowledge(id, result, (job) => this.#complete(job, result)),
       review: (id, waitedMillis) =>
         Effect.map(
           leases.use(id, (job) => this.#review(job, waitedMillis)),

@@ -47,7 +47,7 @@ export interface Opened {
 export type State = "open" | "gone" | "outdated"
 
 /** The error for a call under a session that has ended. */
-const ended = (): StoreError =>
+export const ended = (): StoreError =>
   denied("The session of this call has ended. Nothing was done. Open another one", { code: "SessionEnded" })
 
 /** What one server knows of the clients' sessions in one store. */

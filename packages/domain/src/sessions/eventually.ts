@@ -11,10 +11,12 @@ import * as Fiber from "effect/Fiber"
 import { unavailable } from "../backend/errors.ts"
 import { StoreError } from "../backend/StoreError.ts"
 import type { CommitId } from "../core/commits/Commit.ts"
+import type { Restore } from "../locks/internal/heldLocks.ts"
 import { IsReleasing } from "../schema/writeFences.ts"
 import type { PendingCommit } from "../transaction/commits/PendingCommit.ts"
 import type { Engine } from "../transaction/engine/Engine.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
+import { patiently } from "../transaction/run/patiently.ts"
 import { Fences } from "./LockFences.ts"
 
 /**
@@ -174,6 +176,20 @@ export const releaseInBackground = <Id>(
   self: Effect.Effect<unknown, StoreError, Id>,
   undone: Exit.Exit<unknown, unknown> = Exit.void
 ): Effect.Effect<void, never, Id> => undo(store, self, undone, "release")
+
+/**
+ * Like `releaseInBackground`, for a caller that needs the result, and so waits until the store has told the outcome. The
+ * release goes on in the background only after an interruption or an error, so it must be idempotent. Call this in an
+ * uninterruptible region, whose `restore` this is.
+ */
+export const releaseAndConfirm = <A, Id>(
+  store: StoreKey<Id>,
+  self: Effect.Effect<A, StoreError, Id>,
+  restore: Restore
+): Effect.Effect<A, StoreError, Id> =>
+  Effect.onError(restore(patiently(store, outsideLocks(Effect.provideService(self, IsReleasing, true)))), (cause) =>
+    releaseInBackground(store, self, Exit.failCause(cause))
+  )
 
 /** Like `releaseInBackground`, for items that no session would bring back. */
 export const requeueInBackground = <Id>(

@@ -338,10 +338,12 @@ describe("acknowledged takes", () => {
           Effect.scoped(Effect.andThen(queue.takeLeased, partition))
         ]) {
           yield* p.run(queue.offer("x"))
-          yield* p.run(takeAndPartition)
-          expect(w.cleanups()).toBe(1)
+          const taker = yield* Effect.forkChild(p.run(takeAndPartition))
+          yield* pass(1_000)
+          expect([w.cleanups(), taker.pollUnsafe()]).toEqual([1, undefined])
           state.down = false
           yield* pass(2_000)
+          yield* Fiber.join(taker)
           expect(w.cleanups()).toBe(0)
           expect(yield* p.run(queue.isEmpty)).toBe(true)
         }

@@ -56,7 +56,7 @@ import {
   type Types
 } from "./Kind.ts"
 import { KnownFields, knownField } from "./KnownFields.ts"
-import { Dropped, endCall, type Lease, leasing, remoteHandlers } from "./leases.ts"
+import { acknowledgeCall, Dropped, endCall, type Lease, leasing, remoteHandlers } from "./leases.ts"
 import { RequestId } from "./locks/fields.ts"
 
 const ChildPage = Schema.Struct({
@@ -94,6 +94,7 @@ const workerTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, schemas: Collecti
   return {
     lease: rpc("wait", id, Schema.Option(taken), (p) => h.forClients.take(p.id), leasing),
     end: endCall<B>((id, exit) => h.forClients.end(id, exit), result, error),
+    acknowledge: acknowledgeCall<B>((id, given) => h.forClients.acknowledge(id, given), result),
     complete: rpc("write", { ...id, result }, Schema.Boolean, (p) => ifOurs(p.id, (run) => completeRun(run, p.result))),
     progress: rpc("write", { ...id, progress: Schema.Json }, Schema.Boolean, (p) =>
       ifOurs(p.id, (run) => run.progress(p.progress))
@@ -260,7 +261,13 @@ const workersOf = <A, B>(
   const isTyped = error && Schema.is(error)
   const { known } = new KnownFields(checkpoint)
   const { handle, handleNext } = remoteHandlers<Taken<A>, B>(
-    { store, isTyped, take: (id) => send("lease", { id }), end: (id, end) => send("end", { id, end }) },
+    {
+      store,
+      isTyped,
+      take: (id) => send("lease", { id }),
+      end: (id, end) => send("end", { id, end }),
+      acknowledge: (id, result) => send("acknowledge", { id, result })
+    },
     ({ id }) => `${label}: job ${JSON.stringify(id)}`
   )
   const observer = new RunObserver(name)

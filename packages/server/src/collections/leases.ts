@@ -8,7 +8,6 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
-import { constant } from "effect/Function"
 import * as Option from "effect/Option"
 import * as Predicate from "effect/Predicate"
 import * as Schema from "effect/Schema"
@@ -17,6 +16,7 @@ import {
   describeCause,
   exitWithinGrace,
   failIfInterruptedByItself,
+  failUnlessGone,
   messageOf,
   Owner,
   RemoteFailure,
@@ -26,9 +26,9 @@ import {
   type Restore
 } from "@weft/domain/internal/client"
 import { StoreError } from "@weft/domain/StoreError"
-import { hasCode, isStoreFailure } from "@weft/domain/internal/errors"
+import { hasCode, isOutage, isStoreFailure } from "@weft/domain/internal/errors"
 import { steadyMillis } from "../client/callTimeouts.ts"
-import type { ClientSession } from "../client/ClientSession.ts"
+import { type ClientSession, UnderSession } from "../client/ClientSession.ts"
 import { beginWait, patiently } from "../client/patiently.ts"
 import { Remote, currentRemote } from "../client/Remote.ts"
 import type { CallId } from "../protocol/calls/callId.ts"
@@ -63,6 +63,21 @@ export const endCall = <B>(
   run: ({ end: how, id }, { permit }) =>
     how._tag === "Succeeded" || how._tag === "Failed" ? permit(end(id, toExit(how))) : end(id, toExit(how)),
   right: "own",
+  isUpkeep: true
+})
+
+/**
+ * The call that ends a lease with a success, for a caller that must know the outcome. As a write, it stores its result. So
+ * a copy of it gets that result even after the end of the session, which `end` can't tell from a lost lease.
+ */
+export const acknowledgeCall = <B>(
+  acknowledge: (id: CallId, result: B) => Effect.Effect<boolean, StoreError, any>,
+  result: Wire<B>
+): Call<{ readonly id: typeof RequestId.Type; readonly result: B }, boolean, never> => ({
+  mode: "write",
+  payload: { id: RequestId, result },
+  success: Schema.Boolean,
+  run: (p) => acknowledge(p.id, p.result),
   isUpkeep: true
 })
 
@@ -140,12 +155,10 @@ export interface Lease<A, B> {
   /** Runs a call under the session, and retries it in an outage. Returns `ifLost` if the session has ended. */
   readonly call: <C>(call: Calling<C>, ifLost: C) => Effect.Effect<C, StoreError>
   /**
-   * Ends the lease. Returns `false` if it was lost. If no server answers for some seconds, it returns `true`, and goes on
-   * in the background. It also returns `true` if the session runs out before an answer.
+   * Ends the lease. If no server answers for some seconds, that goes on in the background. Returns `false` if the lease
+   * is known to be lost. `true` confirms nothing.
    */
   readonly end: (end: End<B>) => Effect.Effect<boolean>
-  /** Returns why the result of the handler could not be sent or stored, if `end` has reported a failure instead. */
-  readonly refusedResult: () => StoreError | undefined
 }
 
 const orIfLost = <A, R>(call: Effect.Effect<A, StoreError | SessionLost, R>, result: A) =>
@@ -170,7 +183,6 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
     for (;;) {
       const session = yield* remote.session(calls.store)
       const id = session.requests.next()
-      let refused: StoreError | undefined
       const end = (how: End<B>, refusal?: StoreError): Effect.Effect<boolean> =>
         Effect.suspend(() => {
           if (session.isLost()) return Effect.succeed(false)
@@ -182,7 +194,6 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
               !hasNoSession(error),
             (error) => {
               if (how._tag === "Failed") return calls.end(id, { ...how, error: undefined })
-              refused = error
               return calls.end(id, toEnd<B>(Exit.fail(error), worker))
             }
           )
@@ -193,7 +204,7 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
           return Effect.map(session.withinGrace(settled), () => {
             const exit = settled.pollUnsafe()
             if (exit === undefined || Exit.isSuccess(exit)) return exit?.value ?? true
-            // After a pause, the lease may run out before the response is read. The server has then most likely ended it.
+            // After a pause, the lease may run out before the response is read. The outcome is unknown then.
             return SessionLost.is(Cause.squash(exit.cause)) && !session.isEndedByStore
           })
         })
@@ -207,7 +218,7 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
       if (Exit.isSuccess(taken) && Option.isSome(taken.value)) {
         // A refusal would fail the handler, whose work would then be done again.
         const call = <C>(call: Calling<C>, ifLost: C) => orIfLost(session.run(provided(patiently(call))), ifLost)
-        return { item: taken.value.value, id, session, call, end, refusedResult: () => refused }
+        return { item: taken.value.value, id, session, call, end }
       }
       yield* end({ _tag: "Cancelled" }, Option.getOrUndefined(Exit.findErrorOption(taken)))
       yield* taken
@@ -246,11 +257,47 @@ const acquireReadable = <A, B>(calls: LeaseCalls<A, B>): ((restore: Restore) => 
 interface HandleOptions<A, B> {
   /** For how long the handler may go on after its caller is interrupted. */
   readonly graceMillis?: number | undefined
+  /** `false` if the store has decided the end of the run already, so that the result needs no confirmation. */
   readonly needsResult?: (lease: Lease<A, B>) => boolean
 }
 
+interface HandlerCalls<A, B> extends LeaseCalls<A, B> {
+  /** Returns `false` if the item was removed. Fails if the session has ended. Idempotent while the session lasts. */
+  readonly acknowledge: (id: CallId, result: B) => Calling<boolean>
+}
+
+type Outcome = "acknowledged" | "removed" | "lost"
+
+/** Acknowledges an item, and waits until a server tells the outcome. Fails with `CommitUnknown` if none can any more. */
+const confirm = <A, B>(calls: HandlerCalls<A, B>, { id, session }: Lease<A, B>, result: B): Calling<Outcome> =>
+  Effect.flatMap(currentRemote, ({ outages }) => {
+    if (session.isLost()) return Effect.succeed("lost")
+    let unknown: StoreError | undefined
+    // The end of the session must not interrupt the call: its response tells whether the item has gone back.
+    const sent = Effect.tapError(Effect.provideService(calls.acknowledge(id, result), UnderSession, session), (error) =>
+      Effect.sync(() => {
+        if (error.mayHaveTakenEffect) unknown = error
+      })
+    )
+    return Effect.matchEffect(outages.retry(sent, isOutage), {
+      onFailure: (error) =>
+        unknown === undefined && hasNoSession(error) ? Effect.succeed<Outcome>("lost") : Effect.fail(unknown ?? error),
+      onSuccess: (isOurs) => {
+        session.requests.release(id)
+        return Effect.succeed<Outcome>(isOurs ? "acknowledged" : "removed")
+      }
+    })
+  })
+
+const warnOfItem = (label: string, { leaseMillis }: ClientSession, isLost: boolean) =>
+  Effect.logWarning(
+    isLost
+      ? `${label} lost its lease of ${leaseMillis} ms. What its handler did is not acknowledged, and it will be delivered again. If this happens often, set a longer Sessions.Lease`
+      : `${label} was removed while its handler ran. What the handler did is not acknowledged`
+  )
+
 /** Runs handlers with the items of a queue or a job queue, as `LeasedHandlers` does where the store is. */
-export const remoteHandlers = <A, B>(calls: LeaseCalls<A, B>, labelOf: (item: A) => string) => {
+export const remoteHandlers = <A, B>(calls: HandlerCalls<A, B>, labelOf: (item: A) => string) => {
   const take = acquireReadable(calls)
   const end = (lease: Lease<A, B>, exit: Exit.Exit<B, unknown>, isOfWorker: boolean) =>
     Effect.flatMap(Owner, (worker) => {
@@ -264,14 +311,22 @@ export const remoteHandlers = <A, B>(calls: LeaseCalls<A, B>, labelOf: (item: A)
       if (isOurs) return Effect.succeed(true)
       const { item, session } = lease
       const isLost = session.isLost()
-      const warning = isLost
-        ? `${labelOf(item)} lost its lease of ${session.leaseMillis} ms. What its handler did is not acknowledged, and it will be delivered again. If this happens often, set a longer Sessions.Lease`
-        : `${labelOf(item)} was removed while its handler ran. What the handler did is not acknowledged`
-      return Effect.as(Effect.logWarning(warning), !isLost || (Exit.isFailure(exit) && !Exit.hasInterrupts(exit)))
+      const warning = warnOfItem(labelOf(item), session, isLost)
+      return Effect.as(warning, !isLost || (Exit.isFailure(exit) && !Exit.hasInterrupts(exit)))
     })
 
+  /** Returns whether the item is gone. After an interruption or an error, `end` takes over, so that the item is not held for ever. */
+  const acknowledge = (lease: Lease<A, B>, result: B, restore: Restore): Calling<boolean> =>
+    restore(confirm(calls, lease, result)).pipe(
+      Effect.onError(() => lease.end({ _tag: "Succeeded", result })),
+      Effect.tap((outcome) =>
+        outcome === "acknowledged" ? Effect.void : warnOfItem(labelOf(lease.item), lease.session, outcome === "lost")
+      ),
+      Effect.map((outcome) => outcome !== "lost")
+    )
+
   /**
-   * Takes an item and runs `handler`. Ends like the handler, but fails if its result was needed and refused. If the
+   * Takes an item and runs `handler`. Ends like the handler, but fails if its result was needed and not confirmed. If the
    * lease was lost, takes the next item.
    */
   const handle = <C extends B, E, R>(
@@ -284,9 +339,10 @@ export const remoteHandlers = <A, B>(calls: LeaseCalls<A, B>, labelOf: (item: A)
           const lease = yield* take(restore)
           const exit = yield* exitWithinGrace(runWhileLeased(lease, handler), graceMillis, restore)
           const ended = yield* failIfInterruptedByItself(lease, exit, restore)
-          if (!(yield* finish(lease, ended, graceMillis !== undefined))) continue
-          const refusal = needsResult(lease) ? lease.refusedResult() : undefined
-          return yield* refusal === undefined ? exit : Effect.fail(refusal)
+          const isOver = yield* Exit.isSuccess(ended) && needsResult(lease)
+            ? acknowledge(lease, ended.value, restore)
+            : finish(lease, ended, graceMillis !== undefined)
+          if (isOver) return yield* exit
         }
       })
     )
@@ -310,7 +366,11 @@ export const remoteHandlers = <A, B>(calls: LeaseCalls<A, B>, labelOf: (item: A)
   const scoped = (result: B) =>
     Effect.uninterruptibleMask((restore) =>
       Effect.tap(take(restore), (lease) =>
-        Effect.addFinalizer((exit) => finish(lease, Exit.map(exit, constant(result))))
+        Effect.addFinalizer((exit) =>
+          Exit.isSuccess(exit)
+            ? failUnlessGone(acknowledge(lease, result, restore), labelOf(lease.item))
+            : finish(lease, Exit.failCause(exit.cause))
+        )
       )
     )
 

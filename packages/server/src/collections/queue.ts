@@ -21,7 +21,7 @@ import { changeOf, omittable, StampWire, timeToLive, wire, type Wire } from "../
 import { changesFeed, withoutStart } from "./changes.ts"
 import { limitField, optionsOf, requeueCall } from "./fields.ts"
 import { type Stub, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
-import { Dropped, endCall, leasing, remoteHandlers } from "./leases.ts"
+import { acknowledgeCall, Dropped, endCall, leasing, remoteHandlers } from "./leases.ts"
 import { withGraceOf, withOptionalSelection, withoutPromise } from "@weft/domain/internal/client"
 import { beginWait, patiently, stepsOfStream } from "../client/patiently.ts"
 
@@ -88,6 +88,7 @@ const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
     ),
     lease: rpc("wait", { id: RequestId }, Schema.Option(delivery), (p) => lease(p.id), leasing),
     end: endCall((id, exit) => h.forClients.end(id, exit), wire<unknown>(Dropped)),
+    acknowledge: acknowledgeCall((id, given) => h.forClients.acknowledge(id, given), wire<unknown>(Dropped)),
     requeue: requeueCall({ needsRight: false }),
     changes: changesFeed(changeOf(StampWire, value), (p) => h.changes(p))
   }
@@ -109,7 +110,12 @@ const untilDone = <A>(
 
 const queueHandle = <A>({ listen, name, send, store }: Stub<QueueTable<A>>): DPriorityQueue<A, Remote> => {
   const { handle, scoped } = remoteHandlers<Delivery<A>, unknown>(
-    { store, take: (id) => send("lease", { id }), end: (id, end) => send("end", { id, end }) },
+    {
+      store,
+      take: (id) => send("lease", { id }),
+      end: (id, end) => send("end", { id, end }),
+      acknowledge: (id, result) => send("acknowledge", { id, result })
+    },
     ({ stamp }) => `Queue ${JSON.stringify(name)}: item ${stamp.version}.${stamp.index}`
   )
   /** The server stores the items with the outcome of their take, so fewer fit into a commit than in a local take. */

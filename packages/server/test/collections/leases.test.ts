@@ -1,5 +1,4 @@
 /** Clients hold tuples, items of queues and jobs under their own sessions, at whichever server they reach. */
-import * as Clock from "effect/Clock"
 import * as Data from "effect/Data"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
@@ -8,7 +7,6 @@ import * as Option from "effect/Option"
 import * as Redacted from "effect/Redacted"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
-import { TestClock } from "effect/testing"
 import { describe, expect, it } from "vitest"
 import { DCounter, DJobs, DQueue } from "@weft/domain"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
@@ -185,22 +183,6 @@ describe.each(Object.entries(kinds))("a leased %s", (_, kind) => {
       })
     ))
 })
-
-it("a handler's result counts if the client's lease runs out while its acknowledgement has no response", () =>
-  run(
-    Effect.gen(function* () {
-      const { client, local } = yield* twoServers(all)
-      const clock = yield* TestClock.make()
-      yield* clock.setTime(Date.now())
-      const onClock = Effect.provideService(Clock.Clock, clock)
-      const { loseResponses, use } = yield* onClock(client({ leaseMillis: 4_000 }))
-      yield* local(jobs.add(1, { id: "1" }))
-      const processed = yield* Effect.forkChild(onClock(use(remote.jobs.process(() => Effect.as(loseResponses, 7)))))
-      yield* local(jobIn("1", "completed"))
-      yield* clock.adjust(4_500)
-      expect(yield* Fiber.join(processed)).toBe(7)
-    })
-  ))
 
 it("a queue delivers the item of a failed handler again, and then makes it a dead letter", () =>
   run(

@@ -403,16 +403,8 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   }
 
   get takeLeased() {
-    return Effect.uninterruptibleMask((restore) =>
-      Effect.flatMap(restore(this.#handlers.take), (held) =>
-        Effect.as(
-          Effect.andThen(
-            Effect.addFinalizer((exit) => Effect.ignore(this.#handlers.end(held, exit, this.#endDelivery))),
-            countLease(this.base)
-          ),
-          held.delivery
-        )
-      )
+    return Effect.flatMap(this.#handlers.scoped(this.#endDelivery), ({ delivery }) =>
+      Effect.as(countLease(this.base), delivery)
     )
   }
 

@@ -271,9 +271,10 @@ export interface DQueue<in out A, out R = Store> {
    * Takes an item, waiting for one, and runs `handler` with it. If the handler succeeds, the item is removed
    * permanently. If it fails, the item is delivered again after `redeliverAfter`, or becomes a dead letter after the last
    * of `maxDeliveries`. If you interrupt it, the item returns to its position, and that counts as no delivery. Returns
-   * the handler's result.
+   * the handler's result once the store has confirmed that the item is gone. If the lease was lost, takes the next item.
    *
-   * - Errors: also those of the handler.
+   * - Errors: also those of the handler. After `CommitUnknown`, the item is either gone or delivered again, so a worker
+   *   can go on.
    * - Conflicts: as `take`. The handler does not run again for a conflict.
    * - Cost: 2 transactions, and a session for the process.
    *
@@ -308,6 +309,8 @@ export interface DQueue<in out A, out R = Store> {
    * Takes an item until the scope closes. If the scope closes with success, the item is removed permanently. Otherwise
    * it is delivered again, as with `process`.
    *
+   * - Errors: closing with success waits for the store, and can fail, too. So handle errors outside the scope. After
+   *   `Unavailable`, the lease was lost, and the item is delivered again. After `CommitUnknown`, it may be.
    * - Conflicts: as `take`.
    * - Cost: 2 transactions, and a session for the process.
    */

@@ -441,9 +441,11 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
   ) => Effect.Effect<never, StoreError, R | R2>
   /**
    * Runs one job, waiting for one. Fails if the handler fails. Then the job is retried. Fails with `JobLost` if a cancel interrupts the handler.
+   * Returns the handler's result once the store has confirmed the end of the run. If the lease was lost, runs the next job.
    *
    * - Errors: also those of the handler, `JobTimedOut` after the job's time limit, and `InvalidInput` or
-   *   `LimitExceeded` if the result can't be stored. The attempt has then failed.
+   *   `LimitExceeded` if the result can't be stored. The attempt has then failed. After `CommitUnknown`, the job is
+   *   either completed or runs again.
    * - Conflicts: other takes from this queue. The handler does not run again for a conflict.
    * - Cost: 2 transactions. The take has 2 ranges, 2 reads and 3 writes.
    *

@@ -8,6 +8,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import { identity } from "effect/Function"
 import * as Option from "effect/Option"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Key } from "../../../core/keys/Key.ts"
@@ -99,7 +100,15 @@ export class ClientLeases<H extends LeasedItem, B> {
    * `false` if the item did not belong to the lease any more. Idempotent.
    */
   end(id: ClientRequests.RequestId, exit: Exit.Exit<B, unknown> | undefined): Effect.Effect<boolean, StoreError, any> {
-    const { end, provider } = this.#of
+    return this.#endBy(this.#of.end, id, exit)
+  }
+
+  #endBy(
+    end: Leasable<H, B>["end"],
+    id: ClientRequests.RequestId,
+    exit: Exit.Exit<B, unknown> | undefined
+  ): Effect.Effect<boolean, StoreError, any> {
+    const { provider } = this.#of
     return this.#transact((session) => {
       const ending = provider.base.operation("lease.end", (tx) => {
         if (!Sessions.exists(tx, session)) return false
@@ -116,6 +125,22 @@ export class ClientLeases<H extends LeasedItem, B> {
           return true
         })
       })
+    })
+  }
+
+  /**
+   * Like `end` after a success, for a client that must know whether the item is gone. Fails with the code `SessionEnded`
+   * if the item will be delivered again. So `false` means that the item was removed while its handler ran.
+   */
+  acknowledge(id: ClientRequests.RequestId, result: B, end = this.#of.end): Effect.Effect<boolean, StoreError, any> {
+    return this.#transact((session) => {
+      const isIntact = this.#of.provider.base.operation(
+        "lease.acknowledge",
+        (tx) => Sessions.exists(tx, session) && !session.isOutdated()
+      )
+      return Effect.tap(this.#endBy(end, id, Exit.succeed(result)), (isOurs) =>
+        isOurs ? Effect.void : Effect.filterOrFail(isIntact, identity, () => ClientSessions.ended())
+      )
     })
   }
 

@@ -12,7 +12,8 @@ import * as Exit from "effect/Exit"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import { monotonicMillis } from "../../../backend/time/StoreClock.ts"
 import type { Key } from "../../../core/keys/Key.ts"
-import { releaseInBackground } from "../../../sessions/eventually.ts"
+import type { Restore } from "../../../locks/internal/heldLocks.ts"
+import { releaseAndConfirm, releaseInBackground } from "../../../sessions/eventually.ts"
 import * as Sessions from "../../../sessions/Sessions.ts"
 import type { StoreShape } from "../../../transaction/engine/StoreKey.ts"
 import type { Item, TxView } from "../../../transaction/kernel/TxView.ts"
@@ -23,7 +24,7 @@ import { despiteOutages, patiently } from "../../../transaction/run/patiently.ts
 import type { Collection } from "../../base/Collection.ts"
 import { GroupTakes, type Source } from "../GroupTake.ts"
 import type { QueueClaims } from "../QueueClaims.ts"
-import { exitWithinGrace, failIfInterruptedByItself, runWhileLeased } from "./leasedRuns.ts"
+import { exitWithinGrace, failIfInterruptedByItself, failUnlessGone, runWhileLeased } from "./leasedRuns.ts"
 
 /** An item that was taken and must be acknowledged. */
 export interface LeasedItem {
@@ -208,7 +209,7 @@ export class LeasedHandlers<H extends LeasedItem> {
       const next: Effect.Effect<B, E | StoreError, any> = Effect.flatMap(restore(this.take), (held) =>
         Effect.flatMap(exitWithinGrace(runWhileLeased(held, handler), graceMillis, restore), (exit) =>
           Effect.flatMap(failIfInterruptedByItself(held, exit, restore), (ended) =>
-            Effect.flatMap(this.end(held, ended, end), (isOver): Effect.Effect<B, E | StoreError, any> => {
+            Effect.flatMap(this.#finish(held, ended, end, restore), (isOver): Effect.Effect<B, E | StoreError, any> => {
               const refusal = refusalOf?.(held)
               return refusal === undefined ? (isOver ? exit : next) : Effect.fail(refusal)
             })
@@ -219,12 +220,39 @@ export class LeasedHandlers<H extends LeasedItem> {
     })
   }
 
+  /** Takes an item until the scope closes. */
+  scoped(end: EndDelivery<H, unknown, unknown>): Effect.Effect<H, StoreError, any> {
+    return Effect.uninterruptibleMask((restore) =>
+      Effect.tap(restore(this.take), (held) =>
+        Effect.addFinalizer((exit) => {
+          const finished = this.#finish(held, exit, end, restore)
+          return Exit.isSuccess(exit)
+            ? failUnlessGone(finished, `${this.#provider.label}: ${held.label}`)
+            : Effect.ignore(finished)
+        })
+      )
+    )
+  }
+
+  /** Like `end`. But a success tells the caller that the item is gone, so this waits until the store has confirmed that. */
+  #finish<B, E>(
+    held: H,
+    exit: Exit.Exit<B, E>,
+    end: EndDelivery<H, B, E>,
+    restore: Restore
+  ): Effect.Effect<boolean, StoreError, any> {
+    if (Exit.isFailure(exit)) return this.end(held, exit, end)
+    return Effect.flatMap(releaseAndConfirm(this.#provider.base.store, end(held, exit), restore), (isOurs) =>
+      isOurs ? Effect.succeed(true) : restore(this.#warnOfLostItem(held))
+    )
+  }
+
   /**
    * Acknowledges or requeues an item after its handler has ended. If the store does not answer, that goes on in the
    * background, so that the item does not stay in flight.
    *
-   * Returns whether the caller should get the handler's exit. That is not so if the lease was lost, and the handler has
-   * succeeded or was interrupted because of the loss.
+   * Returns `false` if the lease is known to be lost, and the handler has succeeded or was interrupted because of the loss.
+   * `true` confirms nothing.
    */
   end<B, E>(held: H, exit: Exit.Exit<B, E>, end: EndDelivery<H, B, E>): Effect.Effect<boolean, StoreError, any> {
     if (held.session.isLost() && Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause))

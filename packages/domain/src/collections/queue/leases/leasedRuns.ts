@@ -5,6 +5,8 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
+import { identity } from "effect/Function"
+import { unavailable } from "../../../backend/errors.ts"
 import { inMillis } from "../../../backend/input/durations.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Session } from "../../../sessions/sessionContext.ts"
@@ -53,6 +55,17 @@ export const runWhileLeased = <H extends UnderSession, A, E, R>(
       )
     })
   ])
+
+/**
+ * Ends the scope of `takeLeased` with an error unless the store confirms that its item is gone. The type of a finalizer
+ * can't express an error, so the cast hides it. `takeLeased` declares it.
+ */
+export const failUnlessGone = <R>(isGone: Effect.Effect<boolean, StoreError, R>, label: string) =>
+  Effect.filterOrFail(isGone, identity, () =>
+    unavailable(
+      `${label} lost its lease before its scope closed. It is not acknowledged, and will be delivered again. Take again, and set a longer Sessions.Lease if this happens often`
+    )
+  ) as Effect.Effect<unknown, never, R>
 
 export interface GraceOptions {
   readonly grace?: Duration.Input | undefined

@@ -1,0 +1,96 @@
+/** An outage begins just before an acknowledgement. Its caller is told of a success only if the item is gone. */
+import { Effect, Fiber, Latch, Record, Schedule, Schema } from "effect"
+import { describe, expect, it } from "vitest"
+import { DJobs, DQueue, type StoreError } from "@weft/domain"
+import { isFullScale } from "@weft/domain/testing/scale"
+import { Collections } from "@weft/server"
+import { away, everywhere, type Fault, onStage, silent, type Stage, unknown } from "./stage.ts"
+import type { Step } from "./table.ts"
+
+const value = Schema.Int
+const shop = {
+  items: DQueue.make("items", { value }),
+  leased: DQueue.make("leased", { value }),
+  jobs: DJobs.make("jobs", { value })
+}
+// The calls of these tests differ only in the service that they need.
+const remote = Collections.remote(shop) as unknown as typeof shop
+const put = (n: number): Step => Effect.all([shop.items.offer(n), shop.leased.offer(n), shop.jobs.add(n)])
+
+type Consume = (h: typeof shop, work: Effect.Effect<void>) => Effect.Effect<number, unknown, any>
+
+const kinds: Record<string, Consume> = {
+  item: (h, work) => h.items.process((n) => Effect.as(work, n)),
+  scope: (h, work) => Effect.scoped(Effect.flatMap(h.leased.takeLeased, (item) => Effect.as(work, item.value))),
+  job: (h, work) => h.jobs.process((n) => Effect.as(work, n))
+}
+
+const faults: Record<string, { readonly fault: Fault; readonly arrives: boolean }> = {
+  "is refused": { fault: everywhere(away), arrives: false },
+  "is delayed": { fault: silent, arrives: false },
+  "is lost": { fault: { commit: unknown, outcome: away }, arrives: false },
+  "loses its response": { fault: { response: unknown, outcome: away }, arrives: true }
+}
+
+/** A lease lasts 10 seconds, and a call of a client 30. */
+const seconds = { "less than a lease": 3, "more than a lease": 20, "more than a call's timeout": 45 }
+
+describe.each(["locally", "over RPC"])("%s, an acknowledgement that", (way) => {
+  const handles = way === "locally" ? shop : remote
+  const openOn = (stage: Stage): Stage["local"] => (way === "locally" ? stage.local : Effect.orDie(stage.client(shop)))
+
+  /** Starts the worker of the guide for each kind. A rival takes over whatever these lose. */
+  const setUp = Effect.fnUntraced(function* (stage: Stage) {
+    const [process, other] = [yield* openOn(stage), yield* stage.healthy]
+    const gate = Latch.makeUnsafe()
+    const told = Record.map(kinds, (): Array<string> => [])
+    const start = (on: typeof other, who: string, h: typeof shop) =>
+      Effect.forEach(Object.entries(kinds), ([kind, consume]) =>
+        consume(h, gate.await).pipe(
+          Effect.map((n) => told[kind]!.push(`${who} ${n}`)),
+          Effect.tapError((error) => Effect.sync(() => told[kind]!.push((error as StoreError).reason._tag))),
+          (once) => on.fork(Effect.retry(Effect.forever(once), Schedule.spaced("1 second")))
+        )
+      )
+    yield* other.run(put(1))
+    const workers = yield* Effect.tap(start(process, "worker", handles), Effect.sleep("1 second"))
+    return { gate, other, told, workers, rivals: yield* start(other, "rival", shop) }
+  })
+
+  // A run over RPC costs several times as much.
+  for (const [name, { arrives, fault }] of Object.entries(faults))
+    for (const [length, count] of Object.entries(seconds))
+      if (isFullScale || way === "locally" || arrives || (name === "is refused" && count === 20))
+        it(
+          `${name} for ${length} counts at most once, and its worker goes on`,
+          onStage(function* (stage) {
+            const { gate, other, rivals, told } = yield* setUp(stage)
+            yield* stage.outage(fault, Effect.andThen(gate.open, Effect.sleep(count * 1_000)))
+            yield* Effect.all([Effect.sleep("5 seconds"), Fiber.interruptAll(rivals)])
+            yield* Effect.andThen(other.run(put(2)), Effect.sleep("5 seconds"))
+            for (const [kind, all] of Object.entries(told)) {
+              const successes = all.filter((each) => each.endsWith(" 1"))
+              const errors = all.filter((each) => !each.includes(" "))
+              const mayBeUnknown = way === "over RPC" && count > 30
+              const isLost = successes.includes("rival 1")
+              if (mayBeUnknown && errors.includes("CommitUnknown")) expect(successes, kind).not.toContain("worker 1")
+              else
+                expect([successes.length, errors], kind).toEqual([1, isLost && kind === "scope" ? ["Unavailable"] : []])
+              if (!arrives) expect(isLost, kind).toBe(count > 10)
+              expect(all.at(-1), kind).toBe("worker 2")
+            }
+          })
+        )
+
+  it(
+    "is interrupted in an outage goes on in the background",
+    onStage(function* (stage) {
+      const { gate, other, told, workers } = yield* setUp(stage)
+      const interrupt = Effect.forkScoped(Effect.delay(Fiber.interruptAll(workers), 500))
+      yield* stage.outage(everywhere(away), Effect.all([gate.open, interrupt, Effect.sleep("2 seconds")]))
+      yield* Effect.sleep("5 seconds")
+      expect(yield* other.run(shop.jobs.counts)).toMatchObject({ active: 0, waiting: 0 })
+      expect(Object.values(told).flat()).toEqual([])
+    })
+  )
+})
