@@ -1,7 +1,7 @@
 /** How the suite of tuple spaces runs on any store. */
 import { Effect, Layer } from "effect"
 import * as Backends from "@weft/backends/Backends"
-import type { Store } from "@weft/domain/Store"
+import type { Backend, Store } from "@weft/domain"
 import { patientStore } from "@weft/domain/testing/patience"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { provideStore, countRangeReads, countWakeUps } from "@weft/tuplespace/testing/provideStore"
@@ -19,7 +19,7 @@ interface Place {
   readonly workers?: "threads" | "processes" | undefined
   readonly steps?: number
   /** Opens the store. Default: `patientStore`. */
-  readonly storeLayer?: typeof Store.layer
+  readonly storeLayer?: <E>(backend: Layer.Layer<Backend, E>) => Layer.Layer<Store, E>
 }
 
 export const suiteOptions = ({
