@@ -11,7 +11,6 @@ import * as Fiber from "effect/Fiber"
 import { unavailable } from "../backend/errors.ts"
 import { StoreError } from "../backend/StoreError.ts"
 import type { CommitId } from "../core/commits/Commit.ts"
-import type { Restore } from "../locks/internal/heldLocks.ts"
 import { IsReleasing } from "../schema/writeFences.ts"
 import type { PendingCommit } from "../transaction/commits/PendingCommit.ts"
 import type { Engine } from "../transaction/engine/Engine.ts"
@@ -185,7 +184,7 @@ export const releaseInBackground = <Id>(
 export const releaseAndConfirm = <A, Id>(
   store: StoreKey<Id>,
   self: Effect.Effect<A, StoreError, Id>,
-  restore: Restore
+  restore: (wait: Effect.Effect<A, StoreError, Id>) => typeof wait
 ): Effect.Effect<A, StoreError, Id> =>
   Effect.onError(restore(patiently(store, outsideLocks(Effect.provideService(self, IsReleasing, true)))), (cause) =>
     releaseInBackground(store, self, Exit.failCause(cause))

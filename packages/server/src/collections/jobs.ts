@@ -56,7 +56,7 @@ import {
   type Types
 } from "./Kind.ts"
 import { KnownFields, knownField } from "./KnownFields.ts"
-import { acknowledgeCall, Dropped, endCall, type Lease, leasing, remoteHandlers } from "./leases.ts"
+import { acknowledgeCall, Dropped, endCall, type HandlerCalls, type Lease, leasing, remoteHandlers } from "./leases.ts"
 import { RequestId } from "./locks/fields.ts"
 
 const ChildPage = Schema.Struct({
@@ -247,6 +247,12 @@ const inBatch =
   ({ call, id, item }, run) =>
     batches.run(item.value, run, (waitedMillis) => call(send("review", { id, waitedMillis }), null), item.timeoutMillis)
 
+const leaseCalls = <A, B>(send: Stub<JobsTable<A, B>>["send"]): Omit<HandlerCalls<Taken<A>, B>, "store"> => ({
+  take: (id) => send("lease", { id }),
+  end: (id, end) => send("end", { id, end }),
+  acknowledge: (id, result) => send("acknowledge", { id, result })
+})
+
 /** What a worker needs of its connection. */
 const ofConnection = {
   outages: /* @__PURE__ */ Effect.map(currentRemote, ({ outages }) => outages),
@@ -261,13 +267,7 @@ const workersOf = <A, B>(
   const isTyped = error && Schema.is(error)
   const { known } = new KnownFields(checkpoint)
   const { handle, handleNext } = remoteHandlers<Taken<A>, B>(
-    {
-      store,
-      isTyped,
-      take: (id) => send("lease", { id }),
-      end: (id, end) => send("end", { id, end }),
-      acknowledge: (id, result) => send("acknowledge", { id, result })
-    },
+    { store, isTyped, ...leaseCalls<A, B>(send) },
     ({ id }) => `${label}: job ${JSON.stringify(id)}`
   )
   const observer = new RunObserver(name)

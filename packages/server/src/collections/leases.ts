@@ -261,7 +261,7 @@ interface HandleOptions<A, B> {
   readonly needsResult?: (lease: Lease<A, B>) => boolean
 }
 
-interface HandlerCalls<A, B> extends LeaseCalls<A, B> {
+export interface HandlerCalls<A, B> extends LeaseCalls<A, B> {
   /** Returns `false` if the item was removed. Fails if the session has ended. Idempotent while the session lasts. */
   readonly acknowledge: (id: CallId, result: B) => Calling<boolean>
 }

@@ -188,10 +188,10 @@ it("`process` fails if the store refuses its result, and so does the run", () =>
   run(
     Effect.gen(function* () {
       const reports = DJobs.make("reports", { value: Schema.Int, result: Schema.String })
-      const { client, local } = yield* twoServers({ reports })
+      const { client, local } = yield* twoServers({ reports }, {}, { limits: { valueBytes: 10_000 } })
       const { use } = yield* client()
       yield* local(reports.add(1, { id: "1" }))
-      const processed = Collections.remote({ reports }).reports.process(() => Effect.succeed("x".repeat(2_000_000)))
+      const processed = Collections.remote({ reports }).reports.process(() => Effect.succeed("x".repeat(20_000)))
       expect(yield* Effect.flip(Effect.asVoid(use(processed)))).toMatchObject({ reason: { _tag: "LimitExceeded" } })
       yield* local(until(reports.failures("1"), ({ length }) => length === 1))
     })

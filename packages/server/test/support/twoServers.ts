@@ -11,8 +11,12 @@ import * as StoreServer from "../../src/StoreServer.ts"
 import { proxy } from "./connection.ts"
 import { patient } from "./patient.ts"
 
-export const twoServers = Effect.fnUntraced(function* (collections: object, options: StoreServer.Options = {}) {
-  const backend = Layer.succeedContext(yield* Layer.build(MemoryBackend.layer()))
+export const twoServers = Effect.fnUntraced(function* (
+  collections: object,
+  options: StoreServer.Options = {},
+  store: Parameters<typeof MemoryBackend.layer>[0] = {}
+) {
+  const backend = Layer.succeedContext(yield* Layer.build(MemoryBackend.layer(store)))
   const start = Effect.gen(function* () {
     const server = StoreServer.layerWith(collections as {}, { port: 0, ...patient, ...options })
     const { address } = Context.get(yield* Layer.build(Layer.fresh(Layer.provide(server, backend))), SocketServer)

@@ -132,7 +132,11 @@ export class ClientLeases<H extends LeasedItem, B> {
    * Like `end` after a success, for a client that must know whether the item is gone. Fails with the code `SessionEnded`
    * if the item will be delivered again. So `false` means that the item was removed while its handler ran.
    */
-  acknowledge(id: ClientRequests.RequestId, result: B, end = this.#of.end): Effect.Effect<boolean, StoreError, any> {
+  acknowledge(
+    id: ClientRequests.RequestId,
+    result: B,
+    end: Leasable<H, B>["end"] = this.#of.end
+  ): Effect.Effect<boolean, StoreError, any> {
     return this.#transact((session) => {
       const isIntact = this.#of.provider.base.operation(
         "lease.acknowledge",

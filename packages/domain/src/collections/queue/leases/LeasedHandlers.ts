@@ -12,7 +12,6 @@ import * as Exit from "effect/Exit"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import { monotonicMillis } from "../../../backend/time/StoreClock.ts"
 import type { Key } from "../../../core/keys/Key.ts"
-import type { Restore } from "../../../locks/internal/heldLocks.ts"
 import { releaseAndConfirm, releaseInBackground } from "../../../sessions/eventually.ts"
 import * as Sessions from "../../../sessions/Sessions.ts"
 import type { StoreShape } from "../../../transaction/engine/StoreKey.ts"
@@ -239,7 +238,7 @@ export class LeasedHandlers<H extends LeasedItem> {
     held: H,
     exit: Exit.Exit<B, E>,
     end: EndDelivery<H, B, E>,
-    restore: Restore
+    restore: (wait: Effect.Effect<boolean, StoreError, any>) => typeof wait
   ): Effect.Effect<boolean, StoreError, any> {
     if (Exit.isFailure(exit)) return this.end(held, exit, end)
     return Effect.flatMap(releaseAndConfirm(this.#provider.base.store, end(held, exit), restore), (isOurs) =>
