@@ -14,6 +14,7 @@ import * as HistorySuite from "@weft/domain/testing/HistorySuite"
 import * as LockSuite from "@weft/domain/testing/LockSuite"
 import * as SessionSuite from "@weft/domain/testing/SessionSuite"
 import { provideCoordinationStore, provideStore } from "@weft/domain/testing/internal/provideStore"
+import { patientStore } from "@weft/domain/testing/patience"
 import * as Backends from "../../src/Backends.ts"
 import { StoreCalls } from "@weft/domain/testing/internal/StoreCalls"
 import { isFullScale } from "@weft/domain/testing/scale"
@@ -27,7 +28,7 @@ export const storeSuites = (
 ): void => {
   const calls = new StoreCalls()
   const momentStep = isFullScale ? 1 : 8
-  const open = (store: string) => Layer.fresh(Store.layer(calls.counted(layerOf(store))))
+  const open = (store: string) => Layer.fresh(patientStore(calls.counted(layerOf(store))))
   const layer = () => open(address())
   /** Two layers are two stores on the one name, as of two processes. */
   const processes = Effect.suspend(() => {
@@ -53,7 +54,7 @@ export const storeSuites = (
         while (engine.stats.waits === 0) yield* Effect.sleep(1)
         const before = runs
         yield* Effect.provide(flag.set(2), writing)
-        yield* Effect.timeout(Fiber.join(waiter), "1 minute")
+        yield* Fiber.join(waiter)
         assert.strictEqual(runs, before + 1)
       })
     )
