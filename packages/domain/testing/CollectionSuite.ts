@@ -28,6 +28,7 @@ import { counterLaws } from "./collections/counterLaws.ts"
 import { deliveryLaws } from "./collections/deliveryLaws.ts"
 import { emptyLaws } from "./collections/emptyLaws.ts"
 import { exactExportLaws } from "./collections/exactExportLaws.ts"
+import { expiryLaws } from "./collections/expiryLaws.ts"
 import { followLaws } from "./collections/followLaws.ts"
 import { idleLaws } from "./collections/idleLaws.ts"
 import { indexChangeTimeLaws } from "./collections/indexChangeLaws.ts"
@@ -119,7 +120,7 @@ export const suite = <E>(name: string, options: Options<E>): void => {
     it("values keep their meaning in generated histories of Schema changes", { timeout }, async () => {
       await Effect.runPromise(checkHistories({ layer: options.layer, histories: 12 }))
     })
-    for (const law of idleLaws) {
+    for (const law of [...expiryLaws, ...idleLaws]) {
       it(law.name, { timeout }, () => Effect.runPromise(Effect.provide(law.run, options.layer())))
     }
     it(overlapLaw.name, { timeout }, () => {

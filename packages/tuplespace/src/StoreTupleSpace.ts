@@ -149,6 +149,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
       },
       {
         evict: eviction(() => this.expirySearch.step, { needsHandle: true }),
+        removeExpired: (tx, items) => this.cells.removeSkipped(tx, items),
         prepareRewrite: (tx, items) => prepareRewrite(this.cells, tx, items),
         removal: () => ({
           prefixes: [this.cells.keys.tuples, this.cells.keys.dead],

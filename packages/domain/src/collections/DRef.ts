@@ -171,7 +171,10 @@ export const make = <S extends Schema.Constraint, Id = Store>(
   const { initial, store, value } = options
   const base: Collection<S["Type"]> = new Collection(
     { ...options, name, kind: "DRef", value: codecOf(value) },
-    { evict: eviction(() => base.operation("evict", (tx) => evictCell(tx, base.items))) }
+    {
+      evict: eviction(() => base.operation("evict", (tx) => evictCell(tx, base.items))),
+      removeExpired: (tx, items) => items.forEach(({ key }) => tx.delete(key))
+    }
   )
   return withDescription(new Impl<S["Type"]>(base, initial), { kind: "DRef", base, store, value })
 }

@@ -22,7 +22,7 @@ import type { Store } from "../store/Store.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import type { TxView } from "../transaction/kernel/TxView.ts"
 import type * as Changes from "./base/Changes.ts"
-import { Collection, type Hooks, isExpiredNow, presenceMarker, type SetOptions } from "./base/Collection.ts"
+import { Collection, type Hooks, presenceMarker, type SetOptions } from "./base/Collection.ts"
 import { withDescription } from "./base/Description.ts"
 import { checkFeatures } from "./base/features.ts"
 import { forPages } from "./base/inPages.ts"
@@ -192,7 +192,11 @@ export const make = <S extends Schema.Constraint, Id = Store>(
   checkFeatures("DSet.make", options, ["timeToLive"])
   const key = new KeyOf<S["Type"]>(options.value, `set ${JSON.stringify(name)}`)
   const { store, timeToLive } = options
-  const hooks: Hooks = { evict: eviction(() => evict), removal: () => Items.removalOf(base, key) }
+  const hooks: Hooks = {
+    evict: eviction(() => evict),
+    removeExpired: (tx, items) => Items.removeAll(base, tx, items),
+    removal: () => Items.removalOf(base, key)
+  }
   const base: Collection<void> = new Collection({ name, kind: "DSet", store, timeToLive, key }, hooks)
   const evict = Items.evictionOf(base)
   return withDescription(new Impl<S["Type"]>(base, key), { kind: "DSet", base, store, key: options.value })
@@ -201,7 +205,7 @@ export const make = <S extends Schema.Constraint, Id = Store>(
 class Impl<A> extends KeyedCollection<A, void> implements DSet<A, any> {
   #add(tx: TxView, cellKey: Key, timeToLive: Duration.Input | undefined): boolean {
     const stored = tx.get(cellKey)
-    const isNew = stored === undefined || isExpiredNow(tx, stored)
+    const isNew = stored === undefined || this.base.isExpired(tx, stored, cellKey)
     const expiry = this.base.expiry(tx, timeToLive)
     if (isNew || expiry !== expiryOf(stored)) {
       this.base.values.registerSchema(tx)

@@ -11,6 +11,7 @@ import type { Participant } from "../transaction/kernel/Participant.ts"
 import type { TxView } from "../transaction/kernel/TxView.ts"
 import { SyncReader } from "../transaction/memory/SyncReader.ts"
 import { isAsync } from "../transaction/reads/AsyncSnapshot.ts"
+import { noteLiveRead } from "./liveReads.ts"
 
 /** Joins a transaction that has found something expired which may have been renewed since its snapshot. */
 class Renewals implements Participant {
@@ -33,12 +34,12 @@ class Renewals implements Participant {
 }
 
 /**
- * Whether an expiry time that the attempt has read has passed. If not, calls `wakeAt`. If it may have passed only after
+ * Whether an expiry time that the attempt has read has passed. If not, calls `noteLiveRead`. If it may have passed only after
  * the read, another transaction may have renewed it in time. The engine then checks the reads before it returns a result.
  */
 export const hasExpired = (tx: TxView, expiryMillis: number): boolean => {
   if (expiryMillis > tx.nowMillis()) {
-    tx.wakeAt(expiryMillis)
+    noteLiveRead(tx, expiryMillis)
     return false
   }
   const { root, transaction } = asAttempt(tx)

@@ -22,6 +22,8 @@ import type { RangeRead } from "../core/commits/Journal.ts"
 import type { Version } from "../core/commits/Version.ts"
 import type { Key } from "../core/keys/Key.ts"
 import { deepFreeze } from "../core/values/Sharing.ts"
+import { hasExpiredReads } from "../due/expiredReads.ts"
+import { noteLiveRead } from "../due/liveReads.ts"
 import { partialReaders } from "../schema/newerValues.ts"
 import { Store } from "../store/Store.ts"
 import { engineIn } from "../transaction/engine/Engine.ts"
@@ -189,11 +191,12 @@ const computedOf = <A>({ attempt, clock, value, version }: QueryResult<A>): Comp
  * - It is nested. Then it reads through the outer transaction.
  * - The store is in memory, where reading is just as fast.
  * - The view sees only a part of a value. The attempt must read that value itself, so that it can't lose the rest.
+ * - The view has passed over an expired entry. If the attempt writes, it must remove that entry.
  *
  * Returns whether the attempt uses the copy.
  */
 const useCopy = (attempt: Attempt, computed: ComputedView<unknown>): boolean => {
-  if (!mayGuess(attempt) || partialReaders.has(computed.attempt)) return false
+  if (!mayGuess(attempt) || partialReaders.has(computed.attempt) || hasExpiredReads(computed.attempt)) return false
   const { journal, snapshot } = attempt
   if (journal.hasWrites || snapshot.fetch !== undefined) return false
   const { speculativeReads } = engineIn(attempt).groupCommit!
@@ -203,7 +206,7 @@ const useCopy = (attempt: Attempt, computed: ComputedView<unknown>): boolean => 
   if (computed.ranges.some(({ end, start }) => speculativeReads.isWritten(start, end))) return false
   if (snapshot.state === "empty") snapshot.advance(computed.version, speculativeReads.position)
   snapshot.hasAssumptions = true
-  attempt.wakeAt(computed.untilMillis)
+  noteLiveRead(attempt, computed.untilMillis)
   for (const { cell, key } of computed.cells) journal.addRead(key, cell)
   for (const range of computed.ranges) journal.addRange(range)
   return true

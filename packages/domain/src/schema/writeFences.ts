@@ -85,7 +85,8 @@ class WriteFences implements Participant {
   }
 }
 
-const addCheck = (tx: TxView, fence: WriteFence): void => {
+/** Makes the commit check that a collection has not been migrated or dropped since this process opened it. */
+export const addFenceCheck = (tx: TxView, fence: WriteFence): void => {
   const { transaction } = asAttempt(tx)
   const fences = transaction.find(WriteFences.is)?.fences
   if (fences === undefined) transaction.join(new WriteFences(fence))
@@ -98,13 +99,13 @@ const addCheck = (tx: TxView, fence: WriteFence): void => {
  */
 export const addWriteFence = (tx: TxView, fence: WriteFence): void => {
   if (fence.refusal !== undefined) throw fence.refusal
-  addCheck(tx, fence)
+  addFenceCheck(tx, fence)
 }
 
 /** Called after an operation of a collection has written. Throws like `addWriteFence`. */
 export const noteWrite = (tx: TxView, fence: WriteFence): void => {
   if (fence.refusal !== undefined && !Context.get(asAttempt(tx).transaction.context, IsReleasing)) throw fence.refusal
-  addCheck(tx, fence)
+  addFenceCheck(tx, fence)
   checkFirstSchema(tx, fence)
 }
 

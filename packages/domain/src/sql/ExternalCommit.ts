@@ -23,7 +23,7 @@ import { isHeldBack } from "../transaction/contention/Contender.ts"
 import { type Engine, engineIn } from "../transaction/engine/Engine.ts"
 import type { Attempt } from "../transaction/kernel/Attempt.ts"
 import { type Abort, conflictOn, tooOld } from "../transaction/kernel/Ending.ts"
-import { mayCommit, workAfterBody } from "../transaction/kernel/Participant.ts"
+import { mayCommit, restartsAfter, workAfterBody } from "../transaction/kernel/Participant.ts"
 import { restartExit } from "../transaction/kernel/signals.ts"
 import { giveWay } from "./giveWay.ts"
 
@@ -105,7 +105,7 @@ export class ExternalCommit {
     if (this.failure !== undefined) return Effect.fail(this.failure)
     if (attempt.ending !== undefined) return restartExit
     if (attempt.isBlocked(Exit.void)) return attempt.retryExit
-    const work = workAfterBody(attempt)
+    const work = workAfterBody(attempt, true)
     if (work !== undefined) return Effect.flatMap(work, () => this.prepare(value))
     attempt.active = false
     this.result = Exit.succeed(value)
@@ -216,8 +216,10 @@ export class ExternalCommit {
     switch (reply._tag) {
       case "Committed":
         return Effect.sync(() => this.committed(reply.version))
-      case "Refused":
-        return Effect.fail(refusedError(reply))
+      case "Refused": {
+        const error = refusedError(reply)
+        return restartsAfter(this.attempt, error) ? restartExit : Effect.fail(error)
+      }
       case "Conflict":
         this.notice(reply.version)
         return this.abort(conflictOn(reply, false))

@@ -221,12 +221,23 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     if (read._tag === "Failure") return isExpiredNow(tx, value) ? undefined : read.failure
     const tuple = read.success
     if (!isExpiredNow(tx, value)) return { stamp, key, value, tuple }
-    if (expired === "removeExpired") {
-      // If the engine could not undo this, it would not undo a take in the same transaction either.
-      this.#remove(tx, { stamp, key, value, tuple }, this.#registry.read(tx, tuple.length), "engine")
-      this.#capacity.release(tx)
-    } else this.#scheduleSearch(tx, tx.nowMillis(), "foreignWrite")
+    const found: Found<T> = { stamp, key, value, tuple }
+    this.base.relyOnEnd(tx, found)
+    if (expired === "removeExpired") this.#evict(tx, found)
+    else this.#scheduleSearch(tx, tx.nowMillis(), "foreignWrite")
     return undefined
+  }
+
+  #evict(tx: TxView, found: Found<T>): void {
+    // If the engine could not undo this, it would not undo a take in the same transaction either.
+    this.#remove(tx, found, this.#registry.read(tx, found.tuple.length), "engine")
+    this.#capacity.release(tx)
+  }
+
+  /** Removes the expired tuples that a writer has skipped. It decodes none, because the body with its services has ended. */
+  removeSkipped(tx: TxView, items: ReadonlyArray<Item>): void {
+    // The cast is right, because these are the objects that `#readTuple` has given to `relyOnEnd`.
+    for (const item of items) this.#evict(tx, item as Found<T>)
   }
 
   /** Removes expired tuples. Reads no range, so it doesn't conflict with new tuples. */

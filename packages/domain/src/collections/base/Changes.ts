@@ -318,7 +318,7 @@ export const pages = <K, V>(
         const { keyOf, valueOf } = sourceAt(base, entriesOf(base, key), version)
         // The second test also schedules the removal.
         const live = entries.filter(
-          ({ cell }) => !(isExpired(cell.value, startMillis) && base.isExpired(tx, cell.value))
+          ({ cell, key }) => !(isExpired(cell.value, startMillis) && base.isExpired(tx, cell.value, key))
         )
         const values = base.values.convertAll(live, ({ cell, key }) => tryRead(() => valueOf(tx, cell.value, key)))
         const readable: Array<readonly [K, V]> = []

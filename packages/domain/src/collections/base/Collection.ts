@@ -18,6 +18,7 @@ import { typeId } from "../../core/typeId.ts"
 import { Value } from "../../core/values/Value.ts"
 import { encodeString } from "../../core/values/ValueCodec.ts"
 import { expiryOf, withExpiry } from "../../core/values/ValueMetadata.ts"
+import { noteExpiredRead } from "../../due/expiredReads.ts"
 import { hasExpired } from "../../due/renewals.ts"
 import { type ExpiringCollection, scheduleEviction } from "../../due/scheduleEviction.ts"
 import { Codec } from "../../schema/Codec.ts"
@@ -27,7 +28,7 @@ import type { KeyOf } from "../../schema/Key.ts"
 import type { Migration } from "../../schema/Migration.ts"
 import { newerReads } from "../../schema/newerValues.ts"
 import { Registration, type RegistrationOptions } from "../../schema/SchemaRegistry.ts"
-import { readWithFence } from "../../schema/writeFences.ts"
+import { addFenceCheck, readWithFence } from "../../schema/writeFences.ts"
 import type { KeySpan } from "../../store/scan.ts"
 import { Store } from "../../store/Store.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
@@ -79,6 +80,8 @@ export type ChangedBy = "import" | "migrate"
 export interface Hooks {
   /** Makes the chore that removes expired values (`eviction` in `due/reminders.ts`). The constructor calls it. */
   readonly evict?: ((base: Collection<any>) => ExpiringCollection) | undefined
+  /** Removes expired items as they were given to `relyOnEnd`. A kind whose items can be renewed or taken needs it. */
+  readonly removeExpired?: ((tx: TxView, items: ReadonlyArray<Item>) => void) | undefined
   /** Called before an item of a map changes, to update the indexes. */
   readonly beforeChange?:
     | ((tx: TxView, at: Key, before: Value | undefined, after: Value | undefined, by?: ChangedBy) => void)
@@ -328,25 +331,39 @@ export class Collection<A> {
 
   /** The value of a key, or `undefined` if it is absent or expired. */
   getLive(tx: TxView, key: Key): Value | undefined {
-    return this.unlessExpired(tx, tx.get(key))
+    return this.unlessExpired(tx, tx.get(key), key)
   }
 
   /** The given value, or `undefined` if it has expired. */
-  unlessExpired(tx: TxView, value: Value | undefined): Value | undefined {
-    return value === undefined || !this.isExpired(tx, value) ? value : undefined
+  unlessExpired(tx: TxView, value: Value | undefined, key: Key): Value | undefined {
+    return value === undefined || !this.isExpired(tx, value, key) ? value : undefined
   }
 
-  /** Whether a value has expired. If so, schedules its removal. */
-  isExpired(tx: TxView, value: Value): boolean {
+  /** Whether the value of a key has expired. If so, calls `relyOnEnd`, and schedules its removal. */
+  isExpired(tx: TxView, value: Value, key: Key): boolean {
     if (!isExpiredNow(tx, value)) return false
     if (this.expiring !== undefined) scheduleEviction(tx, this.expiring, expiryOf(value)!, "foreignWrite")
+    this.relyOnEnd(tx, { key, value })
     return true
+  }
+
+  /** Takes an expired item for absent. If the transaction writes, its commit removes the item, so that no other renews it. */
+  relyOnEnd(tx: TxView, item: Item): void {
+    if (this.#hooks.removeExpired !== undefined) noteExpiredRead(tx, this, item)
+  }
+
+  /** Removes items after `relyOnEnd`. That stores no value, so a process that `migrate` has fenced off may do it, too. */
+  removeExpired(tx: TxView, items: ReadonlyArray<Item>): void {
+    addFenceCheck(tx, this.registration.fenceIn(tx.store))
+    this.#hooks.removeExpired?.(tx, items)
   }
 }
 
 /**
  * Whether a value has expired by the clock of this attempt. A value expires without a commit, so a transaction that
  * waits for a change would miss that. So for a value that expires later, this asks to wake the transaction then.
+ *
+ * If the result of an operation depends on the answer, use `Collection.isExpired` instead.
  */
 export const isExpiredNow = (tx: TxView, value: Value): boolean => {
   const expiry = expiryOf(value)

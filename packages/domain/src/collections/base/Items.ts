@@ -13,6 +13,7 @@ import { decodePart } from "../../core/keys/KeyDecode.ts"
 import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { expiryOf } from "../../core/values/ValueMetadata.ts"
 import type { Chore } from "../../due/DueWork.ts"
+import { noteLiveRead } from "../../due/liveReads.ts"
 import { hasExpired } from "../../due/renewals.ts"
 import { scheduleEviction } from "../../due/scheduleEviction.ts"
 import type { KeyOf } from "../../schema/Key.ts"
@@ -28,8 +29,9 @@ import { type Collection, isExpiredNow, type Removal } from "./Collection.ts"
 export const removeAt = (base: Collection<any>, tx: TxView, cellKey: Key): boolean => {
   const stored = tx.get(cellKey)
   if (stored === undefined) return false
+  const wasLive = !base.isExpired(tx, stored, cellKey)
   base.remove(tx, cellKey, stored)
-  return !isExpiredNow(tx, stored)
+  return wasLive
 }
 
 /** Returns the items of those keys that have one. */
@@ -40,7 +42,7 @@ export const itemsAt = (tx: TxView, keys: ReadonlyArray<Key>): ReadonlyArray<Ite
   })
 
 /** Removes items of a map or set that the transaction has read. */
-const removeAll = (base: Collection<any>, tx: TxView, items: ReadonlyArray<Item>): void => {
+export const removeAll = (base: Collection<any>, tx: TxView, items: ReadonlyArray<Item>): void => {
   base.beforeRemovals?.(tx, items)
   for (const { key, value } of items) base.remove(tx, key, value)
 }
@@ -81,8 +83,8 @@ export const prepareRewrite = (base: Collection<any>, tx: TxView, items: Readonl
 /** The items of a range that have not expired, up to its limit. */
 export const liveItems = (base: Collection<any>, tx: TxView, range: Range): ReadonlyArray<Item> =>
   filteredItems(tx, range, (items) =>
-    items.some(({ value }) => base.isExpired(tx, value))
-      ? items.filter(({ value }) => !base.isExpired(tx, value))
+    items.some(({ value }) => isExpiredNow(tx, value))
+      ? items.filter(({ key, value }) => !base.isExpired(tx, value, key))
       : items
   )
 
@@ -119,9 +121,10 @@ export const size = (base: Collection<any>, tx: TxView): number => {
   const next = nextExpiry(base, tx, base.index)
   if (next === undefined || !hasExpired(tx, next)) return all
   const later = nextExpiry(base, tx, expiredEnd(base, tx))
-  if (later !== undefined) tx.wakeAt(later)
+  if (later !== undefined) noteLiveRead(tx, later)
   scheduleEviction(tx, base.expiring!, next, "foreignWrite")
-  return all - expiredItems(base, tx, undefined).filter(({ stored }) => stored && isExpiredNow(tx, stored)).length
+  const due = expiredItems(base, tx, undefined)
+  return all - due.filter(({ cellKey, stored }) => stored && base.isExpired(tx, stored, cellKey)).length
 }
 
 /** The first expiry time in the expiry index after `from`. */
@@ -150,8 +153,8 @@ const expiredItems = (base: Collection<any>, tx: TxView, limit: number | undefin
 /** Most items that one step of `clear` removes. A file store writes this many in a few milliseconds. */
 export const clearItems = 1024
 
-const countLive = (tx: TxView, items: ReadonlyArray<Item>): number =>
-  items.filter(({ value }) => !isExpiredNow(tx, value)).length
+const countLive = (base: Collection<any>, tx: TxView, items: ReadonlyArray<Item>): number =>
+  items.filter(({ key, value }) => !base.isExpired(tx, value, key)).length
 
 /** Removes the items of a range in short transactions, in key order. Returns how many of them had not expired. */
 const removeInSteps = (
@@ -166,7 +169,7 @@ const removeInSteps = (
       base.operation(label, (tx) => {
         const { end, start } = rangeOf()
         const items = tx.range({ start: from ?? start, end, limit })
-        const count = countLive(tx, items)
+        const count = countLive(base, tx, items)
         base.beforeRemovals?.(tx, items)
         for (const item of items) remove(tx, item)
         return { count, next: items.length < limit ? undefined : successor(items[items.length - 1]!.key) }
@@ -190,7 +193,7 @@ export const removeRange = (base: Collection<any>, rangeOf: () => Range): Effect
       const message = `The range of ${JSON.stringify(base.name)} has more than ${max} items (deleteRangeKeys). Nothing was removed. Call \`removeRange\` outside a transaction`
       throw limitExceeded(message, { limit: "deleteRangeKeys", max, actual: items.length })
     }
-    const count = countLive(tx, items)
+    const count = countLive(base, tx, items)
     removeAll(base, tx, items)
     return count
   })

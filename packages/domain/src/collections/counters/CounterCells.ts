@@ -54,7 +54,13 @@ export class CounterCells<P extends Period = Period> {
         tx,
         counts.map(({ key }) => key)
       )
-    this.base = new Collection({ ...options, kind: "DCounterByKey" }, { evict: eviction(() => evict), beforeRemovals })
+    const removeExpired = (tx: TxView, periods: ReadonlyArray<Item>) => {
+      for (const { key } of periods) this.remove(tx, this.counterAt(this.base.items + key.slice(this.periods.length)))
+    }
+    this.base = new Collection(
+      { ...options, kind: "DCounterByKey" },
+      { evict: eviction(() => evict), beforeRemovals, removeExpired }
+    )
     this.periods = periodsOf(this.base)
   }
 

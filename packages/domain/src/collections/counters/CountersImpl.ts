@@ -58,9 +58,10 @@ export class CountersImpl<K> implements ByKey<K, any> {
   }
 
   /** A counter expires without a commit. So for one that expires later, this asks to wake the transaction then. */
-  #isLive(tx: TxView, counter: Counter): boolean {
-    const period = this.#cells.periodOf(tx, counter)
-    return period === undefined || !hasExpired(tx, period.endMillis)
+  #isLive(tx: TxView, counter: Counter, period = this.#cells.periodOf(tx, counter)): boolean {
+    if (period === undefined || !hasExpired(tx, period.endMillis)) return true
+    this.#base.relyOnEnd(tx, { key: counter.period, value: tx.get(counter.period)! })
+    return false
   }
 
   /** `isAlone` says that the operation is a transaction of its own. */
@@ -74,7 +75,7 @@ export class CountersImpl<K> implements ByKey<K, any> {
     const isLikely = known === undefined ? endMillis === undefined : known.period.endMillis > tx.nowMillis()
     if (isAlone && isLikely) assume(tx, counter.period, known?.cell)
     const period = cells.periodOf(tx, counter)
-    const isOver = period !== undefined && period.endMillis <= tx.nowMillis()
+    const isOver = period !== undefined && !this.#isLive(tx, counter, period)
     if (isOver) cells.remove(tx, counter)
     if (endMillis !== undefined && (period === undefined || isOver)) cells.setPeriod(tx, counter, { endMillis })
     tx.add(counter.count, delta)

@@ -289,6 +289,7 @@ const build = <K, V>(name: string, options: MakeOptions<any, any, any>, declared
     )
   const hooks: Hooks = {
     evict: eviction(() => evict, { needsHandle: declared !== undefined }),
+    removeExpired: (tx, items) => Items.removeAll(base, tx, items),
     beforeChange: (tx, cellKey, before, after, by) => indexes.update(tx, cellKey, before, after, by),
     beforeRemovals: (tx, items) => indexes.prefetchRemovals(tx, items),
     refuseExpiry: total === undefined ? undefined : refuseExpiry,
@@ -407,7 +408,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
     this.base.operation("getAndSet", (tx) => {
       const cellKey = this.cellKey(key)
       const stored = this.#indexes.readToWrite(tx, cellKey)
-      const before = this.#decodeOption(tx, this.base.unlessExpired(tx, stored), cellKey)
+      const before = this.#decodeOption(tx, this.base.unlessExpired(tx, stored, cellKey), cellKey)
       const next = this.base.values.encode(tx, value, cellKey)
       this.base.write(tx, cellKey, stored, next, this.base.expiry(tx, options?.timeToLive))
       return before
@@ -417,7 +418,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
     this.base.operation("getOrSet", (tx) => {
       const cellKey = this.cellKey(key)
       const stored = this.#indexes.readToWrite(tx, cellKey)
-      const current = this.base.unlessExpired(tx, stored)
+      const current = this.base.unlessExpired(tx, stored, cellKey)
       if (current !== undefined) return this.base.values.decode(tx, current, cellKey)
       const given = this.base.values.callOnce(value, undefined)
       const next = this.base.values.encode(tx, given, cellKey)
@@ -430,7 +431,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
       if (expected !== "empty") wholeNumber("The expected version", expected)
       const cellKey = this.cellKey(key)
       const stored = this.#indexes.readToWrite(tx, cellKey)
-      const current = this.base.unlessExpired(tx, stored)
+      const current = this.base.unlessExpired(tx, stored, cellKey)
       const isExpected =
         expected === "empty" ? current === undefined : current !== undefined && tx.versionOf(cellKey) === expected
       if (!isExpected) return false
@@ -442,7 +443,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
 
   readonly remove = (key: K) =>
     this.#change("remove", key, (tx, cellKey, stored) => {
-      const before = this.#decodeOption(tx, this.base.unlessExpired(tx, stored), cellKey)
+      const before = this.#decodeOption(tx, this.base.unlessExpired(tx, stored, cellKey), cellKey)
       if (stored !== undefined) this.base.remove(tx, cellKey, stored)
       return before
     })
@@ -465,7 +466,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
 
   #modify(label: string, key: K, f: (value: V) => V, options: SetOptions | undefined) {
     return this.#change(label, key, (tx, cellKey, stored): Option.Option<V> => {
-      const current = this.base.unlessExpired(tx, stored)
+      const current = this.base.unlessExpired(tx, stored, cellKey)
       if (current === undefined) return Option.none()
       const before = this.base.values.decode(tx, current, cellKey)
       const next = this.base.values.encode(tx, this.base.values.callOnce(f, before), cellKey)
@@ -477,7 +478,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
 
   readonly modifyAt = (key: K, f: (value: Option.Option<V>) => Option.Option<V>, options?: SetOptions) =>
     this.#change("modifyAt", key, (tx, cellKey, stored) => {
-      const current = this.base.unlessExpired(tx, stored)
+      const current = this.base.unlessExpired(tx, stored, cellKey)
       const before = this.#decodeOption(tx, current, cellKey)
       const after = this.base.values.callOnce(f, before)
       if (Option.isNone(after)) {

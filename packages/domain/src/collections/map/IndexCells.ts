@@ -521,7 +521,7 @@ export class IndexCells<K, V> {
   #statusOf(tx: TxView, { cellKey, entrySuffix, key, next, part }: Row): Status {
     const value = tx.get(cellKey)
     if (value === undefined) return "stale"
-    if (isExpiredNow(tx, value)) return "expired"
+    if (this.base.isExpired(tx, value, cellKey)) return "expired"
     if (this.isUnique && next < key.length) {
       // The entry was a duplicate once, and has got the key again since.
       const owner = tx.get(key.slice(0, next))

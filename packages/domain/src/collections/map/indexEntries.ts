@@ -19,7 +19,7 @@ import { format } from "../../core/keys/KeyDecode.ts"
 import { murmur3 } from "../../core/keys/murmur3.ts"
 import { limitsOf } from "../../transaction/kernel/refusals.ts"
 import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
-import { isExpiredNow, outdatedIndex, presenceMarker } from "../base/Collection.ts"
+import { outdatedIndex, presenceMarker } from "../base/Collection.ts"
 import { formatEntry, holdersOf, type IndexCells, type IndexedEntry } from "./IndexCells.ts"
 import { rangeWithin, type Witness } from "./IndexRecords.ts"
 
@@ -78,7 +78,7 @@ const readEntry = (index: Index, tx: TxView, entrySuffix: Key): IndexedEntry => 
   const value = tx.get(cellKey)
   return {
     entrySuffix,
-    isLive: value !== undefined && !isExpiredNow(tx, value),
+    isLive: value !== undefined && !index.base.isExpired(tx, value, cellKey),
     found: index.cellsToRead(tx, cellKey, value)
   }
 }

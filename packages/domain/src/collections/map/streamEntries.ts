@@ -36,7 +36,7 @@ const inside = <K, V>(base: Collection<V>, key: KeyOf<K>, bounds: Bounds<K> | un
         base.operation("stream", (tx) => {
           const items = range.page(tx, start, limit)
           const entries = base.values.convertAll(
-            items.filter(({ value }) => !base.isExpired(tx, value)),
+            items.filter((item) => !base.isExpired(tx, item.value, item.key)),
             (item) => [key.decode(item.key, base.items.length), base.values.decode(tx, item.value, item.key)] as const
           )
           return [entries, items.length < limit ? Option.none() : Option.some(successor(items.at(-1)!.key))] as const

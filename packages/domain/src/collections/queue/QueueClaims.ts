@@ -212,7 +212,7 @@ export class QueueClaims {
         const range = { start: claim.from, end: prefixEnd(claim.from) }
         tx.prefetch([session.existsKey], [range])
         const live = tx.range(range).filter((item) => {
-          const isExpired = base.isExpired(tx, item.value)
+          const isExpired = base.isExpired(tx, item.value, item.key)
           if (isExpired) cells.remove(tx, item)
           return !isExpired
         })

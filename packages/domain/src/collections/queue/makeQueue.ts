@@ -83,6 +83,7 @@ export const makeQueue = <S extends Schema.Constraint>(
   if (first !== undefined) checkWord(`The option first of ${label}`, first, ["lowest", "highest"])
   const hooks: Hooks = {
     evict: eviction(() => evictExpired(base, cells)),
+    removeExpired: (tx, items) => items.forEach((item) => cells.remove(tx, item)),
     removal: () => ({
       prefixes: [cells.items, cells.delayed, cells.dead],
       remove: (tx, items) => {

@@ -327,7 +327,7 @@ class Impl<A> implements DTopic<A, any> {
       if (found.length === 0) throw retry
       const live: Array<Item & Pick<Message<A>, "hasMissed">> = []
       for (const { key, value } of found) {
-        const isExpired = this.#base.isExpired(tx, value)
+        const isExpired = this.#base.isExpired(tx, value, key)
         if (!isExpired) live.push({ key, value, hasMissed })
         hasMissed = isExpired
       }
@@ -404,7 +404,8 @@ class Impl<A> implements DTopic<A, any> {
     const [next] = tx.range({ start: items + cursor, end: this.#committedEnd, limit: 1 })
     // A sweep may have removed the cursor's message from the middle of the topic. A sweep leaves the last of the
     // expired messages, so the next message is then an expired one.
-    if (next !== undefined && (next.key === items + cursor || this.#base.isExpired(tx, next.value))) return false
+    if (next !== undefined && (next.key === items + cursor || this.#base.isExpired(tx, next.value, next.key)))
+      return false
     if (epochOfCursor(cursor) < tx.epoch) return true
     throw unknownPosition(this.name)
   }

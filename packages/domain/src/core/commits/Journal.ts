@@ -79,6 +79,8 @@ export class Journal {
    * see their effect.
    */
   private takes: Array<Take> | undefined = undefined
+  /** Set if Weft has added removals of its own: the writes from before that (`fixTakenItems`). */
+  declare writesOfBody: ReadonlyArray<Pick<JournalEntry, "delta" | "key" | "kind" | "value">> | undefined
   /** Number of entries to be written. */
   writeCount = 0
   /**

@@ -22,7 +22,7 @@ import type { Version } from "./Version.ts"
 import { type Key, prefixEnd } from "../keys/Key.ts"
 import { encodePart } from "../keys/KeyCodec.ts"
 import { decodePart } from "../keys/KeyDecode.ts"
-import { Value } from "../values/Value.ts"
+import { hasSameBytes, Value } from "../values/Value.ts"
 import { encodeString } from "../values/ValueCodec.ts"
 
 export interface TakenItems {
@@ -48,7 +48,7 @@ export const itemsTakenBy = ({ journal, version }: ReadState): TakenItems | unde
   if (journal.deletedRanges !== undefined) return undefined
   const cells: Array<{ readonly key: Key; readonly value: Value }> = []
   const counts: Array<{ readonly key: Key; readonly delta: number }> = []
-  for (const { delta, key, kind, value } of journal.entries) {
+  for (const { delta, key, kind, value } of journal.writesOfBody ?? journal.entries) {
     // A share and its counters must change together, but a large take is requeued in parts. So the requeue leaves totals
     // alone, and writes a note for their next reader.
     if (kind === WriteKind.none || isOfTotal(key)) continue
@@ -57,6 +57,13 @@ export const itemsTakenBy = ({ journal, version }: ReadState): TakenItems | unde
     else return undefined
   }
   return cells.length === 0 ? undefined : { cells, counts, version }
+}
+
+/** Makes `itemsTakenBy` ignore all later writes. They are not undone, and they keep no item from being requeued. */
+export const fixTakenItems = ({ journal }: ReadState): void => {
+  journal.writesOfBody ??= journal.entries
+    .filter(({ kind }) => kind !== WriteKind.none)
+    .map(({ delta, key, kind, value }) => ({ delta, key, kind, value }))
 }
 
 /**
@@ -89,8 +96,6 @@ interface View {
   readonly add: (key: Key, delta: number) => void
   readonly prefetch: (keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>) => void
 }
-
-const isSame = (a: Value, b: Value): boolean => a.size === b.size && a.bytes.every((byte, i) => byte === b.bytes[i])
 
 const itemsPart = encodePart(true)
 const note = new Value(encodeString("", 0))
@@ -140,7 +145,7 @@ const masksOf = (meta: Key): Range => ({ start: masksPrefix(meta), end: prefixEn
 const rebuildNewMasks = (tx: View, meta: Key, version: Version): void => {
   for (const { key, value } of tx.range(masksOf(meta))) {
     // A custom collection may keep something else under these keys.
-    const isMask = isSame(value, readyValue) || isSame(value, buildingValue)
+    const isMask = hasSameBytes(value, readyValue) || hasSameBytes(value, buildingValue)
     if (isMask && tx.versionOf(key) > version) tx.set(key, buildingValue)
   }
 }

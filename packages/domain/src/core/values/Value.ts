@@ -133,3 +133,6 @@ export const toCounter = (value: Value): number | undefined => {
   if (bytes.length !== numberBytes || bytes[0] !== counterCodec) return undefined
   return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength).getFloat64(3)
 }
+
+export const hasSameBytes = (a: Value, b: Value): boolean =>
+  a === b || (a.size === b.size && a.bytes.every((byte, i) => byte === b.bytes[i]))

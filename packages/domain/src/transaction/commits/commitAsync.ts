@@ -14,6 +14,7 @@ import { type ContendedEngine, isHeldBack } from "../contention/Contender.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
 import { type Abort, tooOld } from "../kernel/Ending.ts"
 import type { Committer } from "../kernel/EngineParts.ts"
+import { restartsAfter } from "../kernel/Participant.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import type { GroupCommit } from "./GroupCommit.ts"
 import { PendingCommit, type Resolution, unknownCommit } from "./PendingCommit.ts"
@@ -91,7 +92,7 @@ export class AsyncCommitter implements Committer {
           attempt.abort(this.endingAfter(attempt, resolution))
           return Exit.succeed(false)
         case "Failed":
-          return Exit.fail(resolution.error)
+          return restartsAfter(attempt, resolution.error) ? Exit.succeed(false) : Exit.fail(resolution.error)
       }
     })
   }

@@ -32,6 +32,7 @@ import { TransactionEnded } from "./defects.ts"
 import { type Abort, conflictOn, newEpoch } from "./Ending.ts"
 import type { EngineParts, ReadSource } from "./EngineParts.ts"
 import type { Opening, OperationSpec } from "./OperationSpec.ts"
+import { mayReturn } from "./Participant.ts"
 import { itemsOf, noItems, readMerged } from "./readMerged.ts"
 import {
   failedAddition,
@@ -44,7 +45,7 @@ import {
 } from "./refusals.ts"
 import type { RunningTransaction } from "./RunningTransaction.ts"
 import { hasEndedBySignal, hasSignal, restart, restartExit, suspend, TransactionSignal } from "./signals.ts"
-import type { Snapshot } from "./Snapshot.ts"
+import type { ReadPoint, Snapshot } from "./Snapshot.ts"
 import { asStoreWork, type TransactionHandle } from "./Transaction.ts"
 import { type CommitHook, type Item, retry, type TxView } from "./TxView.ts"
 
@@ -108,6 +109,8 @@ export class Attempt implements TxView, TransactionHandle {
   private nextFreeIndex = 0
   /** What `nowMillis` returns, or -1 before its first call. */
   clockMillis = -1
+  /** Where the snapshot was at that call. */
+  declare clockPoint: ReadPoint | undefined
   /** Set if that is the time of a held version. A time to live that counted from it could be over before the commit. */
   declare hasOldTime: true | undefined
   /** Only in a branch: set if it is a nested transaction with `readOnly`. */
@@ -253,7 +256,7 @@ export class Attempt implements TxView, TransactionHandle {
         if (error !== undefined) throw error
       }
       if (options.readOnly === true && !this.transaction.isWriter) this.forgetReads()
-      return Exit.succeed(value)
+      return mayReturn(this.root) ? Exit.succeed(value) : restartExit
     } catch (thrown) {
       if (thrown === restart) return restartExit
       this.rollback(thrown === suspend)
@@ -267,7 +270,8 @@ export class Attempt implements TxView, TransactionHandle {
         this.addWaitingFiber(fiber)
         return this.retryExit
       }
-      return StoreError.is(thrown) ? Exit.fail(thrown) : Exit.die(thrown)
+      if (!StoreError.is(thrown)) return Exit.die(thrown)
+      return mayReturn(this.root) ? Exit.fail(thrown) : restartExit
     }
   }
 
@@ -644,7 +648,8 @@ export class Attempt implements TxView, TransactionHandle {
     const { backend } = this.engine
     if (this.mustAskTime) this.suspend(Effect.map(askForTime(backend), () => void (this.hasAskedTime = true)))
     const now = storeMillis(backend.capabilities, this.transaction.clock())
-    const { heldSinceMillis } = this.snapshot
+    const { heldSinceMillis, position, version } = this.snapshot
+    this.clockPoint = { version, position }
     if (heldSinceMillis === undefined || this.transaction.isWriter) return (this.clockMillis = now)
     // An old version needs its old time. Otherwise what was renewed since would seem to have expired.
     this.hasOldTime = true

@@ -21,10 +21,15 @@ export interface Participant {
   /** An attempt begins. This is also the place to forget what belonged to the attempt before. */
   beforeBody?(attempt: Attempt): Work
   /**
-   * The body has returned, failed or asked to wait, and the attempt is not aborted. After any work, all participants are
-   * asked again. So return each piece of work only once, even if it fails.
+   * An operation has returned or failed, in an attempt that has read the time. If this hook calls `attempt.abort`, the body
+   * does not get that outcome.
    */
-  afterBody?(attempt: Attempt): Work
+  afterTimedOperation?(attempt: Attempt): void
+  /**
+   * The body has returned (`hasSucceeded`), failed or asked to wait, and the attempt is not aborted. After any work, all
+   * participants are asked again. So return each piece of work only once, even if it fails.
+   */
+  afterBody?(attempt: Attempt, hasSucceeded: boolean): Work
   /**
    * The attempt is about to commit. Unless it `isWriting`, it only returns its result or error. This hook may add to the
    * read set, or call `attempt.abort`. It runs again if the commit had to wait.
@@ -32,6 +37,8 @@ export interface Participant {
   beforeCommit?(attempt: Attempt, isWriting: boolean): void
   /** A read has changed. If the participant has added that read itself, it may turn the conflict into a restart. */
   onConflict?(conflict: Loss): Restart | undefined
+  /** The commit has failed. If the store has refused the participant's own writes, it may turn the error into a restart. */
+  onFailedCommit?(error: StoreError): Restart | undefined
   /** Wraps all that the transaction does between an ending and its next attempt. */
   aroundWait?(wait: Effect.Effect<void, unknown>, ending: Ending): Effect.Effect<void, unknown>
   /** The transaction has ended, in whatever way. */
@@ -48,11 +55,21 @@ export const workBeforeBody = (attempt: Attempt): Work => {
   return work
 }
 
-export const workAfterBody = (attempt: Attempt): Work => {
+/** Returns whether the body may get the outcome of an operation. `root` is the outermost attempt. */
+export const mayReturn = (root: Attempt): boolean => {
+  if (root.clockPoint === undefined) return true
+  const { participants } = root.transaction
+  for (let i = 0; i < participants.length && root.ending === undefined; i++)
+    participants[i]!.afterTimedOperation?.(root)
+  return root.ending === undefined
+}
+
+export const workAfterBody = (attempt: Attempt, hasSucceeded: boolean): Work => {
   if (!attempt.active || attempt.ending !== undefined) return undefined
   const { participants } = attempt.transaction
   let work: Work
-  for (let i = 0; i < participants.length; i++) work = inOrder(work, participants[i]!.afterBody?.(attempt))
+  for (let i = 0; i < participants.length; i++)
+    work = inOrder(work, participants[i]!.afterBody?.(attempt, hasSucceeded))
   return work
 }
 
@@ -64,4 +81,15 @@ export const mayCommit = (attempt: Attempt, isWriting: boolean): boolean => {
   for (let i = 0; i < participants.length && attempt.ending === undefined; i++)
     participants[i]!.beforeCommit?.(attempt, isWriting)
   return attempt.ending === undefined
+}
+
+/** Aborts an attempt whose commit has failed, if a participant asks for a restart. Returns whether one has. */
+export const restartsAfter = (attempt: Attempt, error: StoreError): boolean => {
+  for (const participant of attempt.transaction.participants) {
+    const restart = participant.onFailedCommit?.(error)
+    if (restart === undefined) continue
+    attempt.abort(restart)
+    return true
+  }
+  return false
 }

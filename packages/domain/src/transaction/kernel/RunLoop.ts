@@ -107,7 +107,7 @@ export class RunLoop<A, E, R> {
     const { transaction } = this
     const isBlocked = attempt.ending === undefined && attempt.isBlocked(exit)
     if (isBlocked) transaction.patience ??= "wanted"
-    const work = workAfterBody(attempt)
+    const work = workAfterBody(attempt, !isBlocked && Exit.isSuccess(exit))
     if (work !== undefined)
       return Effect.matchCauseEffect(work, {
         onSuccess: () => this.afterBody(attempt, exit),

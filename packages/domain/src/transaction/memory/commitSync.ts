@@ -12,7 +12,7 @@ import { type ContendedEngine, isHeldBack } from "../contention/Contender.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
 import { conflictOn, tooOld } from "../kernel/Ending.ts"
 import type { Committer } from "../kernel/EngineParts.ts"
-import { mayCommit } from "../kernel/Participant.ts"
+import { mayCommit, restartsAfter } from "../kernel/Participant.ts"
 import { isPauseNear } from "../kernel/withoutYield.ts"
 
 const none: ReadonlyArray<never> = []
@@ -92,7 +92,7 @@ export class SyncCommitter implements Committer {
       return Effect.as(engine.localPriority.changed, false)
     }
     const failure = commitSync(engine, attempt)
-    if (failure !== undefined) return Exit.fail(failure)
+    if (failure !== undefined && !restartsAfter(attempt, failure)) return Exit.fail(failure)
     return attempt.ending === undefined ? committed : Exit.succeed(false)
   }
 }

@@ -8,6 +8,7 @@ import * as Effect from "effect/Effect"
 import { typeId } from "../../core/typeId.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
 import { mayCommit, type Participant } from "../kernel/Participant.ts"
+import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import { attemptOf, inAttempt } from "./currentAttempt.ts"
 
 /** A call that must see the writes of some others, although these may commit while it runs. */
@@ -21,7 +22,7 @@ class RecordedReader implements Participant {
   static readonly is = typeId(this, "RecordedReader")
   private readonly call: OrderedCall | undefined
   /** What the body of the current attempt has left: reads that were forgotten, or that need a check. */
-  private reads: "forgotten" | "kept" | undefined = undefined
+  reads: "forgotten" | "kept" | undefined = undefined
 
   constructor(call: OrderedCall | undefined) {
     this.call = call
@@ -52,6 +53,10 @@ class RecordedReader implements Participant {
       attempt.abort({ _tag: "Restart", reason: "an earlier call of its client had written" })
   }
 }
+
+/** Whether the body of the current attempt has ended as a reader, so that all further operations only record its result. */
+export const isRecordedReader = (transaction: RunningTransaction): boolean =>
+  transaction.find(RecordedReader.is)?.reads !== undefined
 
 /** Must run inside a transaction that has not written yet. */
 export const asReader = <A, E, R>(body: Effect.Effect<A, E, R>, call: OrderedCall | undefined) =>

@@ -9,7 +9,7 @@ import { noteStoreUser } from "../../interop/sharedWork.ts"
 import { fencesOf } from "../../sessions/LockFences.ts"
 import type { Engine } from "../engine/Engine.ts"
 import type { OperationEffect } from "../kernel/OperationSpec.ts"
-import { mayCommit } from "../kernel/Participant.ts"
+import { mayCommit, workAfterBody } from "../kernel/Participant.ts"
 import { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import { restart, suspend } from "../kernel/signals.ts"
 import type { TransactOptions } from "../kernel/TransactOptions.ts"
@@ -24,7 +24,7 @@ type AnyFiber = Fiber.Fiber<unknown, unknown>
 /**
  * Runs and commits an operation on a store in memory, in one synchronous call. Returns `undefined` and commits nothing
  * if the general path is needed: the caller holds a lock, a transaction has priority, or the operation must wait, has a
- * conflict, has hooks to run after the commit, or writes inside `Effect.tx` or a workflow.
+ * conflict, leaves work for before or after the commit, or writes inside `Effect.tx` or a workflow.
  */
 export const runInOneStep = <A>(
   spec: OperationEffect<A>,
@@ -40,7 +40,7 @@ export const runInOneStep = <A>(
   const attempt = transaction.beginAttempt()
   try {
     const value = spec.run(attempt)
-    if (attempt.hooks !== undefined) return undefined
+    if (attempt.hooks !== undefined || workAfterBody(attempt, true) !== undefined) return undefined
     if (attempt.journal.hasWrites && (isInEffectTx(fiber.context) || fiber.getRef(InWorkflow))) return undefined
     if (attempt.journal.hasWrites) spec.opening?.afterWrite(attempt)
     // The operation takes items, and the scheduler is about to pause this fiber. An interruption during that pause

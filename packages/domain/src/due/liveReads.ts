@@ -1,0 +1,62 @@
+/**
+ * Keeps an attempt from seeing a commit beside an entry that had expired before that commit. An attempt reads the time once,
+ * but its snapshot may move on. So after each move, all that the attempt takes for alive must still be alive. Otherwise it
+ * starts over (docs/internals/CLOCKS.md).
+ */
+import { storeMillis } from "../backend/time/storeTime.ts"
+import { typeId } from "../core/typeId.ts"
+import { holdsFromStart } from "../transaction/contention/readers.ts"
+import { asAttempt, type Attempt } from "../transaction/kernel/Attempt.ts"
+import type { Participant } from "../transaction/kernel/Participant.ts"
+import type { ReadPoint } from "../transaction/kernel/Snapshot.ts"
+import type { TxView } from "../transaction/kernel/TxView.ts"
+import { isRecordedReader } from "../transaction/run/asReader.ts"
+
+/**
+ * No priority stops the time, so a slow writer among entries that keep expiring would never end. After so many restarts it
+ * keeps its time. It still conflicts with each writer that has relied on the end of an entry (`expiredReads.ts`).
+ */
+const maxExpiryRestarts = 2
+
+class LiveReads implements Participant {
+  static readonly is = typeId(this, "LiveReads")
+  /** The earliest expiry time of all that the current attempt has taken for alive. */
+  untilMillis = Number.POSITIVE_INFINITY
+  /** Where the snapshot was after its last move, and the store's time then. */
+  private moved: (ReadPoint & { readonly millis: number }) | undefined = undefined
+  private restarts = 0
+
+  beforeBody({ transaction }: Attempt): undefined {
+    this.untilMillis = Number.POSITIVE_INFINITY
+    this.moved = undefined
+    if (transaction.lastEnding?._tag === "Wait") this.restarts = 0
+  }
+
+  afterTimedOperation(attempt: Attempt): void {
+    const { engine, transaction } = attempt
+    const { position, version } = attempt.snapshot
+    const last = this.moved ?? attempt.clockPoint!
+    if (version > last.version || position > last.position)
+      this.moved = { version, position, millis: storeMillis(engine.backend.capabilities, transaction.clock()) }
+    if (this.moved === undefined || this.moved.millis < this.untilMillis) return
+    if (this.restarts === maxExpiryRestarts || isRecordedReader(transaction)) return
+    this.restarts++
+    // The next attempt of a reader holds its version, so its snapshot never moves.
+    if (!transaction.isWriter) transaction.keepsSnapshot = true
+    attempt.abort({ _tag: "Restart", reason: "an entry that it had read had expired" })
+  }
+
+  /** The body sees nothing of later moves. */
+  afterBody(): undefined {
+    this.untilMillis = Number.POSITIVE_INFINITY
+  }
+}
+
+/** Records that the attempt takes something for alive that expires at this time of the store. A wait ends then, too. */
+export const noteLiveRead = (tx: TxView, expiryMillis: number): void => {
+  tx.wakeAt(expiryMillis)
+  const { transaction } = asAttempt(tx)
+  if (expiryMillis === Number.POSITIVE_INFINITY || holdsFromStart(transaction)) return
+  const reads = transaction.find(LiveReads.is) ?? transaction.join(new LiveReads())
+  reads.untilMillis = Math.min(reads.untilMillis, expiryMillis)
+}
