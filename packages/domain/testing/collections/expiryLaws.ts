@@ -28,7 +28,7 @@ type Step<A = unknown> = Effect.Effect<A, unknown, Store>
 
 /** Something that expires, alone in its collection. */
 export interface Hold {
-  /** Replaces all that the collection has by the hold. */
+  /** Sets the hold. Only a renewal passes `Duration.infinity`. */
   readonly put: (options: { readonly timeToLive: Duration.Input }) => Step
   /** The ways to learn whether the hold is alive. The first one writes nothing. */
   readonly looks: Readonly<Record<string, Step<boolean>>>

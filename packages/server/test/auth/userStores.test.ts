@@ -4,8 +4,9 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
+import { TestClock } from "effect/testing"
 import { describe, expect, it } from "vitest"
-import { Archive, DMap, Migrations, Store, Transaction } from "@weft/domain"
+import { Archive, DMap, Migrations, Store, Transaction, Tx } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import type { Change, CommitRequest, Write } from "@weft/domain/core/commits/Commit"
 import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
@@ -56,6 +57,24 @@ const keysOf = (changes: Iterable<Change>) =>
   [...changes].flatMap((change) => (change._tag === "Commit" ? change.changes.map(({ key }) => key) : []))
 
 describe("a user of a store", () => {
+  it("commits after it has read expired entries, and removes only those that it may write", () =>
+    run(
+      Effect.gen(function* () {
+        const { adaOn, backend } = yield* served
+        const mapOf = (name: string) => DMap.make(name, { key: Schema.Int, value: Schema.Int })
+        const [mine, theirs] = [mapOf("mine"), mapOf("theirs")]
+        const open = (store: Backend["Service"]) => Layer.build(Store.layer(Layer.succeed(Backend, store)))
+        const asAdmin = Effect.provide(yield* open(backend))
+        yield* asAdmin(rights.set("ada", { read: ["theirs"], write: ["mine"] }))
+        for (const map of [mine, theirs]) yield* asAdmin(map.set(1, 1, { timeToLive: 0 }))
+        const asAda = Effect.provide(yield* open(adaOn({})))
+        const write = (map: typeof mine) => asAda(Tx.transact(Effect.all([theirs.has(1), mine.has(1), map.set(2, 2)])))
+        expect((yield* Effect.flip(write(theirs))).reason._tag).toBe("Denied")
+        expect(yield* write(mine)).toEqual([false, false, undefined])
+        expect(yield* asAdmin(Effect.all([mine.evictExpired(), theirs.evictExpired()]))).toEqual([0, 1])
+      }).pipe(Effect.scoped, Effect.provide(TestClock.layer()))
+    ))
+
   it("reads nothing after the loss of the right, nor what was there before it", () =>
     run(
       Effect.gen(function* () {

@@ -2,6 +2,7 @@
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Option, Schema, Stream } from "effect"
 import { Backend, Store } from "@weft/domain"
+import { checkExpiry, type Hold, undone } from "@weft/domain/testing/collections/expiryLaws"
 import { staysIdle } from "@weft/domain/testing/internal/staysIdle"
 import { until } from "@weft/domain/testing/until"
 import * as StoreTupleSpace from "../../src/StoreTupleSpace.ts"
@@ -20,7 +21,19 @@ const newer = StoreTupleSpace.make("work", { tuple, predicates: { large, odd } }
 const inProcess = <A, E>(self: Effect.Effect<A, E, Store>) =>
   Effect.flatMap(Backend, (backend) => Effect.provide(self, Store.layer(Layer.succeed(Backend, backend))))
 
+/** A transaction renews a tuple by taking it and adding it again. */
+const hold: Hold = {
+  put: (options) => Effect.andThen(newer.takeIfPresent(["seat", any]), newer.out(["seat", 7], options)),
+  looks: {
+    readIfPresent: Effect.map(newer.readIfPresent(["seat", any]), Option.isSome),
+    count: Effect.map(newer.count(["seat", any]), (count) => count === 1),
+    takeIfPresent: undone(Effect.map(newer.takeIfPresent(["seat", any]), Option.isSome))
+  }
+}
+
 export const storeLaws = (backend: () => Layer.Layer<Backend, unknown>): void => {
+  it.live("expiry is serializable", () => Effect.provide(checkExpiry(hold), backend()))
+
   it.live("while nothing happens, the work of takers and readers is bounded", () => {
     const waiters = Effect.raceAllFirst([
       newer.take(["task", any]),

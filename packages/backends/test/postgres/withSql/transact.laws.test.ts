@@ -71,6 +71,12 @@ const basics = (test: ReturnType<typeof testOn>): void => {
     assert.deepStrictEqual(after, ["b", both("b")])
   })
 
+  test("removes an expired entry that it relies on, although only its SQL writes", function* (t) {
+    yield* elsewhere(t.place, names.set("hold", 1, { timeToLive: 0 }))
+    yield* PostgresTx.transact(Effect.andThen(names.has("hold"), t.insert("sold")))
+    assert.strictEqual(yield* names.evictExpired(), 0)
+  })
+
   test("concurrent transactions on one key each leave one row", function* (t) {
     const increment = Effect.gen(function* () {
       const count = Option.getOrElse(yield* names.get("count"), () => 0) + 1

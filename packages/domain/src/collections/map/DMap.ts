@@ -13,7 +13,8 @@
  *
  * Time to live: the store's clock decides when an entry expires. If the store has none, each process uses its own.
  * From then on no operation returns the item, and transactions that wait for this wake up. A process that has the map
- * open soon deletes the item, and `changes` reports it as `Evicted`.
+ * open soon deletes the item, and `changes` reports it as `Evicted`. A transaction that finds the item expired, and writes
+ * anything, deletes it in its own commit. So it conflicts with one that renews the item.
  */
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
