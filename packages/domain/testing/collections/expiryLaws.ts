@@ -34,7 +34,7 @@ export interface Hold {
   readonly looks: Readonly<Record<string, Step<boolean>>>
 }
 
-const isSome = Effect.map(Option.isSome)
+const isSome = Effect.map((found: Option.Option<unknown>) => Option.isSome(found))
 const isOne = Effect.map((count: number) => count === 1)
 const hasOne = Effect.map((all: ReadonlyArray<unknown>) => all.length === 1)
 
@@ -55,8 +55,9 @@ const queue = DQueue.make("holds", { value: Schema.String })
 const log = DQueue.make("log", { value: Schema.Literals(["alive", "renewed", "ended"]) })
 
 const booking = { seat: 7 }
-const isSeatTaken = Effect.catchReason(Effect.as(unique.set("bob", booking), false), "StoreError", "NotUnique", () =>
-  Effect.succeed(true)
+const isSeatTaken = unique.set("bob", booking).pipe(
+  Effect.as(false),
+  Effect.catchReason("StoreError", "NotUnique", () => Effect.succeed(true))
 )
 
 const holds: Readonly<Record<string, Hold>> = {
