@@ -66,7 +66,8 @@ class ExpiredReads implements Participant {
   onFailedCommit(error: StoreError): Restart | undefined {
     const { reason } = error
     if (reason._tag === "Denied") {
-      const denied = this.removals.find(({ owner }) => reason.key?.startsWith(encodePart(owner.name)))
+      const { key = "" } = reason
+      const denied = this.removals.find(({ owner }) => key.startsWith(encodePart(owner.name)))
       if (denied === undefined) return undefined
       this.deniedNames.add(denied.owner.name)
       return { _tag: "Restart", reason: "its user may not remove expired entries" }

@@ -4,6 +4,7 @@
  * The law: once a writer has relied on the end of the hold, no later commit has seen it alive.
  */
 import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
@@ -112,7 +113,12 @@ const holds: Readonly<Record<string, Hold>> = {
   }
 }
 
-/** A clock whose time only the history moves. Its timers are real. Its monotonic time differs, so it follows no store's clock. */
+const IsClient = Context.Reference("expiryLaws/IsClient", { defaultValue: () => false })
+
+/**
+ * A clock whose time only the history moves. Its monotonic time differs, so it follows no store's clock. A removal in the
+ * background would cause the very conflict that the law asks for, so only the timers of clients ever fire.
+ */
 const manualClock = (real: Clock.Clock, time: { readonly millis: number }): Clock.Clock => {
   const nanos = () => BigInt(time.millis) * 1_000_000n
   const monotonicNanos = () => real.monotonicTimeNanosUnsafe() + 3_600_000_000_000n
@@ -123,11 +129,11 @@ const manualClock = (real: Clock.Clock, time: { readonly millis: number }): Cloc
     currentTimeNanos: Effect.sync(nanos),
     monotonicTimeNanosUnsafe: monotonicNanos,
     monotonicTimeNanos: Effect.sync(monotonicNanos),
-    sleep: (duration) => real.sleep(duration)
+    sleep: (duration) => Effect.flatMap(IsClient, (isClient) => (isClient ? real.sleep(duration) : Effect.never))
   }
 }
 
-const holdMillis = 10_000
+const holdMillis = 3_600_000
 
 /** Who commits first: the transaction that has begun before the expiry time, those that begin after it, or any. */
 const orders = ["late", "early", "race"] as const
@@ -139,9 +145,10 @@ export const checkExpiry = Effect.fnUntraced(function* ({ looks, put }: Hold) {
   const backend = yield* Backend
   const time = { millis: yield* Clock.currentTimeMillis }
   const withTime = Effect.provideService(Clock.Clock, manualClock(yield* Clock.Clock, time))
-  const open = () => withTime(Layer.build(Store.layer(Layer.succeed(Backend, backend))))
+  const open = () => Layer.build(Store.layer(Layer.succeed(Backend, backend)))
   const processes = [yield* open(), yield* open()]
-  const run = <A>(step: Step<A>) => withTime(Effect.provideContext(step, prng.pick(processes)))
+  const run = <A>(step: Step<A>) =>
+    withTime(Effect.provideContext(step, Context.add(prng.pick(processes), IsClient, true)))
   const [isAlive] = Object.values(looks)
   const client = (look: Step<boolean>, renews: boolean, pause: Step) =>
     Effect.gen(function* () {

@@ -17,6 +17,7 @@ import {
 } from "effect"
 import * as Persistence from "effect/persistence/Persistence"
 import { BeginTransaction, type SqlClient } from "effect/sql/SqlClient"
+import { TestClock } from "effect/testing"
 import { DCounter, DJobs, DMap, DQueue, Store, Tx } from "@weft/domain"
 import * as WeftPersistence from "@weft/domain/effect/WeftPersistence"
 import { CurrentSqlTransaction } from "@weft/domain/internal/CurrentSqlTransaction"
@@ -72,7 +73,8 @@ const basics = (test: ReturnType<typeof testOn>): void => {
   })
 
   test("removes an expired entry that it relies on, although only its SQL writes", function* (t) {
-    yield* elsewhere(t.place, names.set("hold", 1, { timeToLive: 0 }))
+    // The removal in the background follows the clock of this write, which stands still.
+    yield* Effect.provide(names.set("hold", 1, { timeToLive: 1 }), yield* Layer.build(TestClock.layer()))
     yield* PostgresTx.transact(Effect.andThen(names.has("hold"), t.insert("sold")))
     assert.strictEqual(yield* names.evictExpired(), 0)
   })
