@@ -148,7 +148,8 @@ const participants = [
   "live/{liveQuery,View}.ts",
   "schema/writeFences.ts",
   "sessions/LockCheck.ts",
-  "sql/{ExternalCommit,giveWay,transactExternally}.ts"
+  "sql/{ExternalCommit,giveWay,transactExternally}.ts",
+  "store/{expiredReads,liveReads}.ts"
 ]
 
 /** The folders of `transaction/`, from the bottom. Each may import only those before it. */

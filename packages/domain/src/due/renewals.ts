@@ -4,6 +4,7 @@
  */
 import { monotonicMillis } from "../backend/time/StoreClock.ts"
 import { typeId } from "../core/typeId.ts"
+import { noteLiveRead } from "../store/liveReads.ts"
 import { holdsFromStart } from "../transaction/contention/readers.ts"
 import { engineIn } from "../transaction/engine/Engine.ts"
 import { asAttempt, type Attempt } from "../transaction/kernel/Attempt.ts"
@@ -11,7 +12,6 @@ import type { Participant } from "../transaction/kernel/Participant.ts"
 import type { TxView } from "../transaction/kernel/TxView.ts"
 import { SyncReader } from "../transaction/memory/SyncReader.ts"
 import { isAsync } from "../transaction/reads/AsyncSnapshot.ts"
-import { noteLiveRead } from "./liveReads.ts"
 
 /** Joins a transaction that has found something expired which may have been renewed since its snapshot. */
 class Renewals implements Participant {

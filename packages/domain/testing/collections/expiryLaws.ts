@@ -178,6 +178,8 @@ export const checkExpiry = Effect.fnUntraced(function* ({ looks, put }: Hold) {
     ensure((yield* run(isAlive!)) === seen.includes("renewed"), `The final state is wrong. ${history}`)
   })
 
+  // The first write stores the Schema of the log, which would be a conflict.
+  yield* run(log.offer("alive"))
   for (let round = 0; round < (isFullScale ? 20 : 1); round++)
     for (const name of Object.keys(looks)) for (const order of orders) yield* play(name, order)
 }, Effect.scoped)

@@ -13,12 +13,12 @@ import type { Key } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
 import { typeId } from "../core/typeId.ts"
 import { hasSameBytes } from "../core/values/Value.ts"
-import { StepLimit } from "../store/StepLimit.ts"
 import { asAttempt, type Attempt } from "../transaction/kernel/Attempt.ts"
 import type { Restart } from "../transaction/kernel/Ending.ts"
 import type { Participant, Work } from "../transaction/kernel/Participant.ts"
 import type { Item, TxView } from "../transaction/kernel/TxView.ts"
 import { isRecordedReader } from "../transaction/run/asReader.ts"
+import { StepLimit } from "./StepLimit.ts"
 
 /** The collection of an expired item. */
 interface Owner {
