@@ -13,7 +13,8 @@
  *
  * Time to live: the store's clock decides when an entry expires. If the store has none, each process uses its own.
  * From then on no operation returns the item, and transactions that wait for this wake up. A process that has the map
- * open soon deletes the item, and `changes` reports it as `Evicted`.
+ * open soon deletes the item, and `changes` reports it as `Evicted`. A transaction that finds the item expired, and writes
+ * anything, deletes it in its own commit. So it conflicts with one that renews the item.
  */
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
@@ -290,6 +291,7 @@ const build = <K, V>(name: string, options: MakeOptions<any, any, any>, declared
     )
   const hooks: Hooks = {
     evict: eviction(() => evict, { needsHandle: declared !== undefined }),
+    removeExpired: (tx, items) => Items.removeAll(base, tx, items),
     beforeChange: (tx, cellKey, before, after, by) => indexes.update(tx, cellKey, before, after, by),
     beforeRemovals: (tx, items) => indexes.prefetchRemovals(tx, items),
     refuseExpiry: total === undefined ? undefined : refuseExpiry,
@@ -410,7 +412,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
     this.base.operation("getAndSet", (tx) => {
       const cellKey = this.cellKey(key)
       const stored = this.#indexes.readToWrite(tx, cellKey)
-      const before = this.#decodeOption(tx, this.base.unlessExpired(tx, stored), cellKey)
+      const before = this.#decodeOption(tx, this.base.unlessExpired(tx, stored, cellKey), cellKey)
       const next = this.base.values.encode(tx, value, cellKey)
       this.base.write(tx, cellKey, stored, next, this.base.expiry(tx, options?.timeToLive))
       return before
@@ -420,7 +422,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
     this.base.operation("getOrSet", (tx) => {
       const cellKey = this.cellKey(key)
       const stored = this.#indexes.readToWrite(tx, cellKey)
-      const current = this.base.unlessExpired(tx, stored)
+      const current = this.base.unlessExpired(tx, stored, cellKey)
       if (current !== undefined) return this.base.values.decode(tx, current, cellKey)
       const given = this.base.values.callOnce(value, undefined)
       const next = this.base.values.encode(tx, given, cellKey)
@@ -433,7 +435,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
       if (expected !== "empty") wholeNumber("The expected version", expected)
       const cellKey = this.cellKey(key)
       const stored = this.#indexes.readToWrite(tx, cellKey)
-      const current = this.base.unlessExpired(tx, stored)
+      const current = this.base.unlessExpired(tx, stored, cellKey)
       const isExpected =
         expected === "empty" ? current === undefined : current !== undefined && hasVersion(tx, cellKey, expected)
       if (!isExpected) return false
@@ -445,7 +447,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
 
   readonly remove = (key: K) =>
     this.#change("remove", key, (tx, cellKey, stored) => {
-      const before = this.#decodeOption(tx, this.base.unlessExpired(tx, stored), cellKey)
+      const before = this.#decodeOption(tx, this.base.unlessExpired(tx, stored, cellKey), cellKey)
       if (stored !== undefined) this.base.remove(tx, cellKey, stored)
       return before
     })
@@ -468,7 +470,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
 
   #modify(label: string, key: K, f: (value: V) => V, options: SetOptions | undefined) {
     return this.#change(label, key, (tx, cellKey, stored): Option.Option<V> => {
-      const current = this.base.unlessExpired(tx, stored)
+      const current = this.base.unlessExpired(tx, stored, cellKey)
       if (current === undefined) return Option.none()
       const before = this.base.values.decode(tx, current, cellKey)
       const next = this.base.values.encode(tx, this.base.values.callOnce(f, before), cellKey)
@@ -480,7 +482,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
 
   readonly modifyAt = (key: K, f: (value: Option.Option<V>) => Option.Option<V>, options?: SetOptions) =>
     this.#change("modifyAt", key, (tx, cellKey, stored) => {
-      const current = this.base.unlessExpired(tx, stored)
+      const current = this.base.unlessExpired(tx, stored, cellKey)
       const before = this.#decodeOption(tx, current, cellKey)
       const after = this.base.values.callOnce(f, before)
       if (Option.isNone(after)) {
