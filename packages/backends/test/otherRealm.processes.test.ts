@@ -16,6 +16,10 @@ inDirectory("a file works with the Uint8Array of another realm", (file) =>
   Effect.sync(() => assertWorks({ _tag: "file", path: file }))
 )
 
+inDirectory("a Raft node works with the Uint8Array of another realm", (file) =>
+  Effect.sync(() => assertWorks({ _tag: "raft", id: "a", members: { a: "127.0.0.1:0" }, path: file }))
+)
+
 onPostgres("PostgreSQL", ({ fresh }) => {
   it("works with the Uint8Array of another realm", () => assertWorks({ _tag: "postgres", ...fresh() }))
 })

@@ -6,6 +6,7 @@
  * each transaction, batches do not overlap. They contain exactly the entries `[head.first, head.last]` without the
  * corrupted ranges, plus entries below `first` that are not deleted yet.
  */
+import { isBytes } from "../core/encoding/isBytes.ts"
 import type * as Types from "../core/Types.ts"
 import type { EntriesRead, ChunkRequest, Stage } from "../LogStorage.ts"
 import { decodeBatch, chunkCrc32 } from "./batchCodec.ts"
@@ -338,8 +339,7 @@ export class SqliteEngine {
     for (let at = 0; at < meta.bytes;) {
       const chunk = this.#statement(sql.chunkAt).get(staged.row, at)
       const body = chunk?.["body"]
-      if (!(body instanceof Uint8Array) || chunk!["start"] !== at)
-        throw mismatch(`${at} of ${meta.bytes} bytes are stored`)
+      if (!isBytes(body) || chunk!["start"] !== at) throw mismatch(`${at} of ${meta.bytes} bytes are stored`)
       if (chunkCrc32(body, meta.index, at) !== chunk!["crc"]) throw mismatch(`the chunk at ${at} fails its checksum`)
       at += body.length
     }
@@ -355,7 +355,7 @@ export class SqliteEngine {
       const chunk = this.#statement(sql.chunkAt).get(current.row, at)
       const body = chunk?.["body"]
       const start = Number(chunk?.["start"])
-      if (!(body instanceof Uint8Array) || chunkCrc32(body, index, start) !== chunk!["crc"]) return undefined
+      if (!isBytes(body) || chunkCrc32(body, index, start) !== chunk!["crc"]) return undefined
       if (at >= start + body.length) return undefined
       parts.push(body.subarray(at - start, end - start))
       at = start + body.length

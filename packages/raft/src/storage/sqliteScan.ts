@@ -8,6 +8,7 @@
  * - The head is unreadable. Its copy has term and vote.
  * - Both are unreadable: `HardStateCorrupted`.
  */
+import { isBytes } from "../core/encoding/isBytes.ts"
 import type { CorruptedRange, Entry, Index, SnapshotMeta } from "../core/Types.ts"
 import { decodeBatch, type DecodedBatch, chunkCrc32 } from "./batchCodec.ts"
 import { decodeChecked, decodeHead, type Head } from "./headCodec.ts"
@@ -67,7 +68,7 @@ class Reader {
 
 const bytesOf = (row: Row | undefined, column: string): Uint8Array | undefined => {
   const value = row?.[column]
-  return value instanceof Uint8Array ? value : undefined
+  return isBytes(value) ? value : undefined
 }
 
 const readHead = (reader: Reader): { readonly head: Head; readonly rebuilt: boolean } => {

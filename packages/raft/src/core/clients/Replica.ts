@@ -8,6 +8,7 @@
  * - Every copy gets the same result, until the session ends or the client confirms the result.
  * - A command that fails changes nothing and does not stop the log.
  */
+import { isBytes } from "../encoding/isBytes.ts"
 import { joinBytes, MalformedBytes } from "../encoding/Bytes.ts"
 import { decodeNumber } from "../membership/Configurations.ts"
 import { defaultLimits, type Limits } from "../Config.ts"
@@ -59,7 +60,7 @@ export interface ReplicaOptions {
 
 /** Anything but bytes would stop every node, or give them different snapshots. */
 const requireBytes = (result: unknown): Uint8Array => {
-  if (result instanceof Uint8Array) return result
+  if (isBytes(result)) return result
   throw new TypeError("the state machine returned something that is not a Uint8Array")
 }
 
@@ -259,7 +260,7 @@ export class Replica {
       ...session,
       results: new Map(session.results)
     }))
-    return { index, chunks: encodeSnapshot(this.codeVersion, sessions, state instanceof Uint8Array ? [state] : state) }
+    return { index, chunks: encodeSnapshot(this.codeVersion, sessions, isBytes(state) ? [state] : state) }
   }
 
   /** Replaces everything by a snapshot taken at `index`. */

@@ -2,6 +2,7 @@
  * Encodes log entries, snapshot descriptions and proposals as bytes, and decodes them. `Codec.ts` does the same for
  * messages.
  */
+import { isBytes } from "./isBytes.ts"
 import { MalformedBytes, type Reader, type Writer } from "./Bytes.ts"
 import { decodeConfiguration, decodeNumber, encodeConfiguration } from "../membership/Configurations.ts"
 import type { Configuration, Entry, EntryKind, Proposal, SnapshotMeta } from "../Types.ts"
@@ -90,7 +91,7 @@ const isUint = (value: number): boolean => Number.isSafeInteger(value) && value 
  * would stop all nodes, or they would read different numbers.
  */
 export const isWellFormed = ({ data, kind, resolved, sequence, session }: Proposal): boolean => {
-  if (!(data instanceof Uint8Array) || !isUint(session) || !isUint(sequence) || !isUint(resolved)) return false
+  if (!isBytes(data) || !isUint(session) || !isUint(sequence) || !isUint(resolved)) return false
   switch (kind) {
     case "command":
       return true
