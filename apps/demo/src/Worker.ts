@@ -59,6 +59,8 @@ export class Workers {
     const one = Effect.scoped(this.batch()).pipe(
       Effect.catchTag("BatchLost", () => Effect.void),
       Effect.catchReason("LockError", "LockLost", () => Effect.void),
+      // The batch is either done, or goes back to the space.
+      Effect.catchReason("StoreError", "CommitUnknown", () => Effect.void),
       Effect.forever,
       Effect.provide(RetryPolicy.layer(retry))
     )
