@@ -64,6 +64,46 @@ for (const journal of ["wal", "rollback"] as const) {
   )
 }
 
+inDirectory("a look by another SQLite program does not hide that the log is missing", (first) =>
+  Effect.gen(function* () {
+    const file = yield* crashed(first)
+    fs.rmSync(`${file}-wal`)
+    const other = new DatabaseSync(file, { readOnly: true })
+    other.exec("SELECT count(*) FROM batches")
+    other.close()
+    assert.strictEqual(fs.statSync(`${file}-wal`).size, 0)
+    yield* assertRefused(file)
+    assert.match(salvage(file, `${file}.saved`, ".part").corruptions.join(), /crashed-wal is missing/)
+    fs.writeFileSync(`${file}-accept`, "")
+    assert.deepStrictEqual((yield* opened(file)).cells, { old: "1" })
+  })
+)
+
+inDirectory("a store opens after a crash that follows a compaction, whose log is short", (file) =>
+  using(file, (backend) =>
+    Effect.gen(function* () {
+      yield* client(backend).set("old", "1")
+      yield* FileBackend.compact({ path: file })
+      for (const end of ["", "-wal"]) fs.copyFileSync(file + end, `${file}.crashed${end}`)
+      assert.isBelow(fs.statSync(`${file}-wal`).size, 2 * 4096)
+      assert.deepStrictEqual((yield* opened(`${file}.crashed`)).cells, { old: "1" })
+    })
+  )
+)
+
+inDirectory("another SQLite program may empty the log of an open store", (file) =>
+  using(file, (backend) =>
+    Effect.gen(function* () {
+      yield* client(backend).set("old", "1")
+      const other = new DatabaseSync(file)
+      other.exec("PRAGMA wal_checkpoint(TRUNCATE)")
+      other.close()
+      assert.strictEqual(fs.statSync(`${file}-wal`).size, 0)
+      assert.deepStrictEqual((yield* opened(file)).cells, { old: "1" })
+    })
+  )
+)
+
 inDirectory("an accepted file has all commits if another program has merged its log", (first) =>
   Effect.gen(function* () {
     const file = yield* crashed(first)

@@ -6,6 +6,7 @@
  * is none, and the log would grow until the disk is full. So a checkpoint of a long log waits for them.
  */
 import type { DatabaseSync } from "node:sqlite"
+import { shrinkLog } from "./logMark.ts"
 
 /** A log is long with this many times the pages that trigger a checkpoint. */
 const longLogFactor = 16
@@ -29,9 +30,8 @@ export class LogCheckpoint {
     if (pages < this.pagesToWait) return
     this.db.exec(`PRAGMA busy_timeout = ${readersMillis}`)
     try {
-      const isBusy = this.db.prepare("PRAGMA main.wal_checkpoint(TRUNCATE)").get()?.["busy"] !== 0
       // One read may last for minutes, such as that of a backup. So it is rarely waited for.
-      this.pagesToWait = isBusy ? 2 * pages : this.longLogPages
+      this.pagesToWait = shrinkLog(this.db) ? this.longLogPages : 2 * pages
     } finally {
       this.db.exec("PRAGMA busy_timeout = 0")
     }

@@ -21,7 +21,7 @@ export const closedAt = (db: DatabaseSync): number => Number(db.prepare("SELECT 
 export const finishIfLast = (db: DatabaseSync, file: string): void => {
   if (isInUse(file)) return
   try {
-    db.exec("PRAGMA busy_timeout = 0; PRAGMA main.wal_checkpoint(TRUNCATE)")
+    db.exec("PRAGMA busy_timeout = 0; PRAGMA main.wal_checkpoint(RESTART)")
     if (!isAlone(db, file)) return
     const mode = db.prepare("PRAGMA journal_mode = DELETE").get()
     if (mode === undefined || Object.values(mode)[0] !== "delete") return

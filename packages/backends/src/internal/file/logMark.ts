@@ -8,11 +8,15 @@
  * SQLite deletes the log when the last connection closes, and knows nothing of the mark. Node closes connections without
  * asking, for example those of a terminated thread. So a connection either keeps the log (`keepLog`), or has removed the
  * mark (`lockAndUnmark`).
+ *
+ * Any SQLite program that looks at the file creates an empty log, which would hide the loss. So an empty log counts as
+ * missing, and Weft never empties the log of a marked file (`shrinkLog`).
  */
 import * as fs from "node:fs"
 import type { DatabaseSync } from "node:sqlite"
 import { invalidInput } from "@weft/domain/internal/errors"
 import { createPrivate, likeStore } from "./permissions.ts"
+import { isInUse } from "./Presence.ts"
 import { connect } from "./sqlite.ts"
 import * as SqliteError from "./sqliteError.ts"
 import * as UnsyncedCommits from "./unsyncedCommits.ts"
@@ -42,12 +46,17 @@ const readFileAlone = (file: string): { readonly mark: string | undefined } | un
   }
 }
 
+/** Another SQLite program may empty the log of an open store by a checkpoint, which loses nothing. */
+const hasLog = (file: string): boolean => {
+  const log = fs.statSync(`${file}-wal`, { throwIfNoEntry: false })
+  return log !== undefined && (log.size > 0 || isInUse(file))
+}
+
 export const isLogMissing = (file: string): boolean => {
-  const hasLog = () => fs.existsSync(`${file}-wal`)
-  if (hasLog() || !fs.existsSync(file)) return false
+  if (hasLog(file) || !fs.existsSync(file)) return false
   // Other processes may open and close the store meanwhile. So the same mark must be there before and after the look.
   const mark = readFileAlone(file)?.mark
-  return mark !== undefined && !hasLog() && readFileAlone(file)?.mark === mark
+  return mark !== undefined && !hasLog(file) && readFileAlone(file)?.mark === mark
 }
 
 /** An operator creates this file. An option would stay in the settings, and accept each later loss, too. */
@@ -57,7 +66,7 @@ const acceptanceOf = (file: string): string => `${file}-accept`
 export const refuseMissingLog = (file: string): void => {
   if (fs.existsSync(acceptanceOf(file)) || !isLogMissing(file)) return
   throw invalidInput(
-    `The store in ${file} was not closed, and its log ${file}-wal is missing. So it may lack acknowledged commits. Nothing was opened. Put the log back, and always move or mount the whole folder. If the log is lost, or another SQLite program has merged it into the file, accept the file as it is: create the empty file ${acceptanceOf(file)}`
+    `The store in ${file} was not closed, and its log ${file}-wal is missing or empty. So it may lack acknowledged commits. Nothing was opened. Put the log back, and always move or mount the whole folder. If the log is lost, or another SQLite program has merged it into the file, accept the file as it is: create the empty file ${acceptanceOf(file)}`
   )
 }
 
@@ -106,16 +115,40 @@ export const lockAndUnmark = (db: DatabaseSync): void =>
 export const unlock = (db: DatabaseSync): void => db.exec("PRAGMA main.locking_mode = NORMAL; BEGIN IMMEDIATE; COMMIT")
 
 /**
+ * Copies the whole log into the file, and returns its space. Returns false if other processes prevent that.
+ * `wal_checkpoint(TRUNCATE)` would leave an empty log. Here SQLite cuts the log behind a commit that changes nothing.
+ */
+export const shrinkLog = (db: DatabaseSync): boolean => {
+  if (db.prepare("PRAGMA main.wal_checkpoint(RESTART)").get()?.["busy"] !== 0) return false
+  try {
+    const format = Number(db.prepare("PRAGMA user_version").get()!["user_version"])
+    db.exec(`PRAGMA main.journal_size_limit = 0; PRAGMA user_version = ${format}`)
+  } catch (error) {
+    // Another process is writing. Its commit begins the log anew, so the space is reused.
+    if (!SqliteError.isBusy(error)) throw error
+  } finally {
+    db.exec("PRAGMA main.journal_size_limit = -1")
+  }
+  return true
+}
+
+/** Creates a log without commits that does not count as missing. SQLite ignores a log that is shorter than its header. */
+export const createBlankLog = (file: string): void => {
+  createPrivate(`${file}-wal`)
+  // Another process may have begun the log meanwhile. A byte at its end does no harm.
+  fs.appendFileSync(`${file}-wal`, Buffer.alloc(1))
+  likeStore(`${file}-wal`, file)
+}
+
+/**
  * Closes a connection. If a full or failing disk has refused to remove the mark, SQLite may still merge the log into the
- * file and delete it. Nothing is lost then, so an empty log takes its place.
+ * file and delete it. Nothing is lost then, so a blank log takes its place.
  */
 export const disconnect = (db: DatabaseSync, file: string): void => {
-  const hadLog = fs.existsSync(`${file}-wal`)
+  const hadLog = hasLog(file)
   db.close()
   try {
-    if (!hadLog || !isLogMissing(file)) return
-    createPrivate(`${file}-wal`)
-    likeStore(`${file}-wal`, file)
+    if (hadLog && isLogMissing(file)) createBlankLog(file)
   } catch {
     // The next process that opens the file says what to do.
   }

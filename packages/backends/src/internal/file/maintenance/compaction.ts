@@ -8,6 +8,7 @@ import type { Key } from "@weft/domain/core/keys/Key"
 import { afterAllKeys } from "../Block.ts"
 import { packBlocks } from "../blockWrites.ts"
 import type { FileStore } from "../FileStore.ts"
+import { shrinkLog } from "../logMark.ts"
 
 /** So much of the log stays, in bytes. Then change streams that keep up with the store notice nothing. */
 const keptLogBytes = 1024 * 1024
@@ -55,7 +56,7 @@ export const compactionSteps = (store: FileStore): ReadonlyArray<Step> => {
 
   /** The file shrinks only with a checkpoint. */
   const truncate = (): boolean => {
-    database.runSync(() => database.db.exec("PRAGMA main.wal_checkpoint(TRUNCATE)"))
+    if (database.journal === "wal") database.runSync(() => shrinkLog(database.db))
     return false
   }
 

@@ -9,7 +9,7 @@ import { rebuildDerived } from "@weft/domain/internal/salvage"
 import { type CellWrite, writeCells } from "../blockWrites.ts"
 import { Database } from "../Database.ts"
 import { decodeBatch, LogWriter } from "../../shared/logCodec.ts"
-import { isLogMissing } from "../logMark.ts"
+import { createBlankLog, isLogMissing } from "../logMark.ts"
 import * as Maintenance from "./maintenance.ts"
 import { locate, namePlace, placeNameOf, refuseBadPath } from "../openFile.ts"
 import { SalvagedCells } from "./SalvagedCells.ts"
@@ -75,7 +75,7 @@ const fillMissingPages = (file: string): ReadonlyArray<string> => {
 
 const fillMissingLog = (file: string): ReadonlyArray<string> => {
   if (!isLogMissing(file)) return []
-  Maintenance.createLike(`${file}-wal`, file)
+  createBlankLog(file)
   return [`The log ${file}-wal is missing. It may have had the latest commits.`]
 }
 
