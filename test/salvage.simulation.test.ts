@@ -118,8 +118,7 @@ it.live("sizes, totals and indexes equal the entries after the loss of any block
           assert.strictEqual(new Set(found).size, 1, `${name}: ${found.join()} after ${lost}`)
           if (found[0]! <= count) shrunk.add(name)
         }
-        const size = yield* Effect.orElseSucceed(bytes.size, () => "fails")
-        assert.strictEqual(size, lost.includes('"bytes" has lost its Schema') ? "fails" : 20_000, lost)
+        assert.strictEqual(yield* bytes.size, 20_000, lost)
       }).pipe(Effect.provide(storeIn(saved)))
       fs.rmSync(saved)
     }

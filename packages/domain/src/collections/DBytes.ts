@@ -23,7 +23,7 @@ import * as Changes from "./base/Changes.ts"
 import { codecOf, Collection } from "./base/Collection.ts"
 import { withDescription } from "./base/Description.ts"
 import { checkFeatures } from "./base/features.ts"
-import { blockBytes } from "../core/values/blockBytes.ts"
+import { blockBytes, lengthKey } from "../core/values/blockBytes.ts"
 import { clearItems } from "./base/Items.ts"
 
 /** A part of the bytes: from the offset `from` (0) to before `until` (the end). */
@@ -102,10 +102,12 @@ const maxReadBytes = 1024 ** 3
 class Impl implements DBytes<any> {
   readonly name: string
   readonly #base: Collection<Uint8Array>
+  readonly #lengthKey: Key
 
   constructor(base: Collection<Uint8Array>) {
     this.name = base.name
     this.#base = base
+    this.#lengthKey = lengthKey(base.name)
   }
 
   #blockKey(block: number): Key {
@@ -113,14 +115,14 @@ class Impl implements DBytes<any> {
   }
 
   get size() {
-    return this.#base.checkedOperation("size", (tx) => tx.counter(this.#base.sizeKey))
+    return this.#base.checkedOperation("size", (tx) => tx.counter(this.#lengthKey))
   }
 
   readonly read = ({ from = 0, until }: Part = {}) =>
     this.#base.checkedOperation("read", (tx) => {
       const start = wholeNumber("An offset", from)
       const end = Math.min(
-        tx.counter(this.#base.sizeKey),
+        tx.counter(this.#lengthKey),
         until === undefined ? Number.MAX_SAFE_INTEGER : wholeNumber("An offset", until)
       )
       const bytes = new Uint8Array(wholeNumber("The length of a read", Math.max(0, end - start), 0, maxReadBytes))
@@ -167,17 +169,17 @@ class Impl implements DBytes<any> {
     const given = Uint8Array.from(bytes)
     return this.#base.operation("write", (tx) => {
       const end = wholeNumber("The end of a write", wholeNumber("An offset", offset) + given.length)
-      const size = tx.counter(this.#base.sizeKey)
+      const size = tx.counter(this.#lengthKey)
       this.#write(tx, offset, given)
-      if (given.length > 0 && end > size) tx.set(this.#base.sizeKey, fromCounter(end))
+      if (given.length > 0 && end > size) tx.set(this.#lengthKey, fromCounter(end))
     })
   }
 
   readonly append = (bytes: Uint8Array) => {
     const given = Uint8Array.from(bytes)
     return this.#base.operation("append", (tx) => {
-      this.#write(tx, tx.counter(this.#base.sizeKey), given)
-      tx.add(this.#base.sizeKey, given.length)
+      this.#write(tx, tx.counter(this.#lengthKey), given)
+      tx.add(this.#lengthKey, given.length)
     })
   }
 
@@ -185,8 +187,8 @@ class Impl implements DBytes<any> {
     const atOnce = this.#base.operation("resize", (tx) => {
       const end = wholeNumber("The size", size)
       this.#base.values.registerSchema(tx)
-      if (end < tx.counter(this.#base.sizeKey)) this.#truncate(tx, end)
-      tx.set(this.#base.sizeKey, fromCounter(end))
+      if (end < tx.counter(this.#lengthKey)) this.#truncate(tx, end)
+      tx.set(this.#lengthKey, fromCounter(end))
     })
     const inSteps = (error: StoreError): Effect.Effect<void, StoreError, any> =>
       Effect.flatMap(this.#cutOff(size), (wasCut) => (wasCut ? this.resize(size) : Effect.fail(error)))
@@ -206,7 +208,7 @@ class Impl implements DBytes<any> {
       const first = tx.range({ start, end, limit: clearItems, reverse: true }).at(-1)
       if (first === undefined) return false
       tx.deleteRange(first.key, end)
-      tx.set(this.#base.sizeKey, fromCounter(this.#offsetOf(first.key)))
+      tx.set(this.#lengthKey, fromCounter(this.#offsetOf(first.key)))
       return true
     })
   }

@@ -6,7 +6,7 @@ import * as Schema from "effect/Schema"
 import type { Key, Part } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodeFrom, decodePart } from "../../core/keys/KeyDecode.ts"
-import { blockBytes } from "../../core/values/blockBytes.ts"
+import { blockBytes, lengthKey } from "../../core/values/blockBytes.ts"
 import { jsonOf } from "../../core/values/JsonValue.ts"
 import { deliveriesOf, failureOf, withDeliveries } from "../../core/values/ValueMetadata.ts"
 import { fromCounter, toCounter, Value } from "../../core/values/Value.ts"
@@ -146,7 +146,7 @@ const listLayout = (base: Collection<any>): Layout => {
 }
 
 const bytesLayout = (base: Collection<any>): Layout => {
-  const size = base.sizeKey
+  const size = lengthKey(base.name)
   const whole = Schema.Struct({ size: Schema.Int.check(Schema.isGreaterThanOrEqualTo(0)) })
   const block = Schema.Struct({
     offset: Schema.Int.check(Schema.isGreaterThanOrEqualTo(0), Schema.isMultipleOf(blockBytes)),

@@ -12,7 +12,7 @@ import { buildingValue, masksPrefix } from "../../core/commits/TupleMasks.ts"
 import { type Key, type Part, prefixEnd, Stamp, successor } from "../../core/keys/Key.ts"
 import { encode, encodePart, stampLength, typeBytes } from "../../core/keys/KeyCodec.ts"
 import { decodeFrom, decodePart } from "../../core/keys/KeyDecode.ts"
-import { blockBytes } from "../../core/values/blockBytes.ts"
+import { blockBytes, lengthKey } from "../../core/values/blockBytes.ts"
 import { jsonOf } from "../../core/values/JsonValue.ts"
 import { fromCounter, toCounter, type Value } from "../../core/values/Value.ts"
 import { codecBytes, schemaNumberOf } from "../../core/values/ValueCodec.ts"
@@ -100,18 +100,19 @@ const countEntries: Rebuild = (collection) => {
   collection.setCounter(collection.meta("size"), collection.count(collection.items))
 }
 
-const indexExpiries: Rebuild = (collection) => {
-  const { cells, index, items } = collection
+/** Yields the keys that the expiry index of a map or a set must have. */
+function* expiryKeys(collection: Salvaged): Generator<Key> {
+  const { index, items } = collection
   for (const { key, value } of collection.within(items)) {
     const expiry = expiryOf(value)
-    if (expiry !== undefined) cells.set(index + encodePart(expiry) + key.slice(items.length), marker)
+    if (expiry !== undefined) yield index + encodePart(expiry) + key.slice(items.length)
   }
 }
 
 const map: Rebuild = (collection) => {
   countEntries(collection)
   collection.clear(collection.index)
-  indexExpiries(collection)
+  for (const key of expiryKeys(collection)) collection.cells.set(key, marker)
 }
 
 const counters: Rebuild = (collection) => {
@@ -142,12 +143,15 @@ const list: Rebuild = (collection) => {
 /** Bytes may end with zeros that have no block. So their size only grows. */
 const bytes: Rebuild = (collection) => {
   let last: Item | undefined
-  for (const block of collection.within(collection.items)) last = block
-  const content = last && collection.decode(last)
-  if (last === undefined || !ArrayBuffer.isView(content)) return
-  const end = Number(decodePart(last.key, collection.items.length).part) * blockBytes + content.byteLength
-  const size = collection.cells.get(collection.meta("size"))
-  collection.setCounter(collection.meta("size"), Math.max(end, (size && toCounter(size)) ?? 0))
+  for (const item of collection.within(collection.items)) last = item
+  if (last === undefined) return
+  const { key, value } = last
+  const content = Result.getOrUndefined(Result.try(() => new Codec(Schema.Uint8Array).decode(value, key)))
+  const [block] = decodeFrom(key, collection.items.length)
+  if (!ArrayBuffer.isView(content) || typeof block !== "number") return
+  const stored = collection.cells.get(lengthKey(collection.name))
+  const end = block * blockBytes + content.byteLength
+  collection.setCounter(lengthKey(collection.name), Math.max(end, (stored && toCounter(stored)) ?? 0))
 }
 
 /** Counts the items of a queue or a tuple space. Neither has cells in the sections of the other. */
@@ -198,40 +202,50 @@ const tuples: Rebuild = (collection) => {
   queue(collection)
 }
 
-/** Most values decode as bytes. But the first block of a `DBytes` without holes is full, or is its only one. */
-const mayBeBytes = (collection: Salvaged, { key, value }: Item): boolean => {
-  const block = Result.getOrUndefined(Result.try(() => new Codec(Schema.Uint8Array).decode(value, key)))
-  const isOnlyBlock = key === collection.items + encodePart(0) && collection.count(collection.items) === 1
-  return ArrayBuffer.isView(block) && (block.byteLength === blockBytes || isOnlyBlock)
-}
-
 const isConsecutive = (collection: Salvaged, position: number): boolean => {
   for (const { key } of collection.within(collection.items))
     if (key !== collection.items + encodePart(position++)) return false
   return true
 }
 
-/**
- * Without a schema, the cells may be those of several kinds. So this writes the counters of each, which the others ignore.
- * If two kinds disagree, the cell gets a value that is no counter, and each use of it fails.
- */
-const unknownKind: Rebuild = (collection) => {
-  const { cells, items } = collection
-  collection.notes.add("has lost its Schema. To record it again, write once with the same Schema, without indexes.")
+/** Returns the kind of a collection that has a cell which no other kind writes. */
+const provenKind = (collection: Salvaged): Rebuild | undefined => {
+  const [period] = collection.within(collection.meta("period"))
+  if (period !== undefined) return counters
   const [entry] = collection.within(collection.index)
-  if (entry?.value.bytes[0] === codecBytes.job) return jobs(collection)
-  countEntries(collection)
-  queue(collection)
+  if (entry === undefined) return undefined
+  if (entry.value.bytes[0] === codecBytes.job) return jobs
+  // An expiry index has two parts, and the sections of all other kinds begin with a string.
+  const parts = decodeFrom(entry.key, collection.index.length)
+  return parts.length > 2 && typeof parts[0] === "number" && Stamp.is(parts.at(-1)) ? tuples : undefined
+}
+
+/**
+ * Writes the counters of each kind, which the other kinds ignore. If a repair would harm another kind, the counter gets a
+ * value that is no counter instead, and each use of it fails.
+ */
+const everyKind: Rebuild = (collection) => {
+  const { cells, index, items } = collection
+  // If this is a job queue, it has lost all its jobs.
+  for (const key of new JobCells(collection.name).counterKeys) cells.delete(key)
+  for (const rebuild of [countEntries, queue, bytes]) rebuild(collection)
+  for (const key of expiryKeys(collection)) {
+    // A key with a stamp may be that of a queue, which keeps items where a map has its expiry index.
+    if (cells.get(key) === undefined)
+      cells.set(decodeFrom(key, index.length).some(Stamp.is) ? collection.meta("size") : key, marker)
+  }
   const [first] = collection.within(items)
-  const parts = first === undefined ? [] : decodeFrom(first.key, items.length)
-  if (!parts.some(Stamp.is)) indexExpiries(collection)
-  if (first === undefined) return list(collection)
-  if (typeof parts[0] !== "number") return
+  const [position] = first === undefined ? [0] : decodeFrom(first.key, items.length)
+  if (typeof position !== "number") return
   // The gaps of a list would have to close, but the keys of a map must stay.
-  if (isConsecutive(collection, parts[0])) list(collection)
+  if (isConsecutive(collection, position)) list(collection)
   else for (const bound of ["start", "end"]) cells.set(collection.meta(bound), marker)
-  // The size of a `DBytes` counts bytes, and that of a map entries.
-  if (mayBeBytes(collection, first)) cells.set(collection.meta("size"), marker)
+}
+
+const withoutSchema: Rebuild = (collection) => {
+  collection.notes.add("has lost its Schema. To record it again, write once with the same Schema, without indexes.")
+  const rebuild = provenKind(collection) ?? everyKind
+  rebuild(collection)
 }
 
 /** The other kinds have no derived cells. */
@@ -246,7 +260,7 @@ const rebuilds = new Map<string | undefined, Rebuild>([
   ["DQueue", queue],
   ["DSet", map],
   ["TupleSpace", tuples],
-  [undefined, unknownKind]
+  [undefined, withoutSchema]
 ])
 
 /** Yields the names of all collections that have a cell. */

@@ -133,7 +133,7 @@ export class Collection<A> {
   readonly index: Key
   /** The prefix of counters and markers: `(name, null)`. */
   readonly meta: Key
-  /** The counter of the items of a map or set, or of the bytes of a `DBytes`. */
+  /** The counter of the items of a map or set. */
   readonly sizeKey: Key
   /** Each step of `migrate` adds to this counter, so that change streams can tell its commits from those of users. */
   readonly migratedKey: Key

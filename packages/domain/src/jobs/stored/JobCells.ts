@@ -346,11 +346,15 @@ export class JobCells extends JobKeys {
     this.cancelledRuns.update(tx, before, after)
   }
 
+  /** The keys of the counters of the whole queue. */
+  get counterKeys(): ReadonlyArray<Key> {
+    return [...JobSchemas.states.map((state) => this.counterKey(state)), this.failingCounter, this.setAsideCounter]
+  }
+
   /** The prefixes of all cells that `writeDerived` writes. */
   get derivedPrefixes(): ReadonlyArray<Key> {
     const indexes = [this.jobs, this.next, this.urgent, this.failing, this.setAside, this.schedules]
-    const counters = JobSchemas.states.map((state) => this.counterKey(state))
-    return [...indexes, ...counters, this.failingCounter, this.setAsideCounter, ...this.groups.derivedPrefixes]
+    return [...indexes, ...this.counterKeys, ...this.groups.derivedPrefixes]
   }
 
   /** Adds a stored job to the locators, indexes and counters, after a salvage has emptied these. */
