@@ -173,7 +173,7 @@ const onEtcd = async <A>(use: (client: Etcd3) => Promise<A>): Promise<A> =>
           .catch(() => "not yet")) === null
           ? true
           : undefined
-      await until("etcd", isReady, 60, nodes[0]!.log)
+      await until("etcd", isReady, 60, nodes[0]!)
       return await use(client)
     } finally {
       client.close()

@@ -65,6 +65,6 @@ const addresses = { "on a file": () => `file:${newFile()}`, ...(isFullScale && {
 for (const [where, address] of Object.entries(addresses)) {
   TupleSpaceSuite.suite(
     `tuples in the store of another copy, ${where}`,
-    suiteOptions({ address, storeLayer: copy.Store.layer })
+    suiteOptions({ address, storeLayer: (backend) => copy.Store.layer(backend) })
   )
 }

@@ -2,7 +2,7 @@
 import { createHash } from "node:crypto"
 import { assert, it } from "@effect/vitest"
 import { type Context, Effect, Layer, Schema, Stream } from "effect"
-import { DJobs, Store } from "@weft/domain"
+import { DJobs, type Store } from "@weft/domain"
 import type { Write } from "@weft/domain/core/commits/Commit"
 import { until } from "@weft/domain/testing/until"
 import { patientStore } from "@weft/domain/testing/patience"

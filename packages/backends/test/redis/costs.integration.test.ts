@@ -2,7 +2,7 @@
 import { assert, it } from "@effect/vitest"
 import { Effect, identity, Layer, Schema } from "effect"
 import { RateLimiter } from "effect/persistence"
-import { DCounter, DJobs, DMap, Lock, Store } from "@weft/domain"
+import { DCounter, DJobs, DMap, Lock, type Store } from "@weft/domain"
 import { type CacheRequest, ReadCache, StoreClock } from "@weft/domain/BackendKit"
 import type { CommitRequest, Write } from "@weft/domain/core/commits/Commit"
 import { defaults } from "@weft/domain/core/commits/Limits"

@@ -1,7 +1,7 @@
 /** What maps, counters and jobs cost a PostgreSQL server while another application keeps a snapshot open, in pages. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Queue, Schema, type Scope } from "effect"
-import { DCounter, DJobs, DMap, Store } from "@weft/domain"
+import { DCounter, DJobs, DMap, type Store } from "@weft/domain"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { patientStore } from "@weft/domain/testing/patience"
 import * as PostgresBackend from "../../../src/PostgresBackend.ts"
