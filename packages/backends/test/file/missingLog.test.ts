@@ -64,6 +64,17 @@ for (const journal of ["wal", "rollback"] as const) {
   )
 }
 
+inDirectory("an emptied file is refused, and keeps its log until the file is back", (first) =>
+  Effect.gen(function* () {
+    const file = yield* crashed(first)
+    const whole = fs.readFileSync(file)
+    fs.truncateSync(file)
+    assert.include((yield* Effect.flip(opened(file))).message, "Put the file back")
+    fs.writeFileSync(file, whole)
+    assert.deepStrictEqual((yield* opened(file)).cells, { old: "1", new: "2" })
+  })
+)
+
 inDirectory("a look by another SQLite program does not hide that the log is missing", (first) =>
   Effect.gen(function* () {
     const file = yield* crashed(first)

@@ -87,6 +87,7 @@ export const open = (options: OpenOptions): { readonly db: DatabaseSync; readonl
   let db: DatabaseSync | undefined
   let presence: Presence | undefined
   try {
+    refuseEmptiedFile(file)
     LogMark.refuseMissingLog(file)
     recoverLog(file)
     createPrivate(file, options.mode)
@@ -127,6 +128,17 @@ const refuseHardLinks = (file: string): void => {
   if (names < 2) return
   const message = `The store in ${file} has ${names} names (hard links). Processes that open it by different names would destroy it. Nothing was opened. Remove the other names, or open a copy.`
   throw invalidInput(message)
+}
+
+/**
+ * SQLite takes an empty file for a new database, and deletes its log. A new store has its header before it has a log, so
+ * this looks at the log first.
+ */
+const refuseEmptiedFile = (file: string): void => {
+  const sizeOf = (name: string) => fs.statSync(name, { throwIfNoEntry: false })?.size
+  if ((sizeOf(`${file}-wal`) ?? 0) === 0 || sizeOf(file) !== 0 || isInUse(file)) return
+  const message = `The file ${file} is empty, but its log ${file}-wal is not. So the store has lost its data. Nothing was opened. Put the file back. Or delete the log, and then restore a backup or begin with an empty store.`
+  throw corrupt(message)
 }
 
 const badPath = (file: string, mustExist: boolean): string | undefined => {

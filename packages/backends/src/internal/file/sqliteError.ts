@@ -73,7 +73,7 @@ export const toStoreError = (path: string, doing: string, error: unknown): Store
     case 11:
     case 26:
       return corrupt(
-        `${what}: the file is corrupted, or is not a database (${detail}). Nothing was returned. Keep a copy, then restore a backup.`
+        `${what}: the file is corrupted, or is not a database (${detail}). Nothing was returned. Keep a copy, then restore a backup. Without one, \`weft backup --corrupted\` saves what can still be read.`
       )
     case 13:
       return unavailable(

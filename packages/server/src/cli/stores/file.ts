@@ -8,7 +8,9 @@ import { printRows } from "../output.ts"
 
 /** The settings of a file store. Refuses other stores. */
 export const settingsOf = (store: string) =>
-  Effect.catch(Effect.fromNullishOr(fileOf(store)), () => refuse("This is only for file stores. Nothing was changed."))
+  Effect.catch(Effect.fromNullishOr(fileOf(store)), () =>
+    refuse("This is only for file stores. Nothing was changed. Name the file with --store file:PATH, or in WEFT_STORE.")
+  )
 
 const { json, store } = target
 
