@@ -117,7 +117,7 @@ describe("PersistedQueue", () => {
     }).pipe(Effect.provide(onStore(queues())))
   )
 
-  it.live("a take ends with its handler, even if another process has taken its element after a pause", () =>
+  it.live("a take fails after its handler, if another process has taken its element after a pause", () =>
     Effect.gen(function* () {
       const [a, b] = yield* stores["memory"]!
       const open = Effect.flatMap(Layer.build(queues()), (context) => Effect.provideContext(mails, context))
@@ -129,10 +129,10 @@ describe("PersistedQueue", () => {
         const attempts = yield* yours.take((_, { attempts }) => Effect.succeed(attempts))
         // Now this process notices.
         yield* Sessions.renew(Store, session)
-        return attempts
+        assert.strictEqual(attempts, 2)
       })
-      const attempts = yield* mine.take(() => Effect.provideContext(handler, a))
-      assert.strictEqual(attempts, 2)
+      const error = yield* Effect.flip(mine.take(() => Effect.provideContext(handler, a)))
+      assert.include(error.message, "has not confirmed")
     })
   )
 })

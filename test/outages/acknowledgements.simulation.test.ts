@@ -1,7 +1,9 @@
 /** An outage begins just before an acknowledgement. Its caller is told of a success only if the item is gone. */
-import { Effect, Fiber, Latch, Record, Schedule, Schema } from "effect"
+import { Effect, Fiber, Latch, Layer, Record, Schedule, Schema } from "effect"
+import { PersistedQueue } from "effect/persistence"
 import { describe, expect, it } from "vitest"
 import { DJobs, DQueue, type StoreError } from "@weft/domain"
+import * as WeftPersistedQueue from "@weft/domain/effect/WeftPersistedQueue"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { Collections } from "@weft/server"
 import { away, everywhere, type Fault, onStage, silent, type Stage, unknown } from "./stage.ts"
@@ -94,3 +96,22 @@ describe.each(["locally", "over RPC"])("%s, an acknowledgement that", (way) => {
     })
   )
 })
+
+it(
+  "a take of a PersistedQueue fails unless its acknowledgement is confirmed, and the next take works",
+  onStage(function* (stage) {
+    const process = yield* stage.local
+    const factory = yield* process.run(
+      Layer.build(Layer.provide(PersistedQueue.layer, WeftPersistedQueue.layerStore()))
+    )
+    const queue = yield* Effect.provideContext(PersistedQueue.make({ name: "mails", schema: value }), factory)
+    const gate = Latch.makeUnsafe()
+    yield* queue.offer(1)
+    const taker = yield* process.fork(queue.take(() => gate.await))
+    yield* Effect.sleep("1 second")
+    yield* stage.outage(everywhere(away), Effect.andThen(gate.open, Effect.sleep("20 seconds")))
+    expect(String(yield* Effect.flip(Fiber.join(taker)))).toContain("either gone or delivered again")
+    yield* queue.offer(2)
+    yield* Effect.repeat(queue.take(Effect.succeed), { until: (n) => n === 2 })
+  })
+)

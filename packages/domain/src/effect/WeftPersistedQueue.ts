@@ -6,7 +6,8 @@
  * const layer = PersistedQueue.layer.pipe(Layer.provide(WeftPersistedQueue.layerStore()))
  * ```
  *
- * Inside `Tx.transact`, `offer` joins the transaction. `take` can't run there.
+ * Inside `Tx.transact`, `offer` joins the transaction. `take` can't run there. If the store does not confirm an
+ * acknowledgement, `take` fails with `PersistedQueueError`. So retry the loop of a worker.
  */
 import * as Cause from "effect/Cause"
 import * as Deferred from "effect/Deferred"
@@ -124,6 +125,14 @@ const offer = (queue: Queue, { deduplicate, delay, element, id, isCustomId }: Pa
     yield* queue.add(element, { id, delay })
   })
 
+/** The type of a finalizer can't express an error, so the cast hides it. `PersistedQueue`'s `take` declares it. */
+const failUnconfirmed = (queue: string, id: string) =>
+  Effect.fail(
+    new PersistedQueue.PersistedQueueError({
+      message: `The store has not confirmed the acknowledgement of element ${JSON.stringify(id)} of queue ${JSON.stringify(queue)}. The element is either gone or delivered again. Take the next one`
+    })
+  ) as Effect.Effect<never>
+
 /**
  * Takes an element until the scope closes, which acknowledges it or requeues it. A job queue runs handlers instead.
  * So its handler hands over the element, and waits for the end of the scope.
@@ -148,14 +157,14 @@ const take = (
         if (attempts > maxAttempts) return Effect.fail(new Failed("its process has ended at the last attempt"))
         isTaken = true
         const noteCompleted = Tx.onCommit(Effect.sync(() => void (isCompleted = true)))
-        if (name.startsWith(prefixes.item))
-          takenItems.set(taker, { store, complete: Effect.andThen(complete(), noteCompleted) })
+        const completeAndNote = Effect.andThen(complete(), noteCompleted)
+        if (name.startsWith(prefixes.item)) takenItems.set(taker, { store, complete: completeAndNote })
         Deferred.doneUnsafe(taken, Effect.succeed({ id, attempts, element }))
         // If the element was removed, or went to another process, the queue would wait for the next one, and the caller
         // with it. So this fails (`JobLost`), or stops the queue when the session ends. If the store does not answer, the
         // queue completes the element later.
         const completed = Effect.catchIf(
-          Effect.flatMap(Deferred.await(ended), () => (isCompleted ? Effect.void : complete())),
+          Effect.flatMap(Deferred.await(ended), () => (isCompleted ? Effect.void : Tx.transact(completeAndNote))),
           (error) => StoreError.is(error),
           () => Effect.void
         )
@@ -182,6 +191,8 @@ const take = (
             yield* Deferred.fail(ended, new Failed(Cause.squash(exit.cause), backoff))
           }
           yield* store.engine.grace.wait(Fiber.await(running), Effect.void)
+          const isConfirmed = isCompleted || running.pollUnsafe()?._tag === "Success"
+          if (Exit.isSuccess(exit) && !isConfirmed) return yield* failUnconfirmed(name, found.id)
         })
       )
       return found
