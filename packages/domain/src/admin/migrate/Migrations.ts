@@ -22,6 +22,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { Collection } from "../../collections/base/Collection.ts"
 import * as Description from "../../collections/base/Description.ts"
 import { thenYield } from "../../collections/map/indexPass.ts"
+import type { IndexProblem } from "../../collections/map/indexProblems.ts"
 import type { Verification, VerificationOptions } from "../../collections/map/indexVerification.ts"
 import { catchUpOf } from "../../jobs/inbox/handles.ts"
 import { mismatchOf } from "../../schema/Comparison.ts"
@@ -259,6 +260,12 @@ export interface CheckOptions<E, R> extends VerificationOptions<E, R> {
 /** The default of `maxIndexEntries` in `layerCheck`, which delays each start of a process. */
 const indexEntriesAtStart = 2_000
 
+const indexMismatch = (collection: string, { kind, message }: IndexProblem): Mismatch => ({
+  collection,
+  severity: kind === "changed" || kind === "flawed" ? "error" : "warning",
+  message
+})
+
 const mismatchesOf = Effect.fnUntraced(function* <E, R>(collection: Named, verification: Verification<E, R>) {
   const base = yield* baseOf(collection)
   const { name } = base
@@ -282,11 +289,7 @@ const mismatchesOf = Effect.fnUntraced(function* <E, R>(collection: Named, verif
         severity: "warning",
         message
       })),
-    ...indexProblems.map(({ kind, message }): Mismatch => ({
-      collection: name,
-      severity: kind === "changed" ? "error" : "warning",
-      message
-    }))
+    ...indexProblems.map((problem) => indexMismatch(name, problem))
   ]
 })
 
@@ -339,11 +342,16 @@ export const check = <const C extends ReadonlyArray<Named>, E = never, R = never
  * A Layer that runs `check` when your application starts. It logs the warnings. If there are errors, it fails with one
  * `SchemaMismatch` that lists them all, so a bad deploy ends before its first request.
  *
+ * It then waits until the indexes and totals of its maps are built, and logs the progress. If a build meets a duplicate or an
+ * entry that it can't index, the Layer fails, too. It rewrites no value and fences off no process, so you can also use it to
+ * build ahead. For a user who may only read, it builds nothing.
+ *
  * ```ts
  * const Data = Migrations.layerCheck([users, orders]).pipe(Layer.provideMerge(Store.layer(backend)))
  * ```
  *
- * - Cost: as `check`, but it compares only the first 2,000 entries with each index (`maxIndexEntries`).
+ * - Cost: as `check`, but it compares only the first 2,000 entries with each index (`maxIndexEntries`). For new
+ *   indexes, one of your processes reads the whole map.
  */
 export const layerCheck = <const C extends ReadonlyArray<Named>, E = never, R = never>(
   collections: C,
@@ -351,10 +359,16 @@ export const layerCheck = <const C extends ReadonlyArray<Named>, E = never, R = 
 ): Layer.Layer<never, StoreError | E, Description.ServicesOf<C[number]> | R> =>
   Layer.effectDiscard(
     Effect.gen(function* () {
-      const found = yield* check(collections, {
-        ...options,
-        maxIndexEntries: options?.maxIndexEntries ?? indexEntriesAtStart
-      })
+      const maxIndexEntries = options?.maxIndexEntries ?? indexEntriesAtStart
+      let found = yield* check(collections, { ...options, maxIndexEntries })
+      for (const map of collections) {
+        const indexes = Description.of(map)?.indexUpkeep
+        if (indexes === undefined || found.some(({ severity }) => severity === "error")) continue
+        if (!(yield* indexes.untilReady)) continue
+        // The indexes now have all entries, and records of their flaws. So this check needs no pass to find those.
+        const after = yield* check([map], { maxIndexEntries: 0 })
+        found = [...found.filter(({ collection }) => collection !== map.name), ...after]
+      }
       for (const { message, severity } of found) if (severity === "warning") yield* Effect.logWarning(message)
       const errors = found.filter(({ severity }) => severity === "error")
       if (errors.length === 0) return

@@ -14,6 +14,7 @@ import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import {
   cellPrefix,
   type Generation,
+  labelOf,
   markOf,
   markStale,
   ownerIn,
@@ -22,6 +23,7 @@ import {
 } from "../../core/commits/Generations.ts"
 import { type Key, type Part, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { decodePart, format, formatPart } from "../../core/keys/KeyDecode.ts"
+import type { Shape } from "../../core/values/Shape.ts"
 import type { Value } from "../../core/values/Value.ts"
 import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { expiryOf, hasSameContent } from "../../core/values/ValueMetadata.ts"
@@ -32,6 +34,7 @@ import { keyTooLong, limitsOf } from "../../transaction/kernel/refusals.ts"
 import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import { type Collection, isExpiredNow, presenceMarker } from "../base/Collection.ts"
 import { decodeOnce } from "./decodeOnce.ts"
+import { Hints } from "./Hints.ts"
 import { IndexKeys } from "./IndexKeys.ts"
 import { rangeWithin } from "./IndexRecords.ts"
 import type { Keyed } from "./MapTypes.ts"
@@ -124,6 +127,7 @@ export class IndexCells<K, V> {
   readonly flawedEntries: Key
   /** Key of the cell that says how far the build is, or later the comparison with new code. */
   readonly progress: Key
+  readonly hints: Hints
   /**
    * The error for reads, if this process's `of` gives other keys than the `of` that built these cells. This process
    * then neither reads nor updates the cells.
@@ -146,7 +150,7 @@ export class IndexCells<K, V> {
     this.name = generation.name
     this.isUnique = generation.isUnique
     this.kind = generation.isTotal === true ? "total" : "index"
-    this.label = `${this.kind} ${JSON.stringify(this.name)} of map ${JSON.stringify(base.name)}`
+    this.label = labelOf(base.name, generation)
     this.key = new KeyOf(options.key, this.label)
     this.nullableFields = options.nullableFields ?? []
     this.base = base
@@ -155,6 +159,7 @@ export class IndexCells<K, V> {
     this.flawedEntries = cellPrefix(base.meta, "flaw", generation)
     this.marks = cellPrefix(base.meta, "stale", generation)
     this.progress = cellPrefix(base.meta, "build", generation)
+    this.hints = new Hints(base, generation, this.cells)
     this.#entryKey = entryKey
     this.#options = options
     this.#indexKeys = new IndexKeys((tx, cellKey, value) => this.#partsOf(tx, cellKey, value))
@@ -183,7 +188,10 @@ export class IndexCells<K, V> {
   cellsOf(tx: TxView, cellKey: Key, value: Value | undefined, isNew = false): Result.Result<EntryCells, StoreError> {
     if (value === undefined) return Result.succeed(noCells)
     const entry = this.#decodeEntry(tx, cellKey, value)
-    if (Result.isFailure(entry)) return Result.fail(entry.failure)
+    if (Result.isFailure(entry)) {
+      const hinted = isNew ? undefined : this.hints.cellsOf(tx, cellKey)
+      return hinted === undefined ? Result.fail(entry.failure) : Result.succeed(hinted)
+    }
     // An index key and the entry's key together may exceed `keyBytes`. For a stored entry that is a flaw. The limit also
     // holds in a unique index, because the entry may become a duplicate.
     const maxLength = limitsOf(tx).keyBytes
@@ -198,6 +206,32 @@ export class IndexCells<K, V> {
       const why = this.kind === "total" ? "`of` or `sum` fails for it" : "`of` throws, or returns an invalid key"
       return Result.fail(cannotIndex(cellKey, `${why}: ${String(error)}`))
     }
+  }
+
+  /** Returns the cells of an entry even if they can't be stored, as when they are too long. `undefined` if they are unknown. */
+  wantedCellsOf(tx: TxView, cellKey: Key, value: Value): ReadonlyArray<Key> | undefined {
+    const entry = this.#decodeEntry(tx, cellKey, value)
+    return Result.getOrUndefined(Result.flatMap(entry, (both) => Result.try(() => this.encode(...both))))
+  }
+
+  /** Returns the old shape of the migration that converts a value, if its cells were not those `found` before that. */
+  migrationThatChanges(
+    tx: TxView,
+    cellKey: Key,
+    value: Value,
+    found: Result.Result<EntryCells, StoreError>
+  ): Shape | undefined {
+    const { items, values } = this.base
+    const reading = values.readingOf(tx, schemaNumberOf(value.bytes))
+    if (reading?.how !== "migrate" || reading.isNewer || Result.isFailure(found)) return undefined
+    const { codec, shape } = reading.migrations[0]!
+    // The earlier release declares the index alike, so this process's `of` stands for that of the release.
+    const before = Result.try(() =>
+      this.encode(values.decodeIgnoringSchema(codec, value, cellKey), this.#entryKey.decode(cellKey, items.length))
+    )
+    const isKept = (cells: ReadonlyArray<Key>) =>
+      new Set(cells).size === found.success.size && cells.every((cell) => found.success.has(cell))
+    return Result.isSuccess(before) && isKept(before.success) ? undefined : shape
   }
 
   /** Calls `of`, and encodes its keys. Throws if one is not valid. */
@@ -424,14 +458,14 @@ export class IndexCells<K, V> {
   }
 
   /** Returns the cell and the entry's suffix of a record. */
-  #split(record: Key): readonly [Key, Key] {
+  splitRecord(record: Key): readonly [Key, Key] {
     const { next } = decodePart(record, this.cells.length)
     return [record.slice(0, next), record.slice(next)]
   }
 
   /** Writes records while the generation is `building`. Their entries may have changed since, and then have notes and marks. */
   addRecords(tx: TxView, records: ReadonlyArray<Key>): void {
-    const pairs = this.uniqueAmong(records).map((record) => this.#split(record))
+    const pairs = this.uniqueAmong(records).map((record) => this.splitRecord(record))
     tx.prefetch(
       pairs.map(([cell]) => cell),
       []
@@ -449,11 +483,11 @@ export class IndexCells<K, V> {
   lacking(tx: TxView, records: ReadonlyArray<Key>): ReadonlyArray<Key> {
     const rest = this.isUnique ? this.#withoutOwners(tx, records) : records
     tx.prefetch(rest, [])
-    return rest.filter((record) => tx.get(record) === undefined).map((record) => this.#split(record)[1])
+    return rest.filter((record) => tx.get(record) === undefined).map((record) => this.splitRecord(record)[1])
   }
 
   #withoutOwners(tx: TxView, records: ReadonlyArray<Key>): ReadonlyArray<Key> {
-    const pairs = records.map((record) => this.#split(record))
+    const pairs = records.map((record) => this.splitRecord(record))
     tx.prefetch(
       pairs.map(([cell]) => cell),
       []
@@ -470,10 +504,8 @@ export class IndexCells<K, V> {
    */
   missingAmong(tx: TxView, entrySuffixes: ReadonlyArray<Key>, maxCells = Infinity): ReadonlyArray<Key> {
     const { items } = this.base
-    tx.prefetch(
-      entrySuffixes.map((entrySuffix) => items + entrySuffix),
-      []
-    )
+    const cellKeys = entrySuffixes.map((entrySuffix) => items + entrySuffix)
+    tx.prefetch([...cellKeys, ...this.hints.toFetch(cellKeys)], [])
     const failed: Array<Key> = []
     const records = entrySuffixes.flatMap((entrySuffix) => {
       const value = tx.get(items + entrySuffix)
@@ -530,6 +562,7 @@ export class IndexCells<K, V> {
   /** Fetches what `#statusOf` reads: the entries, and the cells of the owners beside duplicates. */
   #prefetchStatus(tx: TxView, rows: ReadonlyArray<Row>): void {
     const keys = rows.map(({ cellKey }) => cellKey)
+    for (const hint of this.hints.toFetch(keys)) keys.push(hint)
     if (this.isUnique)
       for (const { key, next } of rows) if (next < key.length && this.isUniqueCell(key)) keys.push(key.slice(0, next))
     tx.prefetch(keys, [])
@@ -546,7 +579,8 @@ export class IndexCells<K, V> {
     }
     if (this.#indexKeys.includes(tx, cellKey, value, part)) return "current"
     const found = this.cellsOf(tx, cellKey, value)
-    if (Result.isFailure(found)) return "trusted"
+    if (Result.isFailure(found))
+      return this.wantedCellsOf(tx, cellKey, value)?.includes(key.slice(0, next)) === false ? "hidden" : "trusted"
     if (found.success.has(key.slice(0, next))) return "current"
     return this.#isNewer(tx, value) ? "hidden" : "stale"
   }

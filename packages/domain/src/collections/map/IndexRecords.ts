@@ -41,6 +41,19 @@ export interface Definition extends Pick<Generation, "name" | "version" | "isUni
   readonly refutedCode?: ReadonlyArray<readonly [number, Key]> | undefined
   /** Set if `migrate` has built this generation because another one lacked cells. */
   readonly mends?: Mending | undefined
+  /** The numbers of the schemas whose values were indexed by hints. A migration back may give these values other keys. */
+  readonly hintedSchemas?: ReadonlyArray<number> | undefined
+}
+
+/** How far a build is. */
+export interface BuildProgress {
+  /** The version at which the build began. */
+  readonly began: number
+  /** The suffix of the last entry that is indexed. */
+  readonly after: Key
+  readonly count: number
+  /** The process that builds, and until when the others leave that to it, by the store's clock. */
+  readonly lease?: { readonly clientId: string; readonly untilMillis: number } | undefined
 }
 
 /** An entry for which two versions of `of` give different keys. `hash` is that of its index keys at `version`. */
@@ -65,16 +78,19 @@ export const jsonOf = (value: Value): unknown => JSON.parse(decodeString(value.b
 const includesAll = (all: ReadonlyArray<Shape.Shape>, some: ReadonlyArray<Shape.Shape>): boolean =>
   some.every((shape) => all.some((each) => Lineage.isSame(each, shape)))
 
+const isDeclaredAlike = (stored: Definition, own: DeclaredDefinition): boolean =>
+  stored.version === own.version &&
+  stored.isUnique === own.isUnique &&
+  stored.isTotal === own.isTotal &&
+  JSON.stringify(stored.fields) === JSON.stringify(own.fields) &&
+  Shape.equal(stored.key, own.key)
+
 /**
  * Whether a stored definition gives each entry the same index keys as this process's definition. The Schemas of the
  * values may differ by a compatible change.
  */
 const fits = (stored: Definition, own: Definition): boolean =>
-  stored.version === own.version &&
-  stored.isUnique === own.isUnique &&
-  stored.isTotal === own.isTotal &&
-  JSON.stringify(stored.fields) === JSON.stringify(own.fields) &&
-  Shape.equal(stored.key, own.key) &&
+  isDeclaredAlike(stored, own) &&
   includesAll(stored.migrations, own.migrations) &&
   includesAll(own.migrations, stored.migrations) &&
   (Lineage.fits(stored.value, own.value) || Lineage.fits(own.value, stored.value))
@@ -134,6 +150,13 @@ export class IndexRecords {
     return this.list(tx).find((each) => each.id === id)?.state
   }
 
+  /** Returns how far a build is, or `undefined` before its start and after its end. */
+  progressOf(tx: TxView, generation: Pick<Generation, "id" | "name">): BuildProgress | undefined {
+    if (this.stateOf(tx, generation.id) !== "building") return undefined
+    const stored = tx.get(cellPrefix(this.#base.meta, "build", generation))
+    return stored && (jsonOf(stored) as BuildProgress)
+  }
+
   #definitionKey(id: number): Key {
     return this.listKey + encodePart(id)
   }
@@ -174,7 +197,8 @@ export class IndexRecords {
     )
     return named.find(({ id }) => {
       const stored = this.definitionOf(tx, id)
-      return stored !== undefined && fits(stored, own)
+      if (stored === undefined || !fits(stored, own)) return false
+      return !stored.hintedSchemas?.some((number) => this.#base.values.readingOf(tx, number)?.how === "migrate")
     })
   }
 
@@ -183,21 +207,78 @@ export class IndexRecords {
     return this.list(tx).find((each) => each.state !== "dropping" && this.definitionOf(tx, each.id)?.mends?.id === id)
   }
 
-  /** Adds a generation. From this commit on, each writer updates the generation or leaves notes in it. */
-  add(tx: TxView, declared: DeclaredDefinition, code: number, mends?: Mending): Generation {
+  /** Returns the generation that `add` would add, and its definition. */
+  plan(tx: TxView, declared: DeclaredDefinition, code: number, mends?: Mending) {
     const own = { ...this.#complete(tx, declared), verifiedCode: [code], mends }
-    const list = this.list(tx)
     // The id is a hash of the definition, not a counter. After a drop, a counter could give the same id to another
     // definition. Running processes and cursors that still have the id would then use the wrong index.
     let id = murmur3(JSON.stringify([this.#base.name, own]))
     while (this.stateOf(tx, id) !== undefined) id++
     const { isTotal, isUnique, name, version } = own
-    const added: Generation = { id, name, version, isUnique, isTotal, state: "building" }
-    tx.set(this.listKey, jsonValue([...list, added]))
-    tx.set(this.#definitionKey(id), jsonValue(own))
-    tx.delete(cellPrefix(this.#base.meta, "build", added))
-    return added
+    const generation: Generation = { id, name, version, isUnique, isTotal, state: "building" }
+    return { generation, definition: own }
   }
+
+  /** Adds a generation. From this commit on, each writer updates the generation or leaves notes in it. */
+  add(tx: TxView, declared: DeclaredDefinition, code: number, mends?: Mending): Generation {
+    const { definition, generation } = this.plan(tx, declared, code, mends)
+    for (const { hintsFrom = [], id } of this.predecessorsOf(tx, declared))
+      this.#change(tx, id, { hintsFrom: [...new Set([...hintsFrom, generation.id])] })
+    tx.set(this.listKey, jsonValue([...this.list(tx), generation]))
+    tx.set(this.#definitionKey(generation.id), jsonValue(definition))
+    tx.delete(cellPrefix(this.#base.meta, "build", generation))
+    return generation
+  }
+
+  // Hints ------------------------------------------------------------------------------------------------------------
+
+  /** Returns the generations of the releases from which this process migrates forward. */
+  ofEarlierReleases(tx: TxView): ReadonlyArray<Generation> {
+    const isEarlier = ({ migrations }: Definition) => !includesAll(migrations, this.#base.registration.migratedFrom(tx))
+    return this.list(tx).filter(
+      ({ id, state }) => state !== "dropping" && this.isBeforeMigration(tx, id) && isEarlier(this.definitionOf(tx, id)!)
+    )
+  }
+
+  /**
+   * Returns the generations to which a new one gives hints, unless its build finds that a migration changes a key. The build of
+   * an empty map would prove nothing.
+   */
+  predecessorsOf(tx: TxView, declared: DeclaredDefinition): ReadonlyArray<Generation> {
+    const alike = this.ofEarlierReleases(tx).filter(
+      ({ id, name }) => name === declared.name && isDeclaredAlike(this.definitionOf(tx, id)!, declared)
+    )
+    return alike.length > 0 && tx.peek({ ...rangeWithin(this.#base.items), limit: 1 }).length > 0 ? alike : none
+  }
+
+  /** Returns the generations in which the users of generation `id` leave hints. */
+  hintedBy(tx: TxView, id: number): ReadonlyArray<Generation> {
+    return this.list(tx).filter(({ hintsFrom, state }) => state !== "dropping" && hintsFrom?.includes(id))
+  }
+
+  givesHints(tx: TxView, id: number): boolean {
+    return this.hintedBy(tx, id).length > 0
+  }
+
+  /** Whether the users of a generation have a migration from this shape, or had one. */
+  hasMigration(tx: TxView, id: number, from: Shape.Shape): boolean {
+    return includesAll(this.definitionOf(tx, id)?.migrations ?? [], [from])
+  }
+
+  /** Records that the migration from a shape changes a key of generation `id`. Its keys then mean nothing before that migration. */
+  stopHints(tx: TxView, id: number, from: Shape.Shape): void {
+    for (const earlier of this.hintedBy(tx, id)) {
+      if (this.hasMigration(tx, earlier.id, from)) continue
+      this.#change(tx, earlier.id, { hintsFrom: earlier.hintsFrom!.filter((each) => each !== id) })
+    }
+  }
+
+  addHintedSchemas(tx: TxView, id: number, numbers: ReadonlySet<number>): void {
+    const known = this.definitionOf(tx, id)?.hintedSchemas ?? []
+    this.amend(tx, id, { hintedSchemas: [...new Set([...known, ...numbers])] })
+  }
+
+  // Verifications and states -----------------------------------------------------------------------------------------
 
   isVerifiedFor(tx: TxView, id: number, code: number): boolean {
     const stored = this.definitionOf(tx, id)
@@ -217,7 +298,11 @@ export class IndexRecords {
   }
 
   /** Changes what is known about the code of a generation. Writes nothing if that is no change. */
-  amend(tx: TxView, id: number, change: Pick<Definition, "verifiedCode" | "isOnTrial" | "refutedCode">): void {
+  amend(
+    tx: TxView,
+    id: number,
+    change: Pick<Definition, "verifiedCode" | "isOnTrial" | "refutedCode" | "hintedSchemas">
+  ): void {
     const stored = this.definitionOf(tx, id)
     const next = { ...stored, ...change }
     if (stored !== undefined && JSON.stringify(next) !== JSON.stringify(stored))
@@ -225,7 +310,11 @@ export class IndexRecords {
   }
 
   setState(tx: TxView, id: number, state: Generation["state"]): void {
-    tx.set(this.listKey, jsonValue(this.list(tx).map((each) => (each.id === id ? { ...each, state } : each))))
+    this.#change(tx, id, { state })
+  }
+
+  #change(tx: TxView, id: number, change: Partial<Generation>): void {
+    tx.set(this.listKey, jsonValue(this.list(tx).map((each) => (each.id === id ? { ...each, ...change } : each))))
   }
 
   /**

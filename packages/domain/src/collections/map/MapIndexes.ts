@@ -4,17 +4,16 @@
  * Processes of different releases may declare different indexes. So every writer reads the list of generations
  * (`IndexRecords.ts`), and updates the generations that it uses. For all others it can't compute the index keys. It
  * only leaves a *note* that the entry has changed, and the next reader of that generation indexes the entry. If the entry
- * was there before, it also leaves a *mark* that its cells may be stale.
+ * was there before, it also leaves a *mark* that its cells may be stale. For a release that can't read the value, it leaves
+ * a *hint* with the index keys, if it knows them (`Hints.ts`).
  *
  * A total counts as an index here. Only its cells are different (`TotalCells.ts`).
  */
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
-import * as Semaphore from "effect/Semaphore"
 import { isDenial, isTooLarge } from "../../backend/errors.ts"
 import { wholeOption } from "../../backend/input/numbers.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { inBackground } from "../../backend/time/timers.ts"
 import {
   cellKindsOf,
   cellPrefix,
@@ -30,19 +29,22 @@ import { sortable } from "../../schema/keyOrder.ts"
 import { inSmallSteps } from "../../store/StepLimit.ts"
 import { thenPause } from "../../store/thenPause.ts"
 import { engineIn } from "../../transaction/engine/Engine.ts"
+import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
 import type { FirstReads } from "../../transaction/kernel/OperationSpec.ts"
 import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import { evictAtEnd } from "../../transaction/run/evictAtEnd.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
-import { patiently } from "../../transaction/run/patiently.ts"
 import { attemptOf } from "../../transaction/run/runTransaction.ts"
 import { type ChangedBy, type Collection, presenceMarker, outdatedIndex } from "../base/Collection.ts"
 import { itemsAt } from "../base/Items.ts"
+import { BackgroundWork } from "./BackgroundWork.ts"
 import { buildThenRestart } from "./buildThenRestart.ts"
+import { setHint } from "./Hints.ts"
+import { build, buildOnePage, type Overflows } from "./indexBuild.ts"
 import type { EntryCells, IndexCells } from "./IndexCells.ts"
 import * as Entries from "./indexEntries.ts"
-import { build, type Work } from "./indexPass.ts"
+import type { Work } from "./indexPass.ts"
 import { type Declared, IndexRecords } from "./IndexRecords.ts"
 import { type Chosen, codeOf, verifyRest, verifySample } from "./indexVerification.ts"
 import type { Keyed } from "./MapTypes.ts"
@@ -54,9 +56,6 @@ import { openCells, TotalCounters } from "./TotalCells.ts"
  * map, to see whether its own `of` gives the stored index keys.
  */
 const sampleItems = 16
-
-/** Work in the background begins after this time, so that the request which has caused it comes first. */
-const backgroundDelayMillis = 100
 
 /** Beside another release, stale cells keep appearing. So a search for them rests so many times as long as it took. */
 const restFactor = 4n
@@ -70,10 +69,7 @@ export interface Declarations<K, V> {
 /** What this process uses in one store. */
 interface InStore<K, V> {
   readonly indexes: Map<string, IndexCells<K, V>>
-  /** Lets one fiber build at a time. Several fibers would index the same entries, and conflict. */
-  readonly builder: Semaphore.Semaphore
-  /** The work that runs in the background. It is `true` if it must run once more. */
-  readonly chores: Map<string, boolean>
+  readonly background: BackgroundWork
 }
 
 /** The indexes of a map. This process may declare none of them. */
@@ -127,17 +123,26 @@ export class MapIndexes<K, V> {
   }
 
   /**
-   * Completes all indexes, or one total, outside the caller's transaction. That transaction then restarts, to
-   * see them. The build of a total fails if a sum overflows. That must not stop other reads, so each total is on its own.
+   * Waits until one index is complete, or without a name all that a write needs. The caller's transaction then restarts, to
+   * see them.
    */
-  catchUp(total?: string): Effect.Effect<void, StoreError, any> {
-    const wanted = this.declared.filter(({ definition: { isTotal, name } }) => (isTotal ? name : undefined) === total)
-    const complete = outsideTransactions(this.#complete(wanted, true))
+  catchUp(name?: string): Effect.Effect<void, StoreError, any> {
+    const wanted = this.operation((tx) =>
+      this.declared.filter((each) =>
+        name === undefined ? this.#isNeededToWrite(tx, each) : each.definition.name === name
+      )
+    )
+    const complete = outsideTransactions(Effect.flatMap(wanted, (all) => this.untilComplete(all)))
     const reason = `an index of ${JSON.stringify(this.base.name)} was not complete`
     return Effect.withFiber((fiber) => {
       const attempt = attemptOf(fiber)
       return attempt === undefined ? complete : buildThenRestart(attempt, complete, reason)
     })
+  }
+
+  #isNeededToWrite(tx: TxView, { definition: { isUnique, name } }: Declared<K, V>): boolean {
+    const index = this.usedIn(tx, name)
+    return isUnique || (index !== undefined && this.records.givesHints(tx, index.id))
   }
 
   /** Makes an operation that reads an index or a total. If it throws `outdatedIndex`, it runs again after a catch-up. */
@@ -148,7 +153,6 @@ export class MapIndexes<K, V> {
     firstReads?: FirstReads
   ): Effect.Effect<A, StoreError, any> {
     const { base } = this
-    if (!this.#totals.includes(name)) return base.operation(label, run, base.opening, firstReads)
     const again = () => Effect.andThen(this.catchUp(name), this.reading(name, label, run))
     return Effect.catchIf(
       Operation.make(base.store, label, run, base.opening, firstReads),
@@ -157,13 +161,12 @@ export class MapIndexes<K, V> {
     )
   }
 
-  #inStore(store: object): InStore<K, V> {
-    const known = this.#byStore.get(store) ?? {
+  #inStore(tx: TxView): InStore<K, V> {
+    const known = this.#byStore.get(tx.store) ?? {
       indexes: new Map(),
-      builder: Semaphore.makeUnsafe(1),
-      chores: new Map()
+      background: new BackgroundWork(engineIn(tx), this.base.store)
     }
-    this.#byStore.set(store, known)
+    this.#byStore.set(tx.store, known)
     return known
   }
 
@@ -181,27 +184,6 @@ export class MapIndexes<K, V> {
     if (index.mismatch !== undefined) throw index.mismatch
     if (index.verified === "none") throw outdatedIndex
     return index
-  }
-
-  /** Runs work until it ends or fails, or the store closes. If work of this name is running, that runs again afterwards. */
-  #inBackground(tx: TxView, name: string, work: Work<void>): void {
-    const { chores } = this.#inStore(tx.store)
-    const isRunning = chores.has(name)
-    chores.set(name, true)
-    if (isRunning) return
-    const engine = engineIn(tx)
-    const { store } = this.base
-    const run = Effect.gen(function* () {
-      while (chores.get(name) === true) {
-        yield* Effect.sleep(backgroundDelayMillis)
-        chores.set(name, false)
-        yield* Effect.ignore(patiently(store, work))
-      }
-      chores.delete(name)
-    })
-    const shape = { capabilities: engine.backend.capabilities, engine }
-    // The cast is right: an indexed map needs no service but the store.
-    engine.fork(inBackground(Effect.provideService(run, store, shape) as Effect.Effect<void>))
   }
 
   /**
@@ -241,10 +223,34 @@ export class MapIndexes<K, V> {
       if (isUsed && index.verified !== "none" && generation.state === "ready") {
         index.update(tx, cellKey, before, after, (cells) => {
           tx.prefetch(cells, [Entries.firstNotes(index), index.firstFlaw])
-          this.#catchUpExcept(tx, index, cellKey)
+          this.#catchUpExcept(tx, index, cellKey, cells)
         })
       } else this.#noteChange(tx, generation, cellKey, before, after)
+      if (generation.hintsFrom !== undefined) this.#updateHint(tx, generation, index, cellKey, before, after)
     }
+  }
+
+  /** Replaces an entry's hint in the generation `earlier`, or removes it. `index` is the one of that name that this process uses. */
+  #updateHint(
+    tx: TxView,
+    earlier: Generation,
+    index: IndexCells<K, V> | undefined,
+    cellKey: Key,
+    before: Value | undefined,
+    after: Value | undefined
+  ): void {
+    const { base, records } = this
+    const givesHint = ({ id }: IndexCells<K, V>) => records.hintedBy(tx, id).some((each) => each.id === earlier.id)
+    if (index === undefined || index.mismatch !== undefined || !givesHint(index))
+      return setHint(tx, base, earlier, cellKey, undefined, after === undefined)
+    // Only the end of the build proves that the migration leaves the keys alone.
+    if (after !== undefined) this.ready(tx, index.name)
+    // The earlier release may have written this entry after the build.
+    const from = before && index.migrationThatChanges(tx, cellKey, before, index.cellsOf(tx, cellKey, before))
+    if (from !== undefined && after !== undefined) records.stopHints(tx, index.id, from)
+    const found = index.cellsOf(tx, cellKey, after ?? before)
+    const hint = givesHint(index) && Result.isSuccess(found) ? index.hints.encode(found.success) : undefined
+    setHint(tx, base, earlier, cellKey, hint, after === undefined)
   }
 
   #listToWrite(tx: TxView): ReadonlyArray<Generation> {
@@ -264,7 +270,11 @@ export class MapIndexes<K, V> {
   #keysToWrite(tx: TxView, cellKeys: ReadonlyArray<Key>): ReadonlyArray<Key> {
     if (this.declared.length === 0) return cellKeys
     const totals = this.#totals.flatMap((name) => this.usedIn(tx, name) ?? [])
-    return [...cellKeys, this.records.listKey, ...this.#sharesOf(totals, cellKeys)]
+    return [...cellKeys, this.records.listKey, ...this.#sharesOf(totals, cellKeys), ...this.#hintsOf(tx, cellKeys)]
+  }
+
+  #hintsOf(tx: TxView, cellKeys: ReadonlyArray<Key>): ReadonlyArray<Key> {
+    return this.declared.flatMap(({ definition }) => this.usedIn(tx, definition.name)?.hints.toFetch(cellKeys) ?? [])
   }
 
   /** Returns the unique indexes that this process uses. */
@@ -277,7 +287,8 @@ export class MapIndexes<K, V> {
     if (items.length === 0) return
     const cellKeys = items.map(({ key }) => key)
     const totals = this.#listToWrite(tx).filter(({ isTotal, state }) => isTotal === true && state !== "dropping")
-    if (totals.length > 0) tx.prefetch(this.#sharesOf(totals, cellKeys), [])
+    const keys = [...this.#sharesOf(totals, cellKeys), ...this.#hintsOf(tx, cellKeys)]
+    if (keys.length > 0) tx.prefetch(keys, [])
     for (const index of this.#uniqueIn(tx)) index.prefetchOwn(tx, items)
   }
 
@@ -321,12 +332,15 @@ export class MapIndexes<K, V> {
 
   /**
    * Indexes the entries that other processes have changed, so that a check of unique keys sees them. Throws if this
-   * process can't index one of them, because that entry might have the same unique key. The entry `replaced` is exempt,
-   * since it is being overwritten.
+   * process can't index one of them, and that entry might have a `claimed` key. The entry `replaced` is exempt, since it
+   * is being overwritten. So is an entry for which `of` fails: it gets a key only by a write, which is checked.
    */
-  #catchUpExcept(tx: TxView, index: IndexCells<K, V>, replaced: Key): void {
+  #catchUpExcept(tx: TxView, index: IndexCells<K, V>, replaced: Key, claimed: ReadonlyArray<Key>): void {
     Entries.catchUp(index, tx, Entries.maxIndexWrites, (entry) => {
-      if (entry.entrySuffix !== index.suffixOf(replaced)) throw Entries.mayBelongTo(index, entry)
+      const cellKey = this.base.items + entry.entrySuffix
+      const mayShare =
+        entry.cells?.some((cell) => claimed.includes(cell)) ?? !index.canDecode(tx, cellKey, tx.get(cellKey)!)
+      if (cellKey !== replaced && mayShare) throw Entries.mayBelongTo(index, entry)
     })
   }
 
@@ -400,36 +414,52 @@ export class MapIndexes<K, V> {
       if (index === undefined) return Effect.andThen(add, this.#choose(declared, indexes))
       indexes.set(definition.name, index)
       const tidy = thenPause(removeStaleCells(this, index, thenPause), restFactor)
-      index.onMarks = (tx) => void (index.verified === "all" && this.#inBackground(tx, index.marks, tidy))
+      index.onMarks = (tx) =>
+        void (index.verified === "all" && this.#inStore(tx).background.schedule(index.marks, tidy))
       return Effect.succeed(index)
     })
   }
 
+  /** Runs work that writes. Returns `undefined` for a user who may only read, and in a process that `migrate` has fenced off. */
+  ifAllowed<A>(work: Work<A>): Work<A | undefined> {
+    return Effect.flatMap(this.base.store, ({ engine }: StoreShape) =>
+      Effect.catchIf(
+        work,
+        (error) => isDenial(error) || error === this.base.registration.fenceIn(engine).refusal,
+        () => Effect.undefined
+      )
+    )
+  }
+
   /**
-   * Runs before the first operation on a store. It takes one run of each build, which completes the indexes of a small map.
-   * A user who may only read can't add an index, but can use the map and its other indexes. So can a process that
-   * `migrate` has fenced off.
+   * Runs before the first operation on a store. It completes the indexes of a small map, and leaves the rest to the
+   * background. A process that can't add an index can still use the map and its other indexes.
    */
   readonly open: Effect.Effect<void, StoreError, any> = Effect.gen({ self: this }, function* () {
-    const store = yield* this.operation((tx) => tx.store)
-    const { indexes } = this.#inStore(store)
-    const ifAllowed = (work: Work<unknown>, isTotal = false) => {
-      const mayNotWrite = (error: StoreError) =>
-        isDenial(error) || error === this.base.registration.fenceIn(store).refusal
-      // If the stored entries overflow a sum, the map must still open, so that the user can correct them.
-      const isOverflow = ({ reason }: StoreError) => isTotal && reason._tag === "InvalidInput"
-      return Effect.catchIf(
-        work,
-        (error) => mayNotWrite(error) || isOverflow(error),
-        () => Effect.void
+    const inStore = yield* this.operation((tx) => this.#inStore(tx))
+    const { background, indexes } = inStore
+    const steps = Effect.gen({ self: this }, function* () {
+      for (const declared of this.declared) yield* this.ifAllowed(this.#choose(declared, indexes))
+      const isBuilding = yield* this.ifAllowed(buildOnePage(this, [...indexes.values()]))
+      if (isBuilding === true) background.schedule("build", this.#build(inStore))
+      yield* this.#verifyNewCode(indexes)
+    })
+    // The time limit of all requests may be shorter than these steps.
+    const openLater = () =>
+      background.schedule(
+        "open",
+        this.base.operation("open", () => {})
       )
-    }
-    for (const declared of this.declared) yield* ifAllowed(this.#choose(declared, indexes))
-    const { index = [], total = [] } = Object.groupBy(indexes.values(), ({ kind }) => kind)
-    if (index.length > 0) yield* ifAllowed(build(this, index, Entries.maxBuildItems))
-    for (const each of total) yield* ifAllowed(build(this, [each], Entries.maxBuildItems), true)
-    yield* this.#verifyNewCode(indexes)
+    yield* Effect.onInterrupt(steps, () => Effect.sync(openLater))
   })
+
+  /** Waits for the build of all indexes that this process uses. They share one pass. */
+  #build({ background, indexes }: InStore<K, V>): Work<Overflows> {
+    return background.join(
+      "build",
+      Effect.suspend(() => build(this, [...indexes.values()]))
+    )
+  }
 
   /** Compares the indexes whose code is new to the store with a sample, and with all other entries in the background. */
   #verifyNewCode(indexes: InStore<K, V>["indexes"]): Work<void> {
@@ -445,7 +475,7 @@ export class MapIndexes<K, V> {
       if (![...indexes.values()].some(({ mismatch, verified }) => verified === "sample" && mismatch === undefined))
         return
       const rest = Effect.suspend(() => verifyRest(this, chosen()))
-      yield* this.operation((tx) => this.#inBackground(tx, "verify", rest))
+      yield* this.operation((tx) => this.#inStore(tx).background.schedule("verify", rest))
     })
   }
 
@@ -463,33 +493,40 @@ export class MapIndexes<K, V> {
     })
   }
 
-  /** Builds all declared indexes, and brings them up to date. It must not run in a transaction. */
-  get complete(): Effect.Effect<void, StoreError, any> {
-    return this.#complete(this.declared, false)
+  /** Waits until some indexes are built and up to date. An interruption ends only the wait. It must not run in a transaction. */
+  untilComplete(wanted: ReadonlyArray<Declared<K, V>>): Work<void> {
+    return Effect.gen({ self: this }, function* () {
+      const { background } = yield* this.operation((tx) => this.#inStore(tx))
+      for (const each of wanted) yield* background.join(`complete ${each.definition.name}`, this.#complete(each, true))
+    })
   }
 
-  /** `migrate` passes `false` for `verifies`, because it has a verification of its own. */
-  #complete(wanted: ReadonlyArray<Declared<K, V>>, verifies: boolean): Effect.Effect<void, StoreError, any> {
-    return Effect.flatMap(
-      this.operation((tx) => this.#inStore(tx.store)),
-      ({ builder, indexes }) =>
-        Effect.gen({ self: this }, function* () {
-          const used: Array<IndexCells<K, V>> = []
-          for (const declared of wanted) {
-            const inUse = yield* this.operation((tx) => {
-              const index = indexes.get(declared.definition.name)
-              const state = index && this.records.stateOf(tx, index.id)
-              return state === "building" || state === "ready" ? index : undefined
-            })
-            used.push(inUse ?? (yield* this.#choose(declared, indexes)))
-          }
-          yield* build(this, used)
-          if (verifies) yield* this.#verifyNewCode(indexes)
-          // With another `of`, this process would spoil the index for the others.
-          for (const index of used)
-            if (index.verified !== "none" && index.mismatch === undefined) yield* this.indexNotes(index)
-        }).pipe(builder.withPermits(1))
-    )
+  /** Like `untilComplete` for all indexes, for `migrate`, which has a verification of its own. */
+  get complete(): Work<void> {
+    return Effect.forEach(this.declared, (each) => this.#complete(each, false), { discard: true })
+  }
+
+  #complete({ definition: { name } }: Declared<K, V>, verifies: boolean): Work<void> {
+    const stateOf = (tx: TxView, name: string) => {
+      const index = this.usedIn(tx, name)
+      return (index && this.records.stateOf(tx, index.id)) ?? "dropping"
+    }
+    return Effect.gen({ self: this }, function* () {
+      const inStore = yield* this.operation((tx) => this.#inStore(tx))
+      const { indexes } = inStore
+      while ((yield* this.operation((tx) => stateOf(tx, name))) !== "ready") {
+        const lacking = yield* this.operation((tx) =>
+          this.declared.filter(({ definition }) => stateOf(tx, definition.name) === "dropping")
+        )
+        for (const declared of lacking) yield* this.#choose(declared, indexes)
+        const overflow = (yield* this.#build(inStore)).get(indexes.get(name)!.id)
+        if (overflow !== undefined) return yield* overflow
+      }
+      if (verifies) yield* this.#verifyNewCode(indexes)
+      const index = indexes.get(name)!
+      // With another `of`, this process would spoil the index for the others.
+      if (index.verified !== "none" && index.mismatch === undefined) yield* this.indexNotes(index)
+    })
   }
 }
 

@@ -848,6 +848,8 @@ export interface StoredIndex {
   readonly isTotal: boolean
   /** `dropping`: a drop has begun, and has not finished. */
   readonly state: "building" | "ready" | "dropping"
+  /** While it is `building`: how many entries of the map are done. */
+  readonly indexed?: number
   /** Whether the given map uses this index. Other processes may use the other indexes of the same name. */
   readonly isUsed: boolean
 }

@@ -194,6 +194,9 @@ const split = (record: Key): readonly [entrySuffix: Key, share: Share] => {
   return [record.slice(0, next), record.slice(next)]
 }
 
+/** Returns the amount of a total's record for each of its encoded keys. */
+export const amountsInRecord = (record: Key): ReadonlyMap<Key, number> => amountsOf(split(record)[1])
+
 /** Makes the cells of a generation of an index or a total. */
 export const openCells = <K, V>(
   base: Collection<V>,

@@ -1,5 +1,5 @@
 /**
- * A transaction that needs an incomplete index builds it in other transactions, and then starts over. The build changes
+ * A transaction that needs an incomplete index waits for its build, and then starts over. The build changes
  * what the attempt has read, and another fiber of the body may notice that first. That is no conflict.
  */
 import * as Effect from "effect/Effect"
@@ -11,7 +11,7 @@ import { inAttempt } from "../../transaction/run/currentAttempt.ts"
 type Build = Effect.Effect<void, StoreError, any>
 
 export const buildThenRestart = ({ root, transaction }: Attempt, build: Build, reason: string): Build => {
-  // The end of the body interrupts the build, so it goes on before the next attempt. That one gets its error, if any.
+  // The end of the body interrupts the wait, so it goes on before the next attempt. That one gets its error, if any.
   const restart: Restart = { _tag: "Restart", reason, first: Effect.ignore(build) }
   let hasFailed = false
   transaction.join({ onConflict: () => (transaction.attempt === root && !hasFailed ? restart : undefined) })

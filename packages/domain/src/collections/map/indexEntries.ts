@@ -5,8 +5,8 @@
  * A new entry that violates the index is refused, but a stored entry can't be. So its violation is reported as a
  * *flaw*:
  * - An entry that shares a unique key is indexed anyway, and gets a `flaw` cell.
- * - An entry whose index keys this process can't compute keeps its note. Reads then fail instead of silently missing
- *   that entry.
+ * - An entry whose index keys this process can't compute keeps its note. Reads that it may belong to then fail,
+ *   instead of silently missing that entry.
  */
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
@@ -37,26 +37,33 @@ export const maxIndexWrites = 5_000
  */
 const firstChangedItems = 16
 
-/**
- * An entry that this process can't decode, or for which `of` fails. Its index keys are unknown, so it may belong to any
- * result.
- */
+/** An entry that this process can't index. */
 export interface UnreadableEntry {
   readonly entrySuffix: Key
   readonly error: StoreError
+  /** The cells that it should have. If this process can't decode it, or `of` fails, it may belong to any result. */
+  readonly cells: ReadonlyArray<Key> | undefined
 }
 
 export type OnUnreadable = (entry: UnreadableEntry) => void
 
 /** The error of an operation that needs to know the index keys of such an entry. */
-export const mayBelongTo = (index: Index, { entrySuffix, error: { reason } }: UnreadableEntry): StoreError =>
-  undecodable(
-    `The ${index.label} lacks entry ${formatEntry(entrySuffix)}, which this process cannot index. Nothing was read or written. ${reason.message}`,
+export const mayBelongTo = (index: Index, { entrySuffix, error }: UnreadableEntry): StoreError => {
+  const { reason } = error
+  return undecodable(
+    `The ${index.label} lacks entry ${formatEntry(entrySuffix)}, which this process cannot index. Nothing was read or written. ${withCure(error)}`,
     {
       ...(reason._tag === "Undecodable" && reason.newerSchema !== undefined && { newerSchema: reason.newerSchema }),
       key: format(index.base.items + entrySuffix)
     }
   )
+}
+
+/** The error for a value of a later release says how to read it. After a rollback, one may rather want to be rid of it. */
+const withCure = ({ reason }: StoreError): string =>
+  reason._tag === "Undecodable" && reason.newerSchema !== undefined
+    ? `${reason.message}. If that release is gone, Migrations.removeUnreadable deletes its values`
+    : reason.message
 
 const warned = new WeakMap<object, Set<string>>()
 
@@ -109,11 +116,15 @@ const readEntries = (
     if (i === fetched) {
       // Fetches in growing parts. An import may have left a note for each entry of the map, far more than this call
       // will read.
-      tx.prefetch(itemKeys.slice(i, (fetched += next)), [])
+      const part = itemKeys.slice(i, (fetched += next))
+      tx.prefetch([...part, ...index.hints.toFetch(part)], [])
       next = Math.min(2 * next, maxBuildItems)
     }
     const entry = readEntry(index, tx, entrySuffix)
-    if (entry.isLive && Result.isFailure(entry.found)) onUnreadable?.({ entrySuffix, error: entry.found.failure })
+    if (entry.isLive && Result.isFailure(entry.found)) {
+      const cells = index.wantedCellsOf(tx, itemKeys[i]!, tx.get(itemKeys[i]!)!)
+      onUnreadable?.({ entrySuffix, error: entry.found.failure, cells })
+    }
     // Each entry costs a write for each index cell, and one more to remove its note. An entry that this transaction has
     // noted itself does not count against the limit, because no other transaction could index it.
     if (Result.isSuccess(entry.found) && !tx.determines(index.changedEntries + entrySuffix)) {
@@ -136,7 +147,7 @@ const flawsOf = (index: Index, tx: TxView, entries: ReadonlyArray<IndexedEntry>)
   const flaws = new Map<Key, string>()
   for (const { entrySuffix, found, isLive } of entries) {
     if (!isLive || Result.isSuccess(found)) continue
-    const why = found.failure.reason.message
+    const why = withCure(found.failure)
     flaws.set(
       entrySuffix,
       `Reads of the ${index.label} fail, because it lacks entry ${formatEntry(entrySuffix)}. ${why}`
@@ -161,7 +172,7 @@ const flawsOf = (index: Index, tx: TxView, entries: ReadonlyArray<IndexedEntry>)
     const other = holders.get(cell) ?? index.otherHolder(tx, cell, entrySuffix)
     holders.set(cell, entrySuffix)
     if (other === undefined) continue
-    const both = `entries ${formatEntry(other)} and ${formatEntry(entrySuffix)}`
+    const both = `entries ${[other, entrySuffix].sort().map(formatEntry).join(" and ")}`
     flaws.set(
       entrySuffix,
       `The unique ${index.label} has the same key for ${both}. A lookup of that key fails. Change or remove one`
@@ -177,6 +188,7 @@ const flawsOf = (index: Index, tx: TxView, entries: ReadonlyArray<IndexedEntry>)
 const addChangedEntries = (index: Index, tx: TxView, entries: ReadonlyArray<IndexedEntry>): void => {
   const flaws = flawsOf(index, tx, entries)
   index.store(tx, entries)
+  index.hints.afterIndexing(tx, entries)
   for (const flaw of flaws.values()) warnOnce(tx, index, "flaw", () => `${flaw}. There may be more such entries`)
   for (const { entrySuffix, found } of entries) {
     if (Result.isFailure(found)) continue
@@ -256,15 +268,14 @@ export const checkFlaws = (index: Index, tx: TxView, after: Key | undefined, lim
   return { flaws: [...flaws.values()], next: entrySuffixes.length === limit ? entrySuffixes.at(-1) : undefined }
 }
 
-/**
- * Describes those of the first `limit` changed entries that this process can't index. After a catch-up, only such
- * entries still have notes, so looking at the first notes is enough.
- */
-export const flawsOfChanged = (index: Index, tx: TxView, limit: number): ReadonlyArray<string> => {
-  const entries = readEntries(index, tx, suffixesIn(tx, index.changedEntries, undefined, limit), Infinity)
-  const failed = entries.filter(({ found }) => Result.isFailure(found))
-  return [...flawsOf(index, tx, failed).values()]
-}
+/** Describes the flaws of some entries, whether they are indexed or not. Only reads. */
+export const flawsAmong = (index: Index, tx: TxView, entrySuffixes: ReadonlyArray<Key>): ReadonlyArray<string> => [
+  ...flawsOf(index, tx, readEntries(index, tx, entrySuffixes, Infinity)).values()
+]
+
+/** Describes the flaws of the first `limit` changed entries. After a catch-up, only flawed entries still have notes. */
+export const flawsOfChanged = (index: Index, tx: TxView, limit: number): ReadonlyArray<string> =>
+  flawsAmong(index, tx, suffixesIn(tx, index.changedEntries, undefined, limit))
 
 /** Returns a stored entry as a witness of this process's `of`. */
 export const witnessOf = (index: Index, tx: TxView, entrySuffix: Key): Witness => {

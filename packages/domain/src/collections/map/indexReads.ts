@@ -7,7 +7,7 @@ import { ifBounded } from "../../backend/selections.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import type { Reads } from "../../core/commits/Reads.ts"
-import type { Key } from "../../core/keys/Key.ts"
+import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { scheduleEviction } from "../../due/scheduleEviction.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
 import { type Range, readAroundGaps, type SelectedRange } from "../../schema/KeyRange.ts"
@@ -35,6 +35,12 @@ const maxUndoneWrites = 500
 type Plan =
   | { readonly cells: CellRange; readonly further?: ReadonlyArray<CellRange> }
   | { readonly keys: ReadonlyArray<Key> }
+
+/** Whether a read covers the index key of a cell. A cursor lies between the cells of one index key. */
+const mayRead = (plan: Plan, cell: Key): boolean =>
+  "cells" in plan
+    ? cell < plan.cells.end && plan.cells.start < prefixEnd(cell)
+    : plan.keys.some((key) => cell.startsWith(key))
 
 /** The plan for one page of a range. */
 interface PagePlan {
@@ -94,6 +100,7 @@ export const read = <K, V, P extends Plan, A>(
       const index = indexes.ready(tx, name)
       const unreadable: Array<UnreadableEntry> = []
       catchUp(index, tx, maxWrites, (entry) => {
+        if (entry.cells?.some((cell) => mayRead(plan, cell)) === false) return
         if (label !== "results" && label !== "follow") throw mayBelongTo(index, entry)
         unreadable.push(entry)
       })

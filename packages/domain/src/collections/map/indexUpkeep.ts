@@ -8,8 +8,9 @@ import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { onlyOutside } from "../../transaction/run/onlyOutside.ts"
 import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
 import type { IndexCells } from "./IndexCells.ts"
-import { checkFlaws, flawsOfChanged, maxBuildItems } from "./indexEntries.ts"
+import { checkFlaws, maxBuildItems } from "./indexEntries.ts"
 import type { Pace, Work } from "./indexPass.ts"
+import { findProblems, type IndexProblem } from "./indexProblems.ts"
 import type { Declared } from "./IndexRecords.ts"
 import { findDifferences, markVerified, type Verification, replace } from "./indexVerification.ts"
 import type { MapIndexes } from "./MapIndexes.ts"
@@ -20,23 +21,8 @@ import { removeEmptyKeys } from "./totalReads.ts"
 /** Most cells that one transaction removes when an index is dropped. */
 const maxDroppedCells = 1_024
 
-/** Most flaws of one index that a check lists. */
-const maxListedFlaws = 10
-
 /** How often `mend` builds an index anew before it concludes that `of` gives other keys each time. */
 const maxReplacements = 2
-
-/** What is wrong with an index that a process declares. */
-export interface IndexProblem {
-  readonly index: string
-  /**
-   * - `unbuilt`: the first use builds it, if the user may write.
-   * - `changed`: its `of` has changed without a new `version`, so it lacks entries or has too many.
-   * - `flawed`: entries share a unique key, or can't be indexed.
-   */
-  readonly kind: "unbuilt" | "changed" | "flawed"
-  readonly message: string
-}
 
 /**
  * The upkeep of one map's indexes. Its effects run in transactions of their own, even if the caller is in a
@@ -52,10 +38,15 @@ export class IndexUpkeep {
   #list(tx: TxView): ReadonlyArray<StoredIndex> {
     const { declared, records } = this.#indexes
     const used = declared.map(({ definition }) => records.find(tx, definition)?.id)
-    return records.list(tx).map((generation) => ({
-      ...generation,
-      isTotal: generation.isTotal === true,
-      isUsed: used.includes(generation.id)
+    return records.list(tx).map(({ id, isTotal, isUnique, name, state, version }) => ({
+      id,
+      name,
+      version,
+      isUnique,
+      isTotal: isTotal === true,
+      state,
+      isUsed: used.includes(id),
+      ...(state === "building" && { indexed: records.progressOf(tx, { id, name })?.count ?? 0 })
     }))
   }
 
@@ -99,57 +90,29 @@ export class IndexUpkeep {
     }).pipe((self) => Effect.andThen(onlyOutside("Dropping an index"), outsideTransactions(self)))
   }
 
-  /**
-   * Lists the first flaws of an index. With `prune`, goes through all recorded flaws, and removes the records of those
-   * that are mended.
-   */
-  #flaws(index: IndexCells<any, any>, prune = false): Effect.Effect<ReadonlyArray<string>, StoreError, any> {
+  /** Removes the records of the flaws that are mended. */
+  #pruneFlaws(index: IndexCells<any, any>): Work<void> {
     return Effect.gen({ self: this }, function* () {
-      const ofChanged = (limit: number) => this.#indexes.operation((tx) => flawsOfChanged(index, tx, limit))
-      const all = prune ? [] : (yield* inSmallSteps(maxBuildItems, ofChanged)).slice(0, maxListedFlaws)
       let after: Key | undefined
       const step = inSmallSteps(maxBuildItems, (limit) =>
-        this.#indexes.operation((tx) => checkFlaws(index, tx, after, limit, prune))
+        this.#indexes.operation((tx) => checkFlaws(index, tx, after, limit, true).next)
       )
-      do {
-        const { flaws, next } = yield* step
-        all.push(...flaws.filter((flaw) => !all.includes(flaw)).slice(0, maxListedFlaws - all.length))
-        after = next
-      } while (after !== undefined && (prune || all.length < maxListedFlaws))
-      return all
+      do after = yield* step
+      while (after !== undefined)
     })
   }
 
   /** Compares the declared indexes with the store. Only reads. */
   problems<E, R>(verification: Verification<E, R>): Effect.Effect<ReadonlyArray<IndexProblem>, StoreError | E, any> {
+    return outsideTransactions(findProblems(this.#indexes, verification))
+  }
+
+  /** For `layerCheck`. Opens the map, and waits until no request would have to wait for an index. Returns whether it has any. */
+  get untilReady(): Work<boolean> {
     const indexes = this.#indexes
-    if (indexes.declared.length === 0) return Effect.succeed([])
-    return Effect.gen({ self: this }, function* () {
-      const problems: Array<IndexProblem> = []
-      const stored = yield* Effect.forEach(indexes.declared, (declared) => indexes.find(declared))
-      const fitting = stored.flatMap((index) => (index === undefined || index.mismatch !== undefined ? [] : [index]))
-      const found = yield* findDifferences(indexes, fitting, verification)
-      for (const [i, index] of stored.entries()) {
-        const { isTotal, name } = indexes.declared[i]!.definition
-        const add = (kind: IndexProblem["kind"], message: string) => problems.push({ index: name, kind, message })
-        const { size, state } = yield* indexes.operation((tx) => ({
-          size: tx.counter(indexes.base.sizeKey),
-          state: index && indexes.records.stateOf(tx, index.id)
-        }))
-        if (state !== "ready" && size > 0) {
-          add(
-            "unbuilt",
-            `The ${isTotal === true ? "total" : "index"} ${JSON.stringify(name)} of map ${JSON.stringify(indexes.base.name)} is new or has changed. Its first use must index ${size} entries. To do that ahead, read the index once from a script with this release. Migrations.migrate does it, too, but fences off the processes whose values it converts`
-          )
-        }
-        if (index === undefined) continue
-        const [missing] = found.get(index) ?? []
-        const mismatch = missing === undefined ? index.mismatch : index.differsAt(missing)
-        if (mismatch !== undefined) add("changed", mismatch.reason.message)
-        else for (const flaw of yield* this.#flaws(index)) add("flawed", flaw)
-      }
-      return problems
-    }).pipe(outsideTransactions)
+    if (indexes.declared.length === 0) return Effect.succeed(false)
+    const open = indexes.base.operation("open", () => {})
+    return open.pipe(Effect.andThen(indexes.ifAllowed(indexes.untilComplete(indexes.declared))), Effect.as(true))
   }
 
   /**
@@ -204,7 +167,7 @@ export class IndexUpkeep {
       yield* markVerified(indexes, index, [declared.code, declared.codeWithoutMigrations])
       yield* indexes.indexNotes(index)
       yield* index.kind === "total" ? removeEmptyKeys(indexes, index) : removeStaleCells(indexes, index, pace)
-      yield* this.#flaws(index, true)
+      yield* this.#pruneFlaws(index)
     })
   }
 }

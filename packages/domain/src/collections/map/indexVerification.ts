@@ -19,9 +19,10 @@ import { murmur3 } from "../../core/keys/murmur3.ts"
 import { thenPause } from "../../store/thenPause.ts"
 import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
+import { build } from "./indexBuild.ts"
 import type { IndexCells } from "./IndexCells.ts"
 import { maxBuildItems, witnessOf } from "./indexEntries.ts"
-import { build, type Indexes, inSteps, type Pace, readRun, thenYield, type Work } from "./indexPass.ts"
+import { type Indexes, inSteps, type Pace, readRun, thenYield, type Work } from "./indexPass.ts"
 import { type Declared, jsonOf, jsonValue } from "./IndexRecords.ts"
 import { Checksums, surplusPages } from "./staleCells.ts"
 import { openCells } from "./TotalCells.ts"
@@ -249,7 +250,8 @@ export const replace = Effect.fnUntraced(function* (
   if (generation === undefined) return
   const index = openCells(base, key, generation, options)
   if (yield* indexes.operation((tx) => records.isVerifiedFor(tx, index.id, code))) index.verified = "all"
-  yield* build(indexes, [index])
+  const overflow = (yield* build(indexes, [index])).get(index.id)
+  if (overflow !== undefined) return yield* overflow
   yield* indexes.operation((tx) => {
     if (records.stateOf(tx, generation.id) === "ready") records.setState(tx, old.id, "dropping")
   })

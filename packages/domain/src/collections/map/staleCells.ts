@@ -98,7 +98,7 @@ export class Checksums {
 }
 
 /** FNV-1a, which needs no bytes, and so takes a fraction of the time of `murmur3`. It is never 0. */
-const hashOf = (record: Key): number => {
+export const hashOf = (record: Key): number => {
   let hash = 0x811c9dc5
   for (let i = 0; i < record.length; i++) hash = Math.imul(hash ^ record.charCodeAt(i), 0x01000193)
   return hash | 1

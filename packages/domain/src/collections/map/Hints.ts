@@ -1,0 +1,99 @@
+/**
+ * Lets an earlier release keep its index beside values that it can't read. Without their index keys, one such value might
+ * belong to any result, and would fail all reads.
+ *
+ * A later release knows these keys if it declares the index alike, and its migration changes the keys of no entry. Its build
+ * tests that. Its writers then leave a *hint* beside each note: a cell with the index keys of the new value.
+ *
+ * The invariant: a hint belongs to the entry's current value. So every other writer removes it.
+ */
+import * as Result from "effect/Result"
+import { cellPrefix, type Generation } from "../../core/commits/Generations.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import type { Value } from "../../core/values/Value.ts"
+import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
+import type { Collection } from "../base/Collection.ts"
+import type { EntryCells, IndexedEntry } from "./IndexCells.ts"
+import { IndexRecords, jsonOf, jsonValue } from "./IndexRecords.ts"
+
+const unknownKeys = jsonValue(null)
+
+const hintKey = ({ items, meta }: Collection<any>, generation: Generation, cellKey: Key): Key =>
+  cellPrefix(meta, "hint", generation) + cellKey.slice(items.length)
+
+/** Sets or removes the hint of an entry. That of a removed entry is deleted with its value, for an interrupted take. */
+export const setHint = (
+  tx: TxView,
+  base: Collection<any>,
+  generation: Generation,
+  cellKey: Key,
+  hint: Value | undefined,
+  isEntryRemoved = false
+): void => {
+  const key = hintKey(base, generation, cellKey)
+  if (hint === undefined || isEntryRemoved) tx.delete(key, hint ?? unknownKeys)
+  else tx.set(key, hint)
+}
+
+/** The hints of a generation that this process uses. */
+export class Hints {
+  readonly #base: Collection<any>
+  readonly #generation: Generation
+  readonly #records: IndexRecords
+  /** Prefix of the generation's cells. */
+  readonly #cells: Key
+  /** Most processes can read all values. So a process fetches hints with their entries only after it has needed one. */
+  #wasNeeded = false
+
+  constructor(base: Collection<any>, generation: Generation, cells: Key) {
+    this.#base = base
+    this.#generation = generation
+    this.#records = new IndexRecords(base)
+    this.#cells = cells
+  }
+
+  #mayExist(tx: TxView): boolean {
+    return this.#records.list(tx).some(({ hintsFrom, id }) => id === this.#generation.id && hintsFrom !== undefined)
+  }
+
+  /** Makes a hint from cells of this generation. */
+  encode(cells: EntryCells): Value {
+    return jsonValue(Array.from(cells, (cell) => cell.slice(this.#cells.length)))
+  }
+
+  /** Returns the cells of an entry by its hint, if it has one. */
+  cellsOf(tx: TxView, cellKey: Key): EntryCells | undefined {
+    if (!this.#mayExist(tx)) return undefined
+    this.#wasNeeded = true
+    const hint = tx.get(hintKey(this.#base, this.#generation, cellKey)) ?? unknownKeys
+    const keys = jsonOf(hint) as ReadonlyArray<Key> | null
+    return keys === null ? undefined : new Set(keys.map((key) => this.#cells + key))
+  }
+
+  /** Returns the keys to fetch together with some entries. */
+  toFetch(cellKeys: ReadonlyArray<Key>): ReadonlyArray<Key> {
+    return this.#wasNeeded ? cellKeys.map((cellKey) => hintKey(this.#base, this.#generation, cellKey)) : []
+  }
+
+  /**
+   * Releases with and without a migration back share a generation, and that migration may give other keys than a hint. So
+   * a process with the migration corrects the hint. A process without it records the schema, and the others then get a
+   * generation of their own.
+   */
+  afterIndexing(tx: TxView, entries: ReadonlyArray<IndexedEntry>): void {
+    if (!this.#mayExist(tx)) return
+    const { items, values } = this.#base
+    const unreadable = new Set<number>()
+    for (const { entrySuffix, found } of entries) {
+      const value = tx.get(items + entrySuffix)
+      if (value === undefined || Result.isFailure(found)) continue
+      const number = schemaNumberOf(value.bytes)
+      const reading = values.readingOf(tx, number)
+      if (reading?.how === "refuse") unreadable.add(number)
+      else if (reading?.how === "migrate" && reading.isNewer)
+        setHint(tx, this.#base, this.#generation, items + entrySuffix, this.encode(found.success))
+    }
+    if (unreadable.size > 0) this.#records.addHintedSchemas(tx, this.#generation.id, unreadable)
+  }
+}

@@ -1,0 +1,109 @@
+/** The part of `Migrations.check` for indexes and totals. Only reads. */
+import * as Effect from "effect/Effect"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { type Generation, labelOf } from "../../core/commits/Generations.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import type { Shape } from "../../core/values/Shape.ts"
+import { inSmallSteps } from "../../store/StepLimit.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
+import { dryBuild, maxListedFlaws } from "./dryBuild.ts"
+import type { IndexCells } from "./IndexCells.ts"
+import { checkFlaws, flawsOfChanged, maxBuildItems } from "./indexEntries.ts"
+import { type Declared, rangeWithin } from "./IndexRecords.ts"
+import { findDifferences, type Verification } from "./indexVerification.ts"
+import type { MapIndexes } from "./MapIndexes.ts"
+import { openCells } from "./TotalCells.ts"
+
+type Index = IndexCells<any, any>
+type Indexes = MapIndexes<any, any>
+
+/** What is wrong with an index or a total. */
+export interface IndexProblem {
+  /**
+   * - `unbuilt`: requests that need it wait for its build.
+   * - `changed`: its `of` has changed without a new `version`, so it lacks entries or has too many.
+   * - `flawed`: entries share a unique key, overflow a sum, or can't be indexed.
+   * - `leftBehind`: it belongs to an earlier release, which won't know the keys of this release's values.
+   */
+  readonly kind: "unbuilt" | "changed" | "flawed" | "leftBehind"
+  readonly message: string
+}
+
+/** Lists the first flaws that the store knows of: among the entries with a note, and the recorded duplicates. */
+const storedFlaws = Effect.fnUntraced(function* (map: Indexes, index: Index) {
+  const ofChanged = (limit: number) => map.operation((tx) => flawsOfChanged(index, tx, limit))
+  const all = new Set(yield* inSmallSteps(maxBuildItems, ofChanged))
+  let after: Key | undefined
+  const step = inSmallSteps(maxBuildItems, (limit) => map.operation((tx) => checkFlaws(index, tx, after, limit, false)))
+  do {
+    const { flaws, next } = yield* step
+    for (const flaw of flaws) all.add(flaw)
+    after = next
+  } while (after !== undefined && all.size < maxListedFlaws)
+  return all
+})
+
+/** Returns the generation that a declared index has or would get, and the earlier ones to which it gives hints. */
+const inspect = Effect.fnUntraced(function* (map: Indexes, declared: Declared<any, any>) {
+  const { base, key, records } = map
+  const stored = yield* map.find(declared)
+  return yield* map.operation((tx) => {
+    const { code, definition, options } = declared
+    const index = stored ?? openCells(base, key, records.plan(tx, definition, code).generation, options)
+    const isReady = records.stateOf(tx, index.id) === "ready"
+    const isComplete = isReady && tx.peek({ ...rangeWithin(index.changedEntries), limit: 1 }).length === 0
+    const hinted = stored === undefined ? records.predecessorsOf(tx, definition) : records.hintedBy(tx, index.id)
+    return { index, isReady, isComplete, hinted }
+  })
+})
+
+const unbuilt = ({ label }: Index, size: number): IndexProblem => ({
+  kind: "unbuilt",
+  message: `The ${label} is new or has changed. Requests that need it wait until ${size} entries are indexed. Start this release with Migrations.layerCheck, which waits for that instead`
+})
+
+const leftBehind = ({ base }: Indexes, generation: Generation): IndexProblem => ({
+  kind: "leftBehind",
+  message:
+    `An earlier release has the ${labelOf(base.name, generation)}, and won't know the keys of the values that this release writes. ` +
+    `From the first such value on, all its reads of that ${generation.isTotal === true ? "total" : "index"} fail${generation.isUnique ? ", and so do its writes of new keys" : ""}. ` +
+    "To run both releases, or to roll back, make sure that the earlier one has a Migrations.migrationBack"
+})
+
+/** Compares the declared indexes with the store, and runs those over the entries that don't have all of them yet. */
+export const findProblems = Effect.fnUntraced(function* <E, R>(
+  map: Indexes,
+  verification: Verification<E, R>
+): Effect.fn.Return<ReadonlyArray<IndexProblem>, StoreError | E, any> {
+  const { base, declared, records } = map
+  if (declared.length === 0 && base.registration.migrations.length === 0) return []
+  const all = yield* Effect.forEach(declared, (each) => inspect(map, each))
+  const fitting = (isWanted: (each: (typeof all)[number]) => boolean) =>
+    all.filter((each) => each.index.mismatch === undefined && isWanted(each)).map(({ index }) => index)
+  const ready = fitting(({ isReady }) => isReady)
+  const differences = yield* findDifferences(map, ready, verification)
+  const incomplete = fitting(({ isComplete }) => !isComplete)
+  const hinting = fitting(({ hinted }) => hinted.length > 0)
+  const dry = yield* dryBuild(map, incomplete, hinting, verification)
+  const size = yield* map.operation((tx) => tx.counter(base.sizeKey))
+  const problems: Array<IndexProblem> = []
+  for (const { index, isReady } of all) {
+    if (!isReady && size > 0) problems.push(unbuilt(index, size))
+    const [missing] = differences.get(index) ?? []
+    const mismatch = missing === undefined ? index.mismatch : index.differsAt(missing)
+    if (mismatch !== undefined) {
+      problems.push({ kind: "changed", message: mismatch.reason.message })
+      continue
+    }
+    const flaws = new Set([...(dry.get(index)?.flaws ?? []), ...(yield* storedFlaws(map, index))])
+    for (const message of [...flaws].slice(0, maxListedFlaws)) problems.push({ kind: "flawed", message })
+  }
+  const withoutHints = (tx: TxView) => {
+    const kept = all.flatMap(({ hinted, index }) => {
+      const changedBy: ReadonlyArray<Shape> = [...(dry.get(index)?.changedBy ?? [])]
+      return hinted.filter(({ id }) => changedBy.every((from) => records.hasMigration(tx, id, from)))
+    })
+    return records.ofEarlierReleases(tx).filter(({ id }) => !kept.some((each) => each.id === id))
+  }
+  return [...problems, ...(yield* map.operation(withoutHints)).map((generation) => leftBehind(map, generation))]
+})
