@@ -41,6 +41,7 @@ import { liveLaws, liveTimeLaws } from "./collections/liveLaws.ts"
 import { longCallLaws } from "./collections/longCallLaws.ts"
 import { lossLaws } from "./collections/lossLaws.ts"
 import { migrationLaws } from "./collections/migrationLaws.ts"
+import { releaseLaws } from "./collections/releaseLaws.ts"
 import { newFieldLaws } from "./collections/newFieldLaws.ts"
 import { optionLaws } from "./collections/optionLaws.ts"
 import { overlapLaw } from "./collections/overlapLaw.ts"
@@ -145,6 +146,7 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...topicTimeLaws,
       ...deliveryLaws,
       ...migrationLaws,
+      ...releaseLaws,
       ...emptyLaws,
       ...newFieldLaws,
       ...lossLaws,

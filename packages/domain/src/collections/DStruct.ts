@@ -163,7 +163,7 @@ export const make = <const F extends Fields, Id = Store>(
   checkFeatures("DStruct.make", options, ["migrations"])
   const { fields, initial, migrations, store } = options
   const value = codecOf(schemaOf(fields))
-  const hooks: Hooks = { prepareRewrite: (tx, items) => parts.prepareRewrite(tx, items) }
+  const hooks: Hooks = { prepareRewrite: (tx, items) => parts.prepareRewrite(tx, items), examiner: (tx) => parts.examiner(tx) }
   const base = new Collection<any>({ name, kind: "DStruct", store, value, migrations, migrates: "onWhole" }, hooks)
   const cells = cellsOf(base.items, fields)
   const parts = partsOf(base, cells)
@@ -227,6 +227,7 @@ const replacedFieldWasSet = (key: Key, added: ReadonlyArray<string>): StoreError
 const partsOf = (base: Collection<any>, cells: ReadonlyArray<FieldCell>): Parts =>
   new Parts(base, {
     joinerOf: (from) => joinerOf(base, from),
+    codecAt: (key) => cells.find(({ cellKey }) => cellKey === key)?.codec,
     split: (tx, whole) =>
       cells
         .filter(({ name }) => Object.hasOwn(whole, name))

@@ -39,7 +39,7 @@ import { JobLimits } from "./stored/limits/JobLimits.ts"
 import { finiteMillis } from "./stored/newJob.ts"
 import type { OutputKind } from "./stored/outputs/OutputCells.ts"
 import { makeOutputs } from "./stored/outputs/Outputs.ts"
-import { prepareJobRewrite } from "./stored/rewriteJobs.ts"
+import { jobExaminer, prepareJobRewrite } from "./stored/rewriteJobs.ts"
 import { JobStates } from "./stored/states/JobStates.ts"
 import type { DJobs } from "./types/JobTypes.ts"
 import { Backoffs, defaultRetry, type Retry } from "./worker/Backoffs.ts"
@@ -170,7 +170,7 @@ export const make = <S extends Schema.Constraint, B = unknown, Id = Store, F = u
   const parts = Object.values(outputs).flatMap((each) => each?.part ?? [])
   const base: Collection<S["Type"]> = new Collection(
     { name, kind: "DJobs", key: ids, value, store, migrations, parts },
-    { prepareRewrite: (tx, items) => prepareJobRewrite(base, tx, items) }
+    { prepareRewrite: (tx, items) => prepareJobRewrite(base, tx, items), examiner: (tx) => jobExaminer(base, tx) }
   )
   const cells = new JobStates(name, options.onDead !== undefined)
   if (maxActive !== undefined) wholeOption(`maxActive of ${label}`, maxActive, 1)

@@ -72,6 +72,16 @@ export class CollectionValues<A> {
     return schemas.number ?? this.#registration.register(tx, schemas)
   }
 
+  /**
+   * For a write that stores no value, such as a pause. Registers the schema only if the collection has none, so that the
+   * catalog lists the collection. A further schema could stand in the way of other releases.
+   */
+  registerCollection(tx: TxView): void {
+    if (this.#registration.schemasIn(tx.store).number !== undefined) return
+    const { history, records } = this.#registration.readStored(tx)
+    if (records.every(({ number }) => history.dropped.includes(number))) this.registerSchema(tx)
+  }
+
   /** Returns how this process reads the values of a schema number, or `undefined` if its own codec reads them. */
   readingOf(tx: TxView, number: number): Reading | undefined {
     const schemas = this.#registration.schemasIn(tx.store)
@@ -211,11 +221,14 @@ export class CollectionValues<A> {
       this.decode(tx, stored, key)
   }
 
-  /** Encodes an old value under the current schema. Keeps its expiry time and its count of deliveries. */
+  /**
+   * Encodes a value of another schema under the current one. Keeps its expiry time and its count of deliveries. A newer
+   * value only gets another number, so the caller must have found it complete (`examine`).
+   */
   reencode(tx: TxView, value: Value, key: Key): Value {
     const number = this.registerSchema(tx)
     const reading = this.readingOf(tx, schemaNumberOf(value.bytes))
-    if (reading === undefined) return new Value(withSchemaNumber(value.bytes, number))
+    if (reading === undefined || reading.how === "newer") return new Value(withSchemaNumber(value.bytes, number))
     if (reading.how === "migrate" && reading.migrations[0]!.isBack === true) this.checkComplete(tx, value, key)
     const current =
       reading.how === "migrate" && this.#migrates !== "onWhole"
@@ -267,6 +280,17 @@ export class CollectionValues<A> {
         ? this.#decodeAndMigrate(reading.migrations[0]!, value, key)
         : this.decodeUntracked(tx, value, key)
     return Result.isSuccess(tryRead(read))
+  }
+
+  /**
+   * Returns whether this process sees all of a value. Throws `StoreError`: `Undecodable` if it can't read the value, and
+   * `InvalidInput` if it can't store what a migration makes of it.
+   */
+  examine(tx: TxView, value: Value, key: Key, codec: Codec<any> = this.#codec!): boolean {
+    const reading = this.readingOf(tx, schemaNumberOf(value.bytes))
+    if (reading?.how === "migrate" && this.#migrates !== "onWhole") this.#knownPart(tx, value, key, codec)
+    else this.#decodeByReading(tx, reading, value, key, codec)
+    return this.#lossOf(tx, value, key, codec) === undefined
   }
 
   /** Like `decodeOrError`, for a value that was read at `version`, outside this transaction. */

@@ -45,6 +45,8 @@ export interface Verdict {
   readonly mismatch?: StoreError | undefined
   /** Whether the mismatch counts only if the collection still has a value of this schema. */
   readonly dependsOnValues?: boolean | undefined
+  /** Whether `migrate` may retire the schema without converting its values. */
+  readonly isRetirable?: boolean | undefined
   /** Why single values may fail. */
   readonly warning?: string | undefined
   /**
@@ -52,6 +54,15 @@ export interface Verdict {
    * the reads of these values fail, and `Migrations.check` reports this while there are any.
    */
   readonly lacksMigration?: StoreError | undefined
+}
+
+/** A stored schema that `migrate` retires if no value needs it (`migrate/retire.ts`). */
+export interface Retirable {
+  readonly record: SchemaRecord
+  /** Whether the application can't use the collection until then. */
+  readonly isBlocking: boolean
+  /** Set if a value that the application sees completely may get the application's schema number. */
+  readonly reading: Reading | undefined
 }
 
 export interface UnusedMigration {
@@ -136,9 +147,19 @@ export class Comparison {
     const { migrations, readThrough } = this.stored.history
     return [
       ...migrations.map(({ from, to }) => ({ from, to: this.#numbered(to) })),
-      // Until such a Schema has a number, it lies after those that were registered then, and before all later ones.
-      ...readThrough.map(({ after, from, to }) => ({ from, to: this.#withNumber(to, after + 0.5) }))
+      // Such a release lies after all schemas that were registered then, even if its Schema equals one of them.
+      ...readThrough.map(({ after, from, to }) => ({
+        from,
+        to: { shape: to, number: Math.max(this.#withNumber(to, 0).number, after + 0.5) }
+      }))
     ]
+  }
+
+  /** The schemas of values that are neither dropped nor retired. */
+  get #inUse(): ReadonlyArray<Lineage.Numbered> {
+    return this.#records
+      .filter((each) => !this.stored.history.retired.includes(each.number) && descriptionOf(each).value !== undefined)
+      .map(({ number }) => this.#numbered(number))
   }
 
   #numbered(number: number): Lineage.Numbered {
@@ -168,6 +189,9 @@ export class Comparison {
    * Returns the `from` of the migrations that the store does not know yet, if one of them converts stored values.
    * `isInvisible` says that such values also fit the application's Schema. Only the record would then tell a later release
    * that they need a migration.
+   *
+   * If the application's Schema equals one that is in use, the record would also apply to the values and the processes of
+   * that schema. A release that only reads must not stop them, so only its first write records its migrations.
    */
   unrecorded(verdicts: ReadonlyArray<Verdict>): {
     readonly shapes: ReadonlyArray<Shape>
@@ -179,8 +203,10 @@ export class Comparison {
       .filter(({ reading }) => reading?.how === "migrate" && unknown.includes(reading.migrations[0]!))
       .filter(({ number }) => !dropped.includes(number) && !retired.includes(number))
     const own = this.#declared.description.value!
+    if (converted.length === 0 || this.#inUse.some(({ shape }) => Lineage.isSame(shape, own)))
+      return { shapes: [], isInvisible: false }
     return {
-      shapes: converted.length === 0 ? [] : unknown.map(({ shape }) => shape),
+      shapes: unknown.map(({ shape }) => shape),
       isInvisible: converted.some(({ number }) => Lineage.fits(this.#numbered(number).shape, own))
     }
   }
@@ -367,15 +393,73 @@ export class Comparison {
         "value: a newer version of the application has migrated it from this application's Schema"
       ])
     }
-    if (number < own.number && !isSuccessor(this.#declared.description, description)) {
-      return this.#needsMigration(stored, why)
+    if ((number < own.number || this.#mustRegisterAnew) && !isSuccessor(this.#declared.description, description)) {
+      return { ...this.#needsMigration(stored, why), isRetirable: true }
     }
     const { isComplete, read } = newerReader(stored, own.shape, (key) =>
       newerValue(key, number, why, this.#declared.part)
     )
     const verdict = this.#newer(number, why)
     if (read === undefined) return verdict
-    return { number, reading: { how: "newer", read }, warning: isComplete ? undefined : verdict.warning }
+    return { ...verdict, reading: { how: "newer", read }, warning: isComplete ? undefined : verdict.warning }
+  }
+
+  /**
+   * Whether the application's schema is retired, and may write again. Later schemas were never compared with it. So it must
+   * fit them like a new one, or its first write would stop their processes.
+   */
+  get #mustRegisterAnew(): boolean {
+    const { fenced, retired } = this.stored.history
+    const own = this.#ownNumber
+    return retired.includes(own) && !fenced.some(({ isLifted, number }) => number === own && isLifted !== true)
+  }
+
+  /** The schemas in use whose values the application neither converts nor reads as they are. */
+  get retirable(): ReadonlyArray<Retirable> {
+    return this.#records.flatMap((record) => {
+      const { isRetirable, mismatch } = this.verdictOn(record)
+      if (isRetirable !== true || this.stored.history.retired.includes(record.number)) return []
+      return [{ record, isBlocking: mismatch !== undefined, reading: this.#sharedReading(record) }]
+    })
+  }
+
+  /**
+   * Returns how to read the values that a stored schema shares with the application's. Equal bytes mean the same only if
+   * both schemas have grown from one, with no migration on the way.
+   */
+  #sharedReading({ number }: SchemaRecord): Reading | undefined {
+    const stored = this.#numbered(number)
+    const own = { shape: this.#declared.description.value!, number: this.#ownNumber }
+    const hasGrown = (from: Lineage.Numbered, to: Lineage.Numbered) =>
+      Lineage.fits(from.shape, to.shape) &&
+      this.#lines.every((line) => Lineage.isPast(from, line) === Lineage.isPast(to, line))
+    if (![own, ...this.#inUse].some((origin) => hasGrown(origin, own) && hasGrown(origin, stored))) return undefined
+    const why = differences(stored.shape, own.shape)
+    const { read } = newerReader(stored, own.shape, (key) => newerValue(key, number, why, this.#declared.part))
+    return read && { how: "newer", read }
+  }
+
+  /**
+   * Says what the running release can't do once the application writes. The store knows no releases, so the latest schema
+   * in use stands for the running one. `undefined` if nothing changes, or the application has written already.
+   */
+  get effectOnRunning(): string | undefined {
+    const shape = this.#declared.description.value
+    const inUse = this.#inUse
+    const running = inUse.at(-1)
+    if (shape === undefined || running === undefined || Lineage.isSame(running.shape, shape)) return undefined
+    const { reading } = this.verdictOn(this.#records.find(({ number }) => number === running.number)!)
+    const twin = inUse.find((each) => Lineage.isSame(each.shape, shape))
+    const start = `${this.#label} gets a new Schema. The running release (schema number ${running.number}) will`
+    if (reading?.how === "migrate") {
+      if (reading.isNewer || (twin !== undefined && this.#isRecorded(reading.migrations[0]!))) return undefined
+      const others = twin === undefined ? "" : `, and then for those of schema number ${twin.number}, which look the same`
+      return `${start} fail with Undecodable for each value that this one writes${others}, also after a rollback. To prevent that, first deploy it with a Migrations.migrationBack, if it has none`
+    }
+    if (reading !== undefined || twin !== undefined) return undefined
+    const isReadable = Lineage.fits(Lineage.withoutNewFields(shape, running.shape), running.shape)
+    const what = isReadable ? "updates a value that has a new field" : "reads a value that only the new Schema allows"
+    return `${start} fail with Undecodable if it ${what}, also after a rollback. To prevent that, write such values only when that release is gone`
   }
 
   #newer(number: number, why: ReadonlyArray<string>): Verdict {
@@ -386,7 +470,7 @@ export class Comparison {
     }
     if (this.stored.history.retired.includes(number)) return { number, reading }
     const warning = `${this.#label} may have values that this process cannot read, of schema number ${number}:\n${listOf(why)}`
-    return { number, reading, warning }
+    return { number, reading, warning, isRetirable: true }
   }
 
   #needsMigration(stored: Lineage.Numbered, why: ReadonlyArray<string>): Verdict {
@@ -399,7 +483,7 @@ export class Comparison {
       details === ""
         ? "Add a migration from the old Schema, make the change compatible (for example, make new fields optional), or use another name"
         : "Give a migration exactly the old Schema, or add another one for it"
-    const message = `${this.#incompatible(number, why)}${details}Nothing was read or written. ${advice}. ${withoutValues(this.#declared.name)}`
+    const message = `${this.#incompatible(number, why)}${details}Nothing was read or written. ${advice}. If that Schema was a mistake, remove what only it allows from the values, and run Migrations.migrate with the release before it. ${withoutValues(this.#declared.name)}`
     // If a later schema exists that this application can read, a process with the migration has written before. It may
     // have replaced all old values. The mismatch then counts only if an old value is left.
     const dependsOnValues = this.#records.some((each) => each.number > number && this.#canRead(each))
@@ -476,7 +560,7 @@ const newerValue = (key: Key, number: number, why: ReadonlyArray<string>, part: 
   undecodable(
     `The value of ${formatEntry(key)} was written under another schema (number ${number}), and this process cannot read it:\n${listOf(why)}` +
       "It is unchanged, and during a deploy it only waits for the new release. Read it with the application that wrote it, or add a Migrations.migrationBack from its Schema" +
-      (part === undefined ? "" : ` to \`${part}Migrations\``),
+      (part === undefined ? ". If that release is gone, you can also overwrite or remove the value" : ` to \`${part}Migrations\``),
     { key: format(key), newerSchema: number }
   )
 

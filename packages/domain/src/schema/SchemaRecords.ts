@@ -46,8 +46,10 @@ export interface History {
   readonly readThrough: ReadonlyArray<{ readonly from: Shape; readonly to: Shape; readonly after: number }>
   /** The schemas under which `migrate` has forbidden to write. */
   readonly fenced: ReadonlyArray<FencedSchema>
-  /** The numbers of the schemas whose values `migrate` has all rewritten. */
+  /** The numbers of the schemas of which `migrate` has left no value. */
   readonly retired: ReadonlyArray<number>
+  /** The schemas that `migrate` is about to retire. No process has written under one since `generation` began. */
+  readonly retiring: ReadonlyArray<{ readonly number: number; readonly generation: number }>
   /** Schemas from before the collection was dropped. */
   readonly dropped: ReadonlyArray<number>
   /** Whether a drop has begun and not ended. */
@@ -72,6 +74,7 @@ export const noHistory: History = {
   readThrough: [],
   fenced: [],
   retired: [],
+  retiring: [],
   dropped: [],
   isDropping: false,
   droppedIn: 0

@@ -26,7 +26,7 @@ import type { TxView } from "../transaction/kernel/TxView.ts"
 import { getUsuallyAbsent } from "../transaction/reads/guesses.ts"
 import * as Operation from "../transaction/run/Operation.ts"
 import { Codec } from "./Codec.ts"
-import { Comparison, labelOf, mismatchOf, type Reading, type Verdict } from "./Comparison.ts"
+import { Comparison, labelOf, mismatchOf, type Reading, type Retirable, type Verdict } from "./Comparison.ts"
 import {
   generationKey,
   isFenced,
@@ -61,6 +61,7 @@ export interface KnownSchemas {
   /** The generation since which this process uses the collection (`generation.ts`). */
   readonly since: number
   readonly fence: WriteFence
+  readonly purpose: Purpose
 }
 
 export interface RegistrationOptions {
@@ -90,6 +91,7 @@ export interface Findings {
   readonly lackingMigrations: Effect.Effect<ReadonlyArray<StoreError>, StoreError, any>
   /** Why single values may fail. */
   readonly warnings: ReadonlyArray<string>
+  readonly comparison: Comparison
   /** Reports of the migrations that match no stored schema. Those that are serious are in `mismatches` instead. */
   readonly unusedMigrations: ReadonlyArray<string>
   /** The migrations that the store must record before the application reads. */
@@ -97,10 +99,13 @@ export interface Findings {
 }
 
 /**
- * Why a collection is opened. Only `migrate` at its start may lift a fence. `repair` also accepts old values: it is for
- * `migrate` in a new generation, and for `removeUnreadable`.
+ * Why a collection is opened, if not to `use` it:
+ * - `check` records nothing in the store.
+ * - `repair` accepts old values. It is for `removeUnreadable`, and for `migrate` in a new generation.
+ * - `migrate` may also lift a fence.
+ * - `retire` also accepts the schemas that `migrate` may retire.
  */
-type Purpose = "use" | "migrate" | "repair"
+type Purpose = "use" | "check" | "repair" | "migrate" | "retire"
 
 /** What an opening has read in one transaction. */
 interface Opened {
@@ -176,13 +181,22 @@ export class Registration {
       if (mismatches.length > 0) return yield* mismatches[0]!
       // A worker whose results are fenced off would run each job in vain. So the fence of a part stops all writes.
       for (const part of parts) schemas.fence.refusal ??= part.fenceIn(store).refusal
-      if (unrecorded.shapes.length > 0) yield* this.#recordMigrations(unrecorded.isInvisible)
+      // Operations of the application may use this handle, and rely on a complete opening.
+      if (purpose === "check" && this.#usedIn(store) !== undefined) return yield* this.open
+      const isTrial = purpose === "check" || purpose === "retire"
+      if (unrecorded.shapes.length > 0 && !isTrial) yield* this.#recordMigrations(unrecorded.isInvisible)
       this.#schemasByStore.set(store, schemas)
       // The collection may have been opened before, for example before a restore. `schemasIn` must not return the old
       // result from its cache.
       this.#lastStore = undefined
-      for (const report of unusedMigrations) yield* Effect.logWarning(report)
+      if (!isTrial) for (const report of unusedMigrations) yield* Effect.logWarning(report)
     })
+  }
+
+  /** Returns the result of the last opening, unless this process has only checked the collection. */
+  #usedIn(store: object): KnownSchemas | undefined {
+    const known = this.#schemasByStore.get(store)
+    return known?.purpose === "check" ? undefined : known
   }
 
   /**
@@ -266,7 +280,7 @@ export class Registration {
       Records.prefetchStored(tx, this.name, usuallyAbsent === undefined ? [key] : [key, usuallyAbsent])
       if (usuallyAbsent !== undefined) getUsuallyAbsent(tx, usuallyAbsent)
       const comparison = this.#compare(tx)
-      const verdicts = comparison.stored.records.map((record) => this.#verdictOn(comparison, record))
+      const verdicts = this.#verdicts(comparison, purpose)
       const value = tx.get(key)
       const cell = value && { value, version: tx.versionOf(key) }
       const firstSchema = this.#firstSchema(tx, comparison.stored)
@@ -318,6 +332,26 @@ export class Registration {
     )
   }
 
+  #verdicts(comparison: Comparison, purpose: Purpose): ReadonlyArray<Verdict> {
+    const retirable = purpose === "retire" ? comparison.retirable : []
+    return comparison.stored.records.map((record) => {
+      const verdict = this.#verdictOn(comparison, record)
+      const found = retirable.find((each) => each.record === record)
+      return found === undefined ? verdict : { number: record.number, reading: found.reading ?? verdict.reading }
+    })
+  }
+
+  /** Returns the schemas that `migrate` retires if no value needs them. */
+  retirable(tx: TxView): ReadonlyArray<Retirable> {
+    return this.isAdopted ? [] : this.#compare(tx).retirable
+  }
+
+  /** Whether `migrate` has fenced off this Schema for processes that start now. */
+  isFencedOff(tx: TxView): boolean {
+    const { fence } = this.#compare(tx)
+    return fence !== undefined && fence.isLifted !== true
+  }
+
   #verdictOn(comparison: Comparison, record: Records.SchemaRecord): Verdict {
     const { number } = record
     const isOther = record !== comparison.own && !comparison.stored.history.dropped.includes(number)
@@ -340,7 +374,7 @@ export class Registration {
 
   /** Decides whether this process may write, by what `migrate` and `drop` have done since it first opened the collection. */
   #rightToWrite({ cell, comparison, firstSchema, generation, store, verdicts }: Opened, purpose: Purpose) {
-    const before = usedSince(store, this.name, this.#schemasByStore.get(store)?.since, generation)
+    const before = usedSince(store, this.name, this.#usedIn(store)?.since, generation)
     const mayLift = isSuccessor(comparison, verdicts, purpose === "migrate")
     const since = mayLift && purpose === "migrate" ? generation : before
     const found = comparison.fence
@@ -352,7 +386,7 @@ export class Registration {
       refusal: isRefused ? wasMigrated(this.name) : undefined,
       // Many transactions may notice the new generation. Those that come late need not open the collection once more.
       renew: Effect.suspend(() =>
-        this.fenceIn(store) === fence ? this.#open(purpose === "use" ? "use" : "repair") : Effect.void
+        this.fenceIn(store) === fence ? this.#open(purpose === "migrate" ? "repair" : purpose) : Effect.void
       )
     }
     return { since, fence, isDropped: comparison.stored.history.droppedIn > before }
@@ -381,7 +415,8 @@ export class Registration {
     ]
     return {
       store,
-      schemas: { number: isComplete ? own.number : undefined, readings, since, fence },
+      schemas: { number: isComplete ? own.number : undefined, readings, since, fence, purpose },
+      comparison,
       unrecorded: comparison.unrecorded(verdicts),
       mismatches,
       lackingMigrations: Effect.map(
@@ -419,13 +454,15 @@ export class Registration {
       .filter(({ isBack }) => isBack !== true)
       .filter(({ shape }) => !history.migrations.some(({ from, to }) => to === number && equal(from, shape)))
       .map(({ shape }) => ({ from: shape, to: number }))
-    const isInUse = !history.retired.includes(number) && !history.dropped.includes(number) && !isFenced(history, number)
+    const unused = [...history.retired, ...history.dropped, ...history.retiring.map((each) => each.number)]
+    const isInUse = !unused.includes(number) && !isFenced(history, number)
     if (added.length === 0 && isInUse) return history
     return {
       ...history,
       migrations: [...history.migrations, ...added],
       fenced: lifted(history, [number]),
       retired: history.retired.filter((each) => each !== number),
+      retiring: history.retiring.filter((each) => each.number !== number),
       dropped: history.dropped.filter((each) => each !== number)
     }
   }
@@ -442,10 +479,8 @@ export class Registration {
     const { history, records } = comparison.stored
     if (history.isDropping) throw beingDropped(this.name, history)
     // Another process may have registered its schema since this one opened the collection.
-    for (const record of records) {
-      const { dependsOnValues, mismatch } = this.#verdictOn(comparison, record)
-      if (mismatch !== undefined && !(dependsOnValues === true && schemas.readings.has(record.number))) throw mismatch
-    }
+    for (const { dependsOnValues, mismatch, number } of this.#verdicts(comparison, schemas.purpose))
+      if (mismatch !== undefined && !(dependsOnValues === true && schemas.readings.has(number))) throw mismatch
     const { own } = comparison
     const { number } = own ?? (schemas.registered = this.#addRecord(tx, records))
     const next = this.#historyAfterWrite(history, number)

@@ -148,6 +148,7 @@ export class ExportedSchemas {
         ...history.retired,
         ...numbers.filter((number) => !wasInUse.includes(number) && !history.retired.includes(number))
       ].filter((number) => !inUse.includes(number)),
+      retiring: history.retiring.filter(({ number }) => !inUse.includes(number)),
       dropped: history.dropped.filter((number) => !numbers.includes(number))
     }
     if (JSON.stringify(next) !== JSON.stringify(history)) Records.writeHistory(tx, name, next, this.#part)

@@ -22,7 +22,6 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { Collection } from "../../collections/base/Collection.ts"
 import * as Description from "../../collections/base/Description.ts"
 import { thenYield } from "../../collections/map/indexPass.ts"
-import type { IndexProblem } from "../../collections/map/indexProblems.ts"
 import type { Verification, VerificationOptions } from "../../collections/map/indexVerification.ts"
 import { catchUpOf } from "../../jobs/inbox/handles.ts"
 import { mismatchOf } from "../../schema/Comparison.ts"
@@ -31,13 +30,15 @@ import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import { onlyOutside } from "../../transaction/run/onlyOutside.ts"
 import { despiteOutages, patiently } from "../../transaction/run/patiently.ts"
 import { dropInSteps, type DropProgress, resetInSteps } from "./drop.ts"
-import { inboxMismatches } from "./inboxMismatches.ts"
+import { type Finding, findingsOf, type Mismatch } from "./mismatches.ts"
 import { removeUnreadableInSteps } from "./removeUnreadable.ts"
 import { replaceIfEmpty } from "./replaceIfEmpty.ts"
-import { type MigrateProgress, Rewriter } from "./rewrite.ts"
+import { Retirement } from "./retire.ts"
+import { liftFence, type MigrateProgress, Rewriter } from "./rewrite.ts"
 
 export type { DropProgress } from "./drop.ts"
 export type { IndexProgress } from "../../collections/map/indexVerification.ts"
+export type { Mismatch } from "./mismatches.ts"
 export type { MigrateProgress } from "./rewrite.ts"
 export { type BackOptions, migration, type Migration, migrationBack } from "../../schema/Migration.ts"
 
@@ -61,16 +62,21 @@ export interface MigrateOptions<E, R> extends VerificationOptions<E, R> {
   readonly onProgress?: ((progress: MigrateProgress) => Effect.Effect<unknown, E, R>) | undefined
   /** Most values in one transaction. Default 256. More finish sooner, and make other writers wait longer. */
   readonly valuesPerStep?: number | undefined
+  /**
+   * Only prepares the store for this release, while another one serves: builds indexes, retires Schemas, and lets a
+   * release with a `migrationBack` write again. It converts no value, and fences off no process.
+   */
+  readonly ahead?: boolean | undefined
 }
 
 /**
- * Rewrites every old value of a collection under its current Schema. When it succeeds, you can delete the collection's
+ * Rewrites every value of a collection that needs a migration. When it succeeds, you can delete the collection's
  * migrations from the code. Returns how many values it has rewritten.
  *
  * It covers every kind of collection, also items being processed, dead letters and jobs. Keys, order, expiry times,
  * and delivery counts stay as they are. A rewritten value gets a new version, and `changes` reports it as
- * `Updated`, with `isMigration: true`. Values of a newer version of the application stay, unless you have a migration
- * from its Schema. In a job queue it also rewrites results, errors and checkpoints, and the results that parents in other
+ * `Updated`, with `isMigration: true`. Values that read as they are stay untouched.
+ * In a job queue it also rewrites results, errors and checkpoints, and the results that parents in other
  * queues keep. It relays the jobs that SQL has added.
  *
  * It first builds the new and changed indexes of a map, also if there is no migration, and logs that progress. After
@@ -84,6 +90,10 @@ export interface MigrateOptions<E, R> extends VerificationOptions<E, R> {
  * **It fences off old processes.** Once it has converted the values that it found, every write under a Schema that needs a
  * migration fails with `SchemaMismatch`, also in processes that start later. So stop these processes first. A process
  * whose values need no migration goes on.
+ *
+ * **It retires each Schema that no value needs**, such as that of a release with a typo, so later releases need not fit it.
+ * If all values of such a Schema also fit this one, they are rewritten for that. A process that still writes under a retired
+ * Schema registers it anew, or fails with `SchemaMismatch` if it does not fit the Schemas that came since.
  *
  * **An empty collection needs no migration.** It gets any Schema of values and keys, also an earlier one, and processes
  * that have it open are fenced off. A pause, limits, subscriptions and used ids stay. Kept jobs and schedules count as values, and so
@@ -123,7 +133,7 @@ export const migrate = <C extends Named, E = never, R = never>(
   options?: MigrateOptions<E, R>
 ): Effect.Effect<MigrateProgress, StoreError | E, Description.ServicesOf<C> | R> =>
   Effect.gen(function* () {
-    const { onProgress = () => Effect.void, valuesPerStep = 256 } = options ?? {}
+    const { ahead = false, onProgress = () => Effect.void, valuesPerStep = 256 } = options ?? {}
     yield* onlyOutside("Migrations.migrate")
     if (!Number.isInteger(valuesPerStep) || valuesPerStep < 1) {
       return yield* invalid(`valuesPerStep must be a whole number from 1 on, not ${valuesPerStep}. Nothing was done`)
@@ -133,11 +143,18 @@ export const migrate = <C extends Named, E = never, R = never>(
       const inbox = catchUpOf(collection)?.inbox
       // The queue may not open yet. The jobs of `toSql` become old values, so that it does not count as empty.
       if (inbox !== undefined) yield* despiteOutages(base.store, inbox.untyped(base.name).catchUp())
-      yield* replaceIfEmpty(base)
+      if (!ahead) yield* replaceIfEmpty(base)
+      const parts = [base, ...base.parts]
+      let rewritten = 0
+      for (const part of parts) {
+        rewritten += yield* new Retirement(part, valuesPerStep).run
+        yield* liftFence(part)
+      }
+      let done: MigrateProgress = { collection: base.name, rewritten, scanned: 0 }
       const indexes = Description.of(collection)?.indexUpkeep
-      if (indexes !== undefined) yield* indexes.prepare
-      let done = yield* new Rewriter<E, R>(base, valuesPerStep, onProgress).run
-      for (const part of base.parts) done = yield* new Rewriter<E, R>(part, valuesPerStep, onProgress, done).run
+      if (indexes !== undefined) yield* ahead ? indexes.untilReady : indexes.prepare
+      if (ahead) return done
+      for (const part of parts) done = yield* new Rewriter<E, R>(part, valuesPerStep, onProgress, done).run
       if (inbox !== undefined)
         yield* despiteOutages(base.store, Effect.andThen(inbox.catchUp("refused"), inbox.catchUp()))
       if (indexes === undefined) return done
@@ -239,63 +256,34 @@ export const reset = <Id = Store>(
 ): Effect.Effect<ReadonlyArray<string>, StoreError, Id> =>
   Effect.andThen(onlyOutside("Migrations.reset"), resetInSteps(options?.store ?? Store))
 
-/** A difference between an application and a store. */
-export interface Mismatch {
-  readonly collection: string
-  /**
-   * `error`: operations would fail with `SchemaMismatch`, or stored results, errors or checkpoints of jobs lack a
-   * migration. `warning`: the collection works, but single values may be
-   * unreadable, as after a rollback, or a migration matches nothing, or an index is not built yet or has duplicates.
-   */
-  readonly severity: "error" | "warning"
-  /** What differs, and what to do. */
-  readonly message: string
-}
-
 export interface CheckOptions<E, R> extends VerificationOptions<E, R> {
-  /** The comparison of an index with its map ends after about so many entries. Default: all, and 2,000 in `layerCheck`. */
+  /** Each pass over the values or an index ends after about so many entries. Default: all, and 2,000 in `layerCheck`. */
   readonly maxIndexEntries?: number | undefined
 }
 
 /** The default of `maxIndexEntries` in `layerCheck`, which delays each start of a process. */
 const indexEntriesAtStart = 2_000
 
-const indexMismatch = (collection: string, { kind, message }: IndexProblem): Mismatch => ({
-  collection,
-  severity: kind === "changed" || kind === "flawed" ? "error" : "warning",
-  message
+const findAll = Effect.fnUntraced(function* <E, R>(collections: ReadonlyArray<Named>, options?: CheckOptions<E, R>) {
+  const { maxIndexEntries: maxEntries = Infinity } = options ?? {}
+  yield* onlyOutside("Migrations.check")
+  if (!(maxEntries >= 0))
+    return yield* invalid(`maxIndexEntries must be 0 or more, not ${maxEntries}. Nothing was done`)
+  const verification: Verification<E, R> = { ...options, maxEntries, pace: thenYield }
+  const find = Effect.fnUntraced(function* (collection: Named) {
+    const found = yield* findingsOf(collection, yield* baseOf(collection), verification)
+    return found.map((each) => ({ ...each, collection: collection.name }))
+  })
+  return (yield* Effect.forEach(collections, find, { concurrency: 8 })).flat()
 })
 
-const mismatchesOf = Effect.fnUntraced(function* <E, R>(collection: Named, verification: Verification<E, R>) {
-  const base = yield* baseOf(collection)
-  const { name } = base
-  const found = yield* Effect.forEach([base, ...base.parts], ({ registration }) => registration.inspect())
-  const mismatches = [
-    ...found.flatMap((each) => each.mismatches),
-    ...found.flatMap(({ schemas }) => schemas.fence.refusal ?? []).slice(0, 1),
-    ...(yield* Effect.forEach(found, ({ lackingMigrations }) => lackingMigrations)).flat()
-  ]
-  // A map that can't be opened can't look at its indexes.
-  const indexUpkeep = mismatches.length === 0 ? Description.of(collection)?.indexUpkeep : undefined
-  const indexProblems = indexUpkeep === undefined ? [] : yield* indexUpkeep.problems(verification)
-  const inbox = mismatches.length === 0 ? catchUpOf(collection)?.inbox : undefined
-  return [
-    ...(inbox === undefined ? [] : yield* inboxMismatches(inbox, found[0]!.schemas)),
-    ...mismatches.map(({ reason }): Mismatch => ({ collection: name, severity: "error", message: reason.message })),
-    ...found
-      .flatMap((each) => [...each.warnings, ...each.unusedMigrations])
-      .map((message): Mismatch => ({
-        collection: name,
-        severity: "warning",
-        message
-      })),
-    ...indexProblems.map((problem) => indexMismatch(name, problem))
-  ]
-})
+const stopsStart = ({ allowsStart, severity }: Finding): boolean => severity === "error" && allowsStart !== true
 
 /**
- * Compares collections and their indexes with their store, and returns every mismatch. The list is empty if the
- * application can read all that is stored. Use it in CI, against the store of production or a copy of it.
+ * Compares collections and their indexes with their store, and returns every mismatch. There is no `error` if the
+ * application can read, migrate and index all that is stored. It names the first 10 bad entries of each collection.
+ * Warnings say what the running release will no longer be able to do.
+ * Use it in CI, against the store of production or a copy of it.
  *
  * It compares each index with all entries of its map, and so notices an `of` or a migration that has changed without a new
  * `version`. For a large map, keep the last `cursor` of `onIndexProgress`. After an interruption, pass it in `resumeAt`.
@@ -304,8 +292,7 @@ const mismatchesOf = Effect.fnUntraced(function* <E, R>(collection: Named, verif
  *
  * - Errors: `Unavailable`, `Overloaded` or `Denied` if the store does not answer or refuses. A mismatch is no error.
  * - Conflicts: none for others, because it only reads.
- * - Cost: one read for each collection, and the whole of each map that has indexes. If you have deleted a migration without
- *   `migrate`, it also reads the collection up to its first old value.
+ * - Cost: reads each collection once, and a map with indexes once more.
  *
  * @example
  * ```ts run
@@ -329,18 +316,14 @@ export const check = <const C extends ReadonlyArray<Named>, E = never, R = never
   collections: C,
   options?: CheckOptions<E, R>
 ): Effect.Effect<ReadonlyArray<Mismatch>, StoreError | E, Description.ServicesOf<C[number]> | R> =>
-  Effect.gen(function* () {
-    const { maxIndexEntries: maxEntries = Infinity } = options ?? {}
-    yield* onlyOutside("Migrations.check")
-    if (!(maxEntries >= 0))
-      return yield* invalid(`maxIndexEntries must be 0 or more, not ${maxEntries}. Nothing was done`)
-    const verification: Verification<E, R> = { ...options, maxEntries, pace: thenYield }
-    return (yield* Effect.forEach(collections, (each) => mismatchesOf(each, verification), { concurrency: 8 })).flat()
-  })
+  Effect.map(findAll(collections, options), (found) =>
+    found.map(({ collection, message, severity }) => ({ collection, severity, message }))
+  )
 
 /**
  * A Layer that runs `check` when your application starts. It logs the warnings. If there are errors, it fails with one
- * `SchemaMismatch` that lists them all, so a bad deploy ends before its first request.
+ * `SchemaMismatch` that lists them all, so a bad deploy ends before its first request. An unreadable entry stops only a
+ * release whose Schema is new. A restart or a rollback logs the entry, and goes on.
  *
  * It then waits until the indexes and totals of its maps are built, and logs the progress. If a build meets a duplicate or an
  * entry that it can't index, the Layer fails, too. It rewrites no value and fences off no process, so you can also use it to
@@ -360,17 +343,17 @@ export const layerCheck = <const C extends ReadonlyArray<Named>, E = never, R = 
   Layer.effectDiscard(
     Effect.gen(function* () {
       const maxIndexEntries = options?.maxIndexEntries ?? indexEntriesAtStart
-      let found = yield* check(collections, { ...options, maxIndexEntries })
+      let found = yield* findAll(collections, { ...options, maxIndexEntries })
       for (const map of collections) {
         const indexes = Description.of(map)?.indexUpkeep
-        if (indexes === undefined || found.some(({ severity }) => severity === "error")) continue
+        if (indexes === undefined || found.some(stopsStart)) continue
         if (!(yield* indexes.untilReady)) continue
         // The indexes now have all entries, and records of their flaws. So this check needs no pass to find those.
-        const after = yield* check([map], { maxIndexEntries: 0 })
-        found = [...found.filter(({ collection }) => collection !== map.name), ...after]
+        const after = yield* findAll([map], { maxIndexEntries: 0 })
+        found = [...found.filter(({ allowsStart, collection }) => collection !== map.name || allowsStart === true), ...after]
       }
-      for (const { message, severity } of found) if (severity === "warning") yield* Effect.logWarning(message)
-      const errors = found.filter(({ severity }) => severity === "error")
+      for (const each of found) if (!stopsStart(each)) yield* Effect.logWarning(each.message)
+      const errors = found.filter(stopsStart)
       if (errors.length === 0) return
       const names = [...new Set(errors.map(({ collection }) => collection))]
       const heading = `This process does not fit its store, in ${names.map((name) => JSON.stringify(name)).join(", ")}.`

@@ -34,5 +34,5 @@ export const inboxMismatches = Effect.fnUntraced(function* (inbox: Inbox, { read
       (schemas) => rows.forEach((row) => check(row, schemas))
     )
   )
-  return Array.from(found, ([severity, message]) => ({ collection: name, severity, message }))
+  return Array.from(found, ([severity, message]) => ({ severity, message }))
 })

@@ -1,5 +1,5 @@
 /**
- * Rewrites the old values of a collection while other processes use it.
+ * Rewrites the old values of a collection while other processes use it. A value is old if it needs a migration.
  *
  * It keeps no state in the store: a value's schema number says whether it is done. It looks for the first old value,
  * and rewrites all from there to the end. Then it fences off the processes that would write old values. These may have
@@ -13,10 +13,10 @@ import { unavailable, undecodable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Collection } from "../../collections/base/Collection.ts"
 import type { Entry } from "../../core/commits/Commit.ts"
-import { type Key, prefixEnd } from "../../core/keys/Key.ts"
+import type { Key } from "../../core/keys/Key.ts"
 import { format, formatEntry } from "../../core/keys/KeyDecode.ts"
 import { isFenced, raiseGeneration } from "../../schema/generation.ts"
-import { readPage, type ValuePlaces } from "../../schema/valueCells.ts"
+import { readPage } from "../../schema/valueCells.ts"
 import { scan } from "../../store/scan.ts"
 import { thenPause } from "../../store/thenPause.ts"
 import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
@@ -26,6 +26,7 @@ import * as RetryPolicy from "../../transaction/RetryPolicy.ts"
 import { evictAtEnd } from "../../transaction/run/evictAtEnd.ts"
 import { despiteOutages } from "../../transaction/run/patiently.ts"
 import { transactWith } from "../../transaction/Tx.ts"
+import { spansOf } from "./storedValues.ts"
 
 /** How far `migrate` is. The numbers count this call only. */
 export interface MigrateProgress {
@@ -36,7 +37,7 @@ export interface MigrateProgress {
   readonly scanned: number
 }
 
-/** Passes over the collection before `migrate` concludes that a process with a compatible, older Schema still writes. */
+/** Passes over the collection before `migrate` concludes that old values keep appearing. */
 const maxPasses = 8
 
 /** Values that may fail before `migrate` stops. */
@@ -47,6 +48,18 @@ const valueErrors: ReadonlyArray<string> = ["Undecodable", "InvalidInput", "Limi
 
 /** One attempt, so a step never gets priority over the writers that it conflicts with. */
 const oneAttempt = { retry: RetryPolicy.times(0), escalate: false } as const
+
+/**
+ * Lets a Schema write again that an earlier `migrate` has fenced off, if this process converts the current values back.
+ * Fails with `SchemaMismatch` if the process does not fit the store.
+ */
+export const liftFence = (base: Collection<any>): Effect.Effect<void, StoreError, any> => {
+  const { registration, values } = base
+  const lift = (tx: TxView) => {
+    if (registration.isFencedOff(tx)) values.registerSchema(tx)
+  }
+  return base.operation("migrate", lift, registration.openingTo("migrate"))
+}
 
 /** One call of `migrate`. */
 export class Rewriter<E, R> {
@@ -60,15 +73,15 @@ export class Rewriter<E, R> {
   #rewritten: number
   #scanned: number
 
-  /** `before` has the counts of the collection's earlier parts. */
+  /** `before` has the counts of the earlier work of this call. */
   constructor(
     base: Collection<any>,
     valuesPerStep: number,
     onProgress: (progress: MigrateProgress) => Effect.Effect<unknown, E, R>,
-    before?: MigrateProgress
+    before: MigrateProgress
   ) {
-    this.#rewritten = before?.rewritten ?? 0
-    this.#scanned = before?.scanned ?? 0
+    this.#rewritten = before.rewritten
+    this.#scanned = before.scanned
     this.#base = base
     this.#opening = base.registration.openingTo("migrate")
     this.#valuesPerStep = valuesPerStep
@@ -77,13 +90,6 @@ export class Rewriter<E, R> {
 
   get #progress(): MigrateProgress {
     return { collection: this.#base.name, rewritten: this.#rewritten, scanned: this.#scanned }
-  }
-
-  /** The ranges that may have values. Most cells of a map may be those of its indexes, which need not be read. */
-  get #spans(): ValuePlaces["spans"] {
-    const { items, registration } = this.#base
-    const isMap = registration.description.kind === "DMap"
-    return isMap ? Effect.succeed([{ start: items, end: prefixEnd(items) }]) : registration.places.spans
   }
 
   #operation<A>(run: (tx: TxView) => A): Effect.Effect<A, StoreError, any> {
@@ -131,33 +137,29 @@ export class Rewriter<E, R> {
       ({ number, text }) => text !== this.#base.registration.text && this.#isOldSchema(tx, number)
     )
     if (others.length === 0) return undefined
-    const numbers = others.map(({ number }) => number).filter((number) => !history.dropped.includes(number))
+    const numbers = others
+      .map(({ number }) => number)
+      .filter((number) => !history.dropped.includes(number) && !history.retired.includes(number))
     if (numbers.length > 0) this.#base.values.registerSchema(tx)
-    return numbers.filter((number) => !history.retired.includes(number))
+    return numbers
   }
 
-  /**
-   * Whether the values of a schema are old. Those of a newer version of the application are not, unless there is a
-   * migration back.
-   */
+  /** Whether the values of a schema have a migration, which may be one back, or lack theirs. */
   #isOldSchema(tx: TxView, number: number): boolean {
     const reading = this.#base.values.readingOf(tx, number)
-    return reading?.how !== "newer" && !(reading?.how === "refuse" && reading.isNewer)
+    return reading?.how === "migrate" || (reading?.how === "refuse" && !reading.isNewer)
   }
 
-  /**
-   * Returns the old schemas that are not fenced off yet. Those whose values this process reads as they are don't count, so
-   * a release that only lacks an optional field goes on.
-   */
+  /** Returns the old schemas that are not fenced off yet. A retired one counts only if a migration leads from it. */
   #toFence(tx: TxView): ReadonlyArray<number> {
-    const { history, records } = this.#base.registration.readStored(tx)
+    const { registration, values } = this.#base
+    const { history, records } = registration.readStored(tx)
     return records
       .map(({ number }) => number)
       .filter((number) => !history.dropped.includes(number) && !isFenced(history, number))
-      .filter((number) => {
-        const reading = this.#base.values.readingOf(tx, number)
-        return reading?.how === "migrate" || (reading?.how === "refuse" && !reading.isNewer)
-      })
+      .filter((number) =>
+        history.retired.includes(number) ? values.readingOf(tx, number)?.how === "migrate" : this.#isOldSchema(tx, number)
+      )
   }
 
   /** Forbids writes under the old schemas. Returns whether any were still allowed. */
@@ -179,15 +181,14 @@ export class Rewriter<E, R> {
   /** Returns the keys of the old values among some cells. */
   #oldAmong(entries: ReadonlyArray<Entry>): Effect.Effect<ReadonlyArray<Key>, StoreError | E, any> {
     return Effect.gen({ self: this }, function* () {
-      const { registration, values } = this.#base
+      const { registration } = this.#base
       const tags = entries.map(({ cell, key }) => registration.places.tagIn({ key, value: cell.value }))
       for (const tag of new Set(tags)) {
         if (this.#isOld.has(tag)) continue
         const isOld = this.#operation((tx) => {
-          const own = values.registerSchema(tx)
           const number = registration.schemaWithTag(tx, tag)?.number
           // A value without a stored schema fails when it is rewritten, and the error names it.
-          return number === undefined || (number !== own && this.#isOldSchema(tx, number))
+          return number === undefined || this.#isOldSchema(tx, number)
         })
         this.#isOld.set(tag, yield* isOld)
       }
@@ -201,20 +202,20 @@ export class Rewriter<E, R> {
   get #findFirstOld(): Effect.Effect<Option.Option<Key>, StoreError | E, any> {
     return Effect.gen({ self: this }, function* () {
       const { engine }: StoreShape = yield* this.#base.store
-      const spans = yield* this.#spans
+      const spans = yield* spansOf(this.#base)
       const first = yield* scan(spans, { name: "Migrations.migrate", backend: engine.patient, past: engine.past }).pipe(
         Stream.mapEffect(({ entries }) => Effect.tap(this.#oldAmong(entries), Effect.yieldNow)),
         Stream.flattenIterable,
         Stream.runHead
       )
       // An old value may have moved to a new place before the scan began.
-      return Option.isNone(first) && (yield* this.#spans).length > spans.length ? yield* this.#findFirstOld : first
+      return Option.isNone(first) && (yield* spansOf(this.#base)).length > spans.length ? yield* this.#findFirstOld : first
     })
   }
 
   #rewriteFrom(first: Key): Effect.Effect<void, StoreError | E, any> {
     return Effect.gen({ self: this }, function* () {
-      const spans = yield* this.#spans
+      const spans = yield* spansOf(this.#base)
       const at = spans.findIndex(({ end, start }) => start <= first && first < end)
       for (const [i, { end, start }] of spans.entries())
         if (i >= at) yield* this.#rewriteSpan(i === at ? first : start, end)

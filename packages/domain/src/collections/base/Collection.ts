@@ -94,9 +94,14 @@ export interface Hooks {
   readonly indexes?: Readonly<Record<"open" | "catchUp", () => Effect.Effect<void, StoreError, any>>> | undefined
   /** Replaces `Collection.prepareRewrite`, for a kind whose other cells must change with its values. */
   readonly prepareRewrite?: ((tx: TxView, items: ReadonlyArray<Item>) => () => void) | undefined
+  /** Replaces `Collection.examiner`, for a kind whose cells are not plain values of its Schema. */
+  readonly examiner?: ((tx: TxView) => Examiner) | undefined
   /** For `Migrations.removeUnreadable`. Kinds without it can remove a value without reading it in another way. */
   readonly removal?: (() => Removal) | undefined
 }
+
+/** Returns whether this process sees all of the value in a cell. Throws as `CollectionValues.examine` does. */
+export type Examiner = (item: Item) => boolean
 
 /** How items are removed without decoding them. */
 export interface Removal {
@@ -238,6 +243,11 @@ export class Collection<A> {
     if (this.#hooks.prepareRewrite !== undefined) return this.#hooks.prepareRewrite(tx, items)
     const next = this.values.convertAll(items, ({ key, value }) => this.values.reencode(tx, value, key))
     return () => items.forEach(({ key }, i) => tx.set(key, next[i]!))
+  }
+
+  /** For `Migrations.check` and `migrate`: makes the function that tests stored values in one transaction. */
+  examiner(tx: TxView): Examiner {
+    return this.#hooks.examiner?.(tx) ?? (({ key, value }) => this.values.examine(tx, value, key))
   }
 
   /** The ranges that a change stream must follow besides its own, for `beginsGeneration` and `markOf`. */

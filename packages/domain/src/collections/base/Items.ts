@@ -73,7 +73,7 @@ export const prepareRewrite = (base: Collection<any>, tx: TxView, items: Readonl
       if (next === undefined) return
       // A value that needs no migration only gets another schema number. Its index keys stay the same, so the indexes
       // are not told.
-      if (base.values.readingOf(tx, schemaNumberOf(value.bytes)) !== undefined)
+      if (base.values.readingOf(tx, schemaNumberOf(value.bytes))?.how === "migrate")
         base.beforeChange?.(tx, key, value, next, "migrate")
       tx.set(key, next)
     })

@@ -8,21 +8,26 @@
  * a *marker* cell has the number of the schema that the object is stored in. The older release reads the marker, and
  * fails.
  */
+import * as Result from "effect/Result"
 import type * as Schema from "effect/Schema"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { fromBytes, type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { Value } from "../../core/values/Value.ts"
 import { encodeString, schemaNumberOf } from "../../core/values/ValueCodec.ts"
+import type { Codec } from "../../schema/Codec.ts"
+import { tryRead } from "../../schema/CollectionValues.ts"
 import type { PreparedMigration } from "../../schema/Migration.ts"
 import { newerReads } from "../../schema/newerValues.ts"
 import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
-import type { Collection } from "./Collection.ts"
+import type { Collection, Examiner } from "./Collection.ts"
 
 /** How an object is divided into cells. */
 export interface Division {
   /** Makes a function that decodes an object of an old Schema from its cells. */
   readonly joinerOf: (from: Schema.Constraint) => (cells: ReadonlyArray<Item>) => unknown
+  /** Returns the codec of a cell, or `undefined` if the current Schema has no such part. */
+  readonly codecAt: (key: Key) => Codec<any> | undefined
   /** Encodes the parts of an object of the current Schema. */
   readonly split: (tx: TxView, whole: any) => ReadonlyArray<readonly [Key, Value]>
 }
@@ -58,6 +63,18 @@ export class Parts {
       key === this.marker ? this.#markerValue(tx) : this.#base.values.reencode(tx, value, key)
     )
     return () => items.forEach(({ key }, i) => tx.set(key, next[i]!))
+  }
+
+  /** `Hooks.examiner` of the object. */
+  examiner(tx: TxView): Examiner {
+    const migration = tryRead(() => this.#migration(tx))
+    return ({ key, value }) => {
+      const converted = Result.getOrThrow(migration)
+      if (converted !== undefined) return converted.loss === undefined
+      if (key === this.marker) return true
+      const codec = this.#division.codecAt(key)
+      return codec !== undefined && this.#base.values.examine(tx, value, key, codec)
+    }
   }
 
   get hasMigrations(): boolean {

@@ -117,7 +117,7 @@ export const make = <S extends Schema.Constraint, Id = Store>(
   const { initial, store, value } = options
   const node = new DocNode(value.ast)
   const codec = new Codec<S["Type"]>(value, false, (ast) => new DocNode(ast).cells())
-  const hooks: Hooks = { prepareRewrite: (tx, items) => parts.prepareRewrite(tx, items) }
+  const hooks: Hooks = { prepareRewrite: (tx, items) => parts.prepareRewrite(tx, items), examiner: (tx) => parts.examiner(tx) }
   const base = new Collection<S["Type"]>({ ...options, name, kind: "DDoc", value: codec, migrates: "onWhole" }, hooks)
   if (node.codec !== undefined)
     throw new RangeError(`The value of ${JSON.stringify(name)} must be a struct or a record`)
@@ -169,6 +169,7 @@ class Impl<A> implements DDoc<A, any> {
         const old = handleOf(new DocNode(from.ast))
         return (cells) => old.#join(cells, (codec, value, key) => base.values.decodeIgnoringSchema(codec, value, key))
       },
+      codecAt: (key) => handleOf(node).#leafAt(key)?.cell.codec,
       split: (tx, value) => handleOf(node).#encode(tx, value)
     })
     return { handle: handleOf(node), parts }

@@ -521,7 +521,7 @@ class Impl<A> implements DTopic<A, any> {
       const key = this.#subscriptionKey(name)
       if (tx.get(key) !== undefined) return
       const cursor = this.#startCursor(tx, from)
-      this.#base.values.registerSchema(tx)
+      this.#base.values.registerCollection(tx)
       tx.set(key, cursorValue(cursor))
       tx.set(this.#epochKey(name), fromCounter(isPosition(from) ? epochOf(from.version) : tx.epoch))
     })

@@ -19,8 +19,9 @@ export const schemasInUse = (tx: TxView, queue: string): ReadonlyMap<number, num
   for (const record of records) {
     const { number, text } = record
     if (history.isDropping || history.dropped.includes(number) || JSON.parse(text).kind !== "DJobs") continue
-    if (isFenced(history, number)) schemas.set(fingerprintOfRecord(record), "fenced")
-    else if (!history.retired.includes(number)) schemas.set(fingerprintOfRecord(record), number)
+    // A SQL transaction may commit its row after `migrate` has retired the Schema. The value keeps that Schema, because
+    // another one could lose a field of it.
+    schemas.set(fingerprintOfRecord(record), isFenced(history, number) ? "fenced" : number)
   }
   return schemas
 }

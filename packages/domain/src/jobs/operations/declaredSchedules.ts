@@ -98,7 +98,7 @@ export const declareSchedules = <A>(
   const stored = cell && (jsonOf(cell) as StoredSet)
   const write = (next: StoredSet) => {
     // Without a stored schema, a queue that has no jobs would be missing from the catalog and from exports.
-    base.values.registerSchema(tx)
+    base.values.registerCollection(tx)
     tx.set(key, jsonValue(next))
   }
   const planned = last === undefined ? plan(queue, tx, set, schedules) : undefined

@@ -35,7 +35,7 @@ export const jobGroup = <A>({ base, catchUp, cells }: JobQueue<A>, given: string
       const after = next(before, tx)
       if (JSON.stringify(after) === JSON.stringify(before)) return
       // The queue may have no jobs yet. Without a stored schema an export would lose the gate.
-      base.values.registerSchema(tx)
+      base.values.registerCollection(tx)
       Gates.write(tx, cells, key, after)
       cells.applyGate(tx, key)
     })

@@ -1,5 +1,5 @@
-/** Rewrites the old values of jobs. Their records and their positions in the lists stay as they are. */
-import type { Collection } from "../../collections/base/Collection.ts"
+/** Examines and rewrites the old values of jobs. Their records and their positions in the lists stay as they are. */
+import type { Collection, Examiner } from "../../collections/base/Collection.ts"
 import { checkRoomToGrow } from "../../transaction/kernel/refusals.ts"
 import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import { JobCells, maxRecordBytes } from "./JobCells.ts"
@@ -16,4 +16,11 @@ export const prepareJobRewrite = (base: Collection<any>, tx: TxView, items: Read
     return () => (job === undefined ? tx.set(item.key, value) : cells.replace(tx, job, { ...job, value }))
   })
   return () => writes.forEach((write) => write())
+}
+
+/** `Hooks.examiner` of a job queue. */
+export const jobExaminer = (base: Collection<any>, tx: TxView): Examiner => {
+  const cells = new JobCells(base.name)
+  return (item) =>
+    base.values.examine(tx, item.key.startsWith(cells.entries) ? cells.jobAt(item).value! : item.value, item.key)
 }

@@ -59,7 +59,7 @@ export const queueControls = (base: Collection<any>, onRate: (tx: TxView, max: n
       if (JSON.stringify(after) === JSON.stringify(before)) return
       // The queue may have no jobs yet. Without a stored schema it would be missing from the catalog, and an export
       // would lose its pause.
-      if (JSON.stringify(after) !== JSON.stringify(none)) base.values.registerSchema(tx)
+      if (JSON.stringify(after) !== JSON.stringify(none)) base.values.registerCollection(tx)
       writeControls(tx, key, after)
     })
   return {

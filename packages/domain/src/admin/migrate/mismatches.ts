@@ -1,0 +1,76 @@
+/** Compares one collection with its store, for `Migrations.check` and `layerCheck`: its Schemas, entries and indexes. */
+import * as Effect from "effect/Effect"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Collection } from "../../collections/base/Collection.ts"
+import * as Description from "../../collections/base/Description.ts"
+import type { IndexProblem } from "../../collections/map/indexProblems.ts"
+import type { Verification } from "../../collections/map/indexVerification.ts"
+import { catchUpOf } from "../../jobs/inbox/handles.ts"
+import type { Findings } from "../../schema/SchemaRegistry.ts"
+import { inboxMismatches } from "./inboxMismatches.ts"
+import { unreadableEntries } from "./unreadableEntries.ts"
+
+/** A difference between an application and a store. */
+export interface Mismatch {
+  readonly collection: string
+  /**
+   * - `error`: the application can't use the collection, or can't read, migrate or index a stored entry.
+   * - `warning`: the application fits. But the running release will lose an ability, a newer release may write what this
+   *   one can't read, a migration matches nothing, or an index is not built yet.
+   */
+  readonly severity: "error" | "warning"
+  /** What differs, and what to do. */
+  readonly message: string
+}
+
+export interface Finding extends Omit<Mismatch, "collection"> {
+  /** Set for an error of single entries that must not keep a process from starting. */
+  readonly allowsStart?: boolean
+}
+
+const error = ({ reason }: StoreError): Finding => ({ severity: "error", message: reason.message })
+
+const warning = (message: string): Finding => ({ severity: "warning", message })
+
+const ofIndex = ({ kind, message }: IndexProblem): Finding => ({
+  severity: kind === "changed" || kind === "flawed" ? "error" : "warning",
+  message
+})
+
+/**
+ * A bad entry ends only the deploy that brings a new Schema. If it also stopped a restart or a rollback, one entry would
+ * cost all requests.
+ */
+const ofEntries = (base: Collection<any>, { comparison }: Findings, maxEntries: number) =>
+  Effect.map(unreadableEntries(base, maxEntries), (errors) =>
+    errors.map((each): Finding => {
+      const isOfNewerRelease = each.reason._tag === "Undecodable" && each.reason.newerSchema !== undefined
+      return { ...error(each), allowsStart: comparison.isRegistered || isOfNewerRelease }
+    })
+  )
+
+export const findingsOf = Effect.fnUntraced(function* <E, R>(
+  collection: { readonly name: string },
+  base: Collection<any>,
+  verification: Verification<E, R>
+): Effect.fn.Return<ReadonlyArray<Finding>, StoreError | E, any> {
+  const parts = [base, ...base.parts]
+  const found = yield* Effect.forEach(parts, ({ registration }) => registration.inspect())
+  const refusals = [
+    ...found.flatMap((each) => each.mismatches),
+    ...found.flatMap(({ schemas }) => schemas.fence.refusal ?? []).slice(0, 1),
+    ...(yield* Effect.forEach(found, ({ lackingMigrations }) => lackingMigrations)).flat()
+  ]
+  const warnings = found.flatMap((each) => [...each.warnings, ...each.unusedMigrations]).map(warning)
+  // All further steps must open the collection.
+  if (refusals.length > 0) return [...refusals.map(error), ...warnings]
+  const inbox = catchUpOf(collection)?.inbox
+  const indexes = Description.of(collection)?.indexUpkeep
+  return [
+    ...(inbox === undefined ? [] : yield* inboxMismatches(inbox, found[0]!.schemas)),
+    ...(yield* Effect.forEach(parts, (part, i) => ofEntries(part, found[i]!, verification.maxEntries))).flat(),
+    ...warnings,
+    ...(indexes === undefined ? [] : yield* indexes.problems(verification)).map(ofIndex),
+    ...found.flatMap(({ comparison }) => comparison.effectOnRunning ?? []).map(warning)
+  ]
+})

@@ -1,0 +1,173 @@
+/**
+ * Retires the schemas that no value needs, such as that of a release with a typo. Later releases need not fit them.
+ *
+ * A value does not need its schema if this process sees all of it, as when it lacks the misspelt field. Such a value only
+ * gets this process's schema number. If one value needs a schema, all values of that schema stay as they are.
+ *
+ * No process is fenced off. The schemas are marked as `retiring` in a new generation, so a process that still writes under
+ * one opens the collection again, and its write removes the mark. A schema is retired if a later scan finds no value of it,
+ * and it still has the mark.
+ */
+import * as Effect from "effect/Effect"
+import * as Result from "effect/Result"
+import * as Stream from "effect/Stream"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Collection } from "../../collections/base/Collection.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import type { Retirable } from "../../schema/Comparison.ts"
+import { raiseGeneration } from "../../schema/generation.ts"
+import { scan } from "../../store/scan.ts"
+import { inSmallSteps } from "../../store/StepLimit.ts"
+import { thenPause } from "../../store/thenPause.ts"
+import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
+import type { Opening } from "../../transaction/kernel/OperationSpec.ts"
+import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
+import { evictAtEnd } from "../../transaction/run/evictAtEnd.ts"
+import * as Operation from "../../transaction/run/Operation.ts"
+import { despiteOutages } from "../../transaction/run/patiently.ts"
+import { examineAll, pagesOf, spansOf } from "./storedValues.ts"
+
+type Work<A> = Effect.Effect<A, StoreError, any>
+
+const isComplete = (result: Result.Result<boolean, StoreError>): boolean => Result.isSuccess(result) && result.success
+
+/** This step of one call of `migrate`. */
+export class Retirement {
+  readonly #base: Collection<any>
+  readonly #opening: Opening<any>
+  readonly #valuesPerStep: number
+  /** The schemas that no value has needed so far, by their tags (`ValuePlaces`). */
+  readonly #unneeded = new Map<number, Retirable>()
+  #renumbered = 0
+
+  constructor(base: Collection<any>, valuesPerStep: number) {
+    this.#base = base
+    this.#opening = base.registration.openingTo("retire")
+    this.#valuesPerStep = valuesPerStep
+  }
+
+  /** Returns how many values have got another schema number. */
+  get run(): Work<number> {
+    const { registration, store } = this.#base
+    return Effect.gen({ self: this }, function* () {
+      for (const each of yield* this.#withoutOpening((tx) => registration.retirable(tx)))
+        this.#unneeded.set(registration.places.tagOf(each.record), each)
+      if (this.#unneeded.size === 0) return 0
+      yield* this.#opening.open
+      const forEachPage = (step: (items: ReadonlyArray<Item>) => Work<void>) =>
+        despiteOutages(store, Stream.runForEach(this.#candidates, step))
+      yield* forEachPage((items) => this.#survey(items))
+      if (this.#unneeded.size === 0) return 0
+      const generation = yield* this.#withoutOpening((tx) => this.#mark(tx))
+      yield* forEachPage((items) => this.#renumber(items.map(({ key }) => key)))
+      yield* this.#keepThoseWithValues
+      yield* this.#withoutOpening((tx) => this.#retire(tx, generation))
+      return this.#renumbered
+    })
+  }
+
+  #withoutOpening<A>(run: (tx: TxView) => A): Work<A> {
+    return Operation.make(this.#base.store, `${this.#base.name}.migrate`, run)
+  }
+
+  #tagIn(item: Item): number {
+    return this.#base.registration.places.tagIn(item)
+  }
+
+  /** The values of the schemas that may still be retired. */
+  get #candidates(): Stream.Stream<ReadonlyArray<Item>, StoreError, any> {
+    return pagesOf(this.#base).pipe(
+      Stream.takeWhile(() => this.#unneeded.size > 0),
+      Stream.map((items) => items.filter((item) => this.#unneeded.has(this.#tagIn(item)))),
+      Stream.filter((items) => items.length > 0)
+    )
+  }
+
+  /** Returns those of some values that may get this process's schema number. */
+  #movable(tx: TxView, items: ReadonlyArray<Item>): ReadonlyArray<Item> {
+    if (this.#base.registration.fenceIn(tx.store).refusal !== undefined) return []
+    const shared = items.filter((item) => this.#unneeded.get(this.#tagIn(item))?.reading !== undefined)
+    const results = examineAll(this.#base, tx, shared)
+    return shared.filter((_, i) => isComplete(results[i]!))
+  }
+
+  #survey(items: ReadonlyArray<Item>): Work<void> {
+    const found = this.#base.operation("migrate", (tx) => new Set(this.#movable(tx, items)), this.#opening)
+    return Effect.map(found, (movable) => {
+      for (const tag of items.filter((item) => !movable.has(item)).map((item) => this.#tagIn(item))) {
+        // This release can't use the collection, so it must change nothing.
+        if (this.#unneeded.get(tag)?.isBlocking === true) this.#unneeded.clear()
+        this.#unneeded.delete(tag)
+      }
+    })
+  }
+
+  get #numbers(): ReadonlyArray<number> {
+    return Array.from(this.#unneeded.values(), ({ record }) => record.number)
+  }
+
+  /** Returns the generation that begins. The marks of another call of `migrate` stay, so that both can finish. */
+  #mark(tx: TxView): number {
+    const { name, registration } = this.#base
+    const { history } = registration.readStored(tx)
+    const generation = raiseGeneration(tx, name)
+    const added = this.#numbers
+      .filter((number) => !history.retiring.some((each) => each.number === number))
+      .map((number) => ({ number, generation }))
+    registration.writeHistory(tx, { ...history, retiring: [...history.retiring, ...added] })
+    return generation
+  }
+
+  #renumber(keys: Array<Key>): Work<void> {
+    const step = inSmallSteps(this.#valuesPerStep, (limit) =>
+      this.#base.operation("migrate", (tx) => ({ limit, count: this.#step(tx, keys.slice(0, limit)) }), this.#opening)
+    )
+    return Effect.gen({ self: this }, function* () {
+      while (keys.length > 0) {
+        const { count, limit } = yield* thenPause(step)
+        this.#renumbered += count
+        keys.splice(0, limit)
+      }
+    })
+  }
+
+  #step(tx: TxView, keys: ReadonlyArray<Key>): number {
+    tx.prefetch(keys, [])
+    const current = keys.flatMap((key) => {
+      const value = tx.get(key)
+      return value === undefined ? [] : [{ key, value }]
+    })
+    const items = this.#movable(tx, current)
+    const own = new Set(keys)
+    evictAtEnd(tx, (key) => own.has(key))
+    if (items.length === 0) return 0
+    this.#base.prepareRewrite(tx, items)()
+    tx.add(this.#base.migratedKey, 1)
+    return items.length
+  }
+
+  /** Reads the collection as of one version, because an item of a queue may have moved behind the earlier passes. */
+  get #keepThoseWithValues(): Work<void> {
+    return Effect.gen({ self: this }, function* () {
+      const { engine }: StoreShape = yield* this.#base.store
+      const options = { name: "Migrations.migrate", backend: engine.patient, past: engine.past }
+      yield* Stream.runForEach(scan(yield* spansOf(this.#base), options), ({ entries }) => {
+        for (const { cell, key } of entries) this.#unneeded.delete(this.#tagIn({ key, value: cell.value }))
+        return Effect.yieldNow
+      })
+    })
+  }
+
+  /** A mark of a later generation says nothing about the time of this call's scan. */
+  #retire(tx: TxView, generation: number): void {
+    const { migratedKey, registration } = this.#base
+    const { history } = registration.readStored(tx)
+    const done = history.retiring.filter((each) => each.generation <= generation && this.#numbers.includes(each.number))
+    registration.writeHistory(tx, {
+      ...history,
+      retired: [...new Set([...history.retired, ...done.map(({ number }) => number)])],
+      retiring: history.retiring.filter((each) => !done.includes(each))
+    })
+    if (this.#renumbered > 0) tx.delete(migratedKey)
+  }
+}

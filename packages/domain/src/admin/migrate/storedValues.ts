@@ -1,0 +1,50 @@
+/** Goes through the stored values of a collection of any kind, and tests whether this process can read them. */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Result from "effect/Result"
+import * as Stream from "effect/Stream"
+import { StoreError } from "../../backend/StoreError.ts"
+import type { Collection } from "../../collections/base/Collection.ts"
+import { prefixEnd } from "../../core/keys/Key.ts"
+import { readPage, type ValuePlaces } from "../../schema/valueCells.ts"
+import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
+
+/** The ranges that may have values. Most cells of a map may be those of its indexes, which need not be read. */
+export const spansOf = ({ items, registration }: Collection<any>): ValuePlaces["spans"] =>
+  registration.kind === "DMap" || registration.kind === "DSet"
+    ? Effect.succeed([{ start: items, end: prefixEnd(items) }])
+    : registration.places.spans
+
+/** The cells of these ranges, page by page. Each page has a version of its own. */
+export const pagesOf = (base: Collection<any>): Stream.Stream<ReadonlyArray<Item>, StoreError, any> =>
+  Stream.flatMap(Stream.fromIterableEffect(spansOf(base)), ({ end, start: first }) =>
+    Stream.paginate(
+      first,
+      Effect.fnUntraced(function* (start) {
+        yield* Effect.yieldNow
+        const { entries, next } = yield* readPage(base.store, { start, end })
+        return [[entries.map(({ cell, key }) => ({ key, value: cell.value }))], Option.fromUndefinedOr(next)] as const
+      })
+    )
+  )
+
+/** Returns for each cell whether this process sees all of it, or why the process can't read or migrate it. */
+export const examineAll = (
+  base: Collection<any>,
+  tx: TxView,
+  items: ReadonlyArray<Item>
+): ReadonlyArray<Result.Result<boolean, StoreError>> => {
+  const examine = base.examiner(tx)
+  const checkKey = base.removal?.().checkKey
+  return base.values.convertAll(items, (item) => {
+    try {
+      checkKey?.(item.key)
+      return Result.succeed(base.registration.places.tagIn(item) === 0 || examine(item))
+    } catch (error) {
+      if (StoreError.is(error) && valueErrors.includes(error.reason._tag)) return Result.fail(error)
+      throw error
+    }
+  })
+}
+
+const valueErrors: ReadonlyArray<string> = ["Undecodable", "InvalidInput", "Corrupt"]
