@@ -1,0 +1,57 @@
+/**
+ * Deploys generated releases of one map while requests with a time limit keep arriving: with canaries, rollbacks, skipped
+ * steps, bad entries and kills (`changes.ts`). The laws:
+ *
+ * 1. A release works exactly if `check` has no error for it.
+ * 2. Indexes and totals equal the data, and no acknowledged write is lost.
+ * 3. No request fails in a deploy by the guide. Without `layerCheck`, all succeed again within the time of two builds.
+ *
+ * `WEFT_SEED` is the first seed, and `WEFT_HISTORIES` the number of histories that begin with each change.
+ */
+import { Cause, Effect, References } from "effect"
+import { it } from "vitest"
+import { DMap } from "../../../src/index.ts"
+import { chooseSeed, Prng } from "../../../testing/Prng.ts"
+import { isFullScale } from "../../../testing/scale.ts"
+import { Sim } from "../../../testing/Sim.ts"
+import { changes, longBuilds, situations } from "./changes.ts"
+import { Fleet } from "./Fleet.ts"
+
+const histories = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 50 : 1))
+const names = Object.keys(changes)
+
+const play = Effect.fnUntraced(function* (fleet: Fleet, chosen: ReadonlyArray<string>) {
+  yield* fleet.begin({ era: 0, optional: [], indexes: fleet.random.pick([[], ["amount"], ["amount"]]) })
+  for (const name of chosen) {
+    fleet.log.push(name)
+    yield* changes[name]!(fleet)
+    yield* fleet.expectService
+    yield* fleet.audit
+    if (fleet.random.chance(0.5)) yield* fleet.script(fleet.release, ({ users }) => DMap.dropUnusedIndexes(users), true)
+  }
+})
+
+const runHistory = (first: string, seed: number) => {
+  const random = new Prng(seed * names.length + names.indexOf(first))
+  const isLarge = first in longBuilds
+  const fleet = new Fleet(random, isLarge ? random.between(1_600, 1_800) : random.between(10, 40))
+  const further = Array.from({ length: isLarge ? 0 : random.between(1, 2) }, () => random.pick(names))
+  const replay = `WEFT_SEED=${seed} WEFT_HISTORIES=1 npx vitest run rollouts.simulation -t "${first}"`
+  return new Sim({ seed, idleTurns: 1 }).run(
+    play(fleet, [first, ...further]).pipe(
+      Effect.timeout("20 minutes"),
+      Effect.scoped,
+      Effect.catchCause((cause) => Effect.die(new Error([Cause.pretty(cause), ...fleet.log, replay].join("\n")))),
+      Effect.provideService(References.MinimumLogLevel, "None")
+    )
+  )
+}
+
+for (const first of names) {
+  it(`histories that begin with ${first}`, { timeout: 120_000 * histories }, async () => {
+    const seed = chooseSeed()
+    for (let i = 0; i < histories; i++) await runHistory(first, seed + i)
+  })
+}
+
+it("each situation has come", () => situations.assertAllReached())
