@@ -32,6 +32,7 @@ import { followLaws } from "./collections/followLaws.ts"
 import { idleLaws } from "./collections/idleLaws.ts"
 import { indexChangeTimeLaws } from "./collections/indexChangeLaws.ts"
 import { indexLaws } from "./collections/indexLaws.ts"
+import { indexReleaseLaws } from "./collections/indexReleaseLaws.ts"
 import { indexUseLaws } from "./collections/indexUseLaws.ts"
 import { orderLaws } from "./collections/orderLaws.ts"
 import { interruptionLaws } from "./collections/interruptionLaws.ts"
@@ -108,6 +109,7 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...streamLaws,
       ...longCallLaws,
       ...indexLaws,
+      ...indexReleaseLaws,
       ...indexUseLaws,
       ...orderLaws,
       ...listenLaws,

@@ -289,9 +289,8 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
       const entries = Array.from({ length: 520 }, (_, i) => [i, { email: `${i % 519}` }] as const)
       yield* usersOf(name).setMany(entries)
       const unique = usersOf(name, { unique: true })
-      assert.deepEqual(yield* problemsOf(unique), ["unbuilt"])
-      const log = yield* logsOf(Effect.flip(unique.set(1_000, { email: "518" })))
-      assert.match(log, /unique index "email" .* same key for entries 0 and 519/)
+      assert.deepEqual(yield* problemsOf(unique), ["unbuilt", "flawed"])
+      assert.equal(yield* reasonOf(unique.set(1_000, { email: "518" })), "NotUnique")
       assert.deepEqual(yield* keysOf(unique.by.email.entries({ equals: "0" })), [0, 519])
       assert.deepEqual(yield* problemsOf(unique), ["flawed"])
       yield* unique.remove(0)
@@ -302,6 +301,10 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
       const plain = DMap.make(name, { key: Schema.Int, value: User })
       const writes = Effect.forEach([1_001, 1_002], (key) => plain.set(key, { email: "twice" }))
       assert.match(yield* logsOf(writes), /^[^\n]* unique index "email", which this process does not declare[^\n]*$/)
+      assert.match(
+        yield* logsOf(usersOf(name, { unique: true }).by.email.count()),
+        /unique index "email" .* same key for entries 1001 and 1002/
+      )
       assert.deepEqual(yield* keysOf(unique.by.email.entries({ equals: "twice" })), [1_001, 1_002])
       assert.deepEqual(yield* problemsOf(unique), ["flawed"])
     })

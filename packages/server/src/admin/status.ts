@@ -24,6 +24,7 @@ import { partsOf } from "./contents.ts"
 import { summaryOf } from "./jobs.ts"
 import type { LostWorkers } from "./lostWorkers.ts"
 import { manyAtOnce } from "./manyCollections.ts"
+import { buildProblems } from "./problems/builds.ts"
 import { inboxProblems } from "./problems/inbox.ts"
 import { queueProblems, spaceProblems, subscriptionProblems } from "./problems/items.ts"
 import { jobProblems } from "./problems/jobs.ts"
@@ -85,6 +86,7 @@ const problemsOf = (look: Look, entry: AnyEntry): Read<ReadonlyArray<Problem>> =
   if (entry.kind === "DTopic")
     return Effect.map(subscriptionsOf(entry, 1), (all) => all.flatMap((each) => subscriptionProblems(look, name, each)))
   if (kind === "DQueue" || kind === "DPriorityQueue") return queueProblems(look, name)
+  if (kind === "DMap") return buildProblems(name)
   if (isSpace(kind)) return spaceProblems(look, name)
   // A Schema with a type of the application's own is no fault, but a kind that can't be read is.
   return Effect.succeed(entry.kind === "unreadable" && kind === "" ? [cannotRead(name, entry.reason)] : [])

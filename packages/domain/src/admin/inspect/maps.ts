@@ -2,6 +2,7 @@
 import type * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { Collection } from "../../collections/base/Collection.ts"
 import * as Description from "../../collections/base/Description.ts"
 import { IndexRecords, rangeWithin } from "../../collections/map/IndexRecords.ts"
 import type { Page, PageOptions } from "../../collections/map/MapTypes.ts"
@@ -14,7 +15,8 @@ import { KeyOf } from "../../schema/Key.ts"
 import { rangeOf } from "../../schema/KeyRange.ts"
 import { restoreSchema } from "../../schema/restoreSchema.ts"
 import * as Records from "../../schema/SchemaRecords.ts"
-import type { Store } from "../../store/Store.ts"
+import { Store } from "../../store/Store.ts"
+import * as Operation from "../../transaction/run/Operation.ts"
 
 /** An index as its cells have it. Only the application can tell whether a cell still fits its entry. */
 export interface Index {
@@ -77,6 +79,32 @@ export const indexesOf = (map: object): Effect.Effect<ReadonlyArray<Index>, Stor
             return { ...found, entries }
           })
         return [{ name, isUnique, key, page }]
+      })
+  )
+}
+
+/** The build of an index or a total. `indexed` of about `size` entries are done. */
+interface Build {
+  readonly name: string
+  readonly kind: "index" | "total"
+  readonly indexed: number
+  readonly size: number
+  /** Whether a process has its lease. */
+  readonly isRunning: boolean
+}
+
+/** Returns the unfinished builds of the map with this name. Reads one cell if there are none. */
+export const buildsOf = (map: string): Effect.Effect<ReadonlyArray<Build>, StoreError, Store> => {
+  const base = new Collection({ name: map, kind: "DMap" })
+  const records = new IndexRecords(base)
+  return Operation.make(Store, "inspect.builds", (tx) =>
+    records
+      .list(tx)
+      .filter(({ state }) => state === "building")
+      .map(({ id, isTotal, name }) => {
+        const { count = 0, lease } = records.progressOf(tx, { id, name }) ?? {}
+        const isRunning = lease !== undefined && lease.untilMillis > tx.nowMillis()
+        return { name, kind: isTotal ? "total" : "index", indexed: count, size: tx.counter(base.sizeKey), isRunning }
       })
   )
 }

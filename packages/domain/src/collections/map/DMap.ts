@@ -165,8 +165,9 @@ export interface IndexedOptions<
  * or `version`, or add a migration to the map. A compatible change of the values, such as a new optional field, keeps it.
  * So does deleting a migration.
  *
- * **Builds.** The first read of a new index builds all new ones in one pass, and logs its progress. If the index is
- * unique, so does the first `set`. These calls wait, and all others go on. To build ahead of them, run `Migrations.migrate`.
+ * **Builds.** The first use of the map starts the build of its new indexes. One process builds in the background, and another
+ * goes on if that one dies. Reads of such an index wait. So do writes, if it is unique or follows a migration. A time limit ends
+ * only the wait. `Migrations.layerCheck` waits for the builds before a process serves.
  *
  * **Rolling deploys.** The earlier index stays beside the new one, so old and new processes both read and write, and
  * you can roll back. A process that can't update an index notes which entries it changes, and the next reader catches

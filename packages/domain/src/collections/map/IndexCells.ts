@@ -9,7 +9,7 @@
  */
 import * as Result from "effect/Result"
 import { notUnique, schemaMismatch, undecodable } from "../../backend/errors.ts"
-import type { StoreError } from "../../backend/StoreError.ts"
+import { StoreError } from "../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import {
   cellPrefix,
@@ -22,6 +22,7 @@ import {
   splitIndexCell
 } from "../../core/commits/Generations.ts"
 import { type Key, type Part, prefixEnd, successor } from "../../core/keys/Key.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodePart, format, formatPart } from "../../core/keys/KeyDecode.ts"
 import type { Shape } from "../../core/values/Shape.ts"
 import type { Value } from "../../core/values/Value.ts"
@@ -140,6 +141,8 @@ export class IndexCells<K, V> {
   verified: "none" | "sample" | "all" = "none"
   /** Called by a read that marks make slower, to have the stale cells removed. */
   onMarks: (tx: TxView) => void = () => {}
+  /** Called by a request that meets many notes. Its time limit may end it before it has indexed them. */
+  onBacklog: (tx: TxView) => void = () => {}
   readonly #entryKey: KeyOf<K>
   readonly #options: Keyed<K, V>
   readonly #indexKeys: IndexKeys
@@ -203,15 +206,21 @@ export class IndexCells<K, V> {
       return Result.fail(cannotIndex(cellKey, "its key and its index key are too long together (the limit keyBytes)"))
     } catch (error) {
       if (isNew) throw error
+      if (StoreError.is(error) && error.reason._tag === "LimitExceeded")
+        return Result.fail(cannotIndex(cellKey, "its index key is too long (the limit keyBytes)"))
       const why = this.kind === "total" ? "`of` or `sum` fails for it" : "`of` throws, or returns an invalid key"
       return Result.fail(cannotIndex(cellKey, `${why}: ${String(error)}`))
     }
   }
 
-  /** Returns the cells of an entry even if they can't be stored, as when they are too long. `undefined` if they are unknown. */
+  /** Returns the encoded index keys of an entry even if they can't be stored, as when they are too long. Else `undefined`. */
   wantedCellsOf(tx: TxView, cellKey: Key, value: Value): ReadonlyArray<Key> | undefined {
     const entry = this.#decodeEntry(tx, cellKey, value)
-    return Result.getOrUndefined(Result.flatMap(entry, (both) => Result.try(() => this.encode(...both))))
+    if (Result.isFailure(entry)) return undefined
+    // `encodePart` throws if the cast is wrong.
+    const encode = () =>
+      this.key.partsOf(this.#options.of(...entry.success)).map((part) => this.cells + encodePart(part as Part))
+    return Result.getOrUndefined(Result.try(encode))
   }
 
   /** Returns the old shape of the migration that converts a value, if its cells were not those `found` before that. */

@@ -416,6 +416,7 @@ export class MapIndexes<K, V> {
       const tidy = thenPause(removeStaleCells(this, index, thenPause), restFactor)
       index.onMarks = (tx) =>
         void (index.verified === "all" && this.#inStore(tx).background.schedule(index.marks, tidy))
+      index.onBacklog = (tx) => this.#inStore(tx).background.schedule(index.changedEntries, this.indexNotes(index))
       return Effect.succeed(index)
     })
   }
@@ -485,7 +486,9 @@ export class MapIndexes<K, V> {
       let after: Key | undefined
       const step = inSmallSteps(Entries.maxBuildItems, (limit) =>
         this.operation((tx) =>
-          this.records.stateOf(tx, index.id) === "ready" ? Entries.catchUpStep(index, tx, after, limit) : undefined
+          this.records.stateOf(tx, index.id) === "ready" && index.mismatch === undefined
+            ? Entries.catchUpStep(index, tx, after, limit)
+            : undefined
         )
       )
       do after = yield* step
@@ -525,7 +528,7 @@ export class MapIndexes<K, V> {
       if (verifies) yield* this.#verifyNewCode(indexes)
       const index = indexes.get(name)!
       // With another `of`, this process would spoil the index for the others.
-      if (index.verified !== "none" && index.mismatch === undefined) yield* this.indexNotes(index)
+      if (index.verified !== "none") yield* this.indexNotes(index)
     })
   }
 }

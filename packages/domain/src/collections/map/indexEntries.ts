@@ -241,6 +241,7 @@ export const catchUp = (index: Index, tx: TxView, maxWrites: number, onUnreadabl
   const read = (limit: number | undefined): ReadonlyArray<IndexedEntry> => {
     const entrySuffixes = suffixesIn(tx, index.changedEntries, undefined, limit)
     if (entrySuffixes.length === 0) return []
+    if (entrySuffixes.length > firstChangedItems) index.onBacklog(tx)
     const entries = readEntries(index, tx, entrySuffixes, maxWrites, onUnreadable)
     if (entries.length < entrySuffixes.length) throw outdatedIndex
     return entries.length === limit ? read(undefined) : entries

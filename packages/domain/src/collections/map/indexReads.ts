@@ -38,9 +38,7 @@ type Plan =
 
 /** Whether a read covers the index key of a cell. A cursor lies between the cells of one index key. */
 const mayRead = (plan: Plan, cell: Key): boolean =>
-  "cells" in plan
-    ? cell < plan.cells.end && plan.cells.start < prefixEnd(cell)
-    : plan.keys.some((key) => cell.startsWith(key))
+  "cells" in plan ? cell < plan.cells.end && plan.cells.start < prefixEnd(cell) : plan.keys.includes(cell)
 
 /** The plan for one page of a range. */
 interface PagePlan {

@@ -1,0 +1,85 @@
+/**
+ * Three processes on PostgreSQL get a new unique index, a migration of another field, and a rollback. They then finish the
+ * migration. No request fails, and in the end the indexes and the total equal the data.
+ *
+ * The short form has 3,000 records. `WEFT_SCALE=full` has 200,000, or `WEFT_ENTRIES`. It prints each deploy, and gives each
+ * request a limit of a second, so it needs a quiet machine.
+ */
+import { fork } from "node:child_process"
+import { join } from "node:path"
+import { assert, it } from "@effect/vitest"
+import { Effect } from "effect"
+import * as Backends from "@weft/backends/Backends"
+import { Migrations, Store } from "@weft/domain"
+import { isFullScale } from "@weft/domain/testing/scale"
+import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
+import { hangMillis } from "../../packages/domain/testing/patience.ts"
+import { type Release, releases, userOf } from "./releases.ts"
+import type { Report, Task } from "./server.ts"
+
+const count = isFullScale ? Number(process.env["WEFT_ENTRIES"] ?? 200_000) : 3_000
+const limitMillis = isFullScale ? 1_000 : hangMillis
+
+/** Starts a process, and waits until it serves. Returns the effect that stops it. */
+const start = Effect.fnUntraced(function* (task: Task) {
+  const child = fork(join(import.meta.dirname, "server.ts"), [JSON.stringify(task)])
+  const kill = Effect.sync(() => child.kill("SIGKILL"))
+  yield* Effect.addFinalizer(() => kill)
+  const nextMessage = Effect.callback<Report>((resume) => {
+    child.once("message", (message) => resume(Effect.succeed(message as Report)))
+    child.once("exit", (code) => resume(Effect.die(`a process of ${task.release} ended with code ${code}`)))
+  })
+  yield* nextMessage
+  return { stop: Effect.sync(() => child.send("stop")).pipe(Effect.andThen(nextMessage), Effect.ensuring(kill)) }
+})
+
+const deploys = Effect.fnUntraced(function* (address: string) {
+  // Each script is a process of its own for the store.
+  const script = <A, E>(work: Effect.Effect<A, E, Store>) => Effect.provide(work, Store.layer(Backends.layer(address)))
+  const began = Date.now()
+  const reports: Array<Report> = []
+  let running: ReadonlyArray<{ readonly stop: Effect.Effect<Report> }> = []
+  let started = 0
+  const deploy = Effect.fnUntraced(function* (release: Release | undefined) {
+    const mismatches = release === undefined ? [] : yield* script(Migrations.check([releases[release]]))
+    assert.deepEqual(
+      mismatches.filter(({ severity }) => severity === "error"),
+      []
+    )
+    const next = yield* Effect.forEach(
+      release === undefined ? [] : [release, release, release],
+      (each) => start({ release: each, address, count, limitMillis, firstId: count + 1_000_003 * started++ }),
+      { concurrency: "unbounded" }
+    )
+    for (const { stop } of running) reports.push(yield* stop)
+    running = next
+    const longest = Math.round(Math.max(0, ...reports.slice(-3).map(({ longestMillis }) => longestMillis)))
+    const requests = reports.reduce((sum, each) => sum + each.requests, 0)
+    const line = `${release ?? "none"} serves; ${requests} requests; the longest of the release before took ${longest} ms`
+    if (isFullScale) process.stdout.write(`after ${Math.round((Date.now() - began) / 1_000)} s: ${line}\n`)
+  })
+  const load = Effect.gen(function* () {
+    for (let from = 0; from < count; from += 1_000)
+      yield* releases.first.setMany(
+        Array.from({ length: Math.min(1_000, count - from) }, (_, i) => [from + i, userOf(from + i)])
+      )
+  })
+  yield* script(load)
+  for (const release of ["first", "newIndex", "wayBack", "cents", "wayBack", "cents"] as const) yield* deploy(release)
+  yield* script(Migrations.migrate(releases.cents))
+  yield* deploy(undefined)
+  assert.deepEqual(
+    reports.flatMap(({ failures }) => failures),
+    []
+  )
+  const { last } = releases
+  const members = Effect.map(last.totals.members.entries(), (all) => all.reduce((sum, [, each]) => sum + each.count, 0))
+  const sizes = yield* script(Effect.all([last.size, last.by.email.count(), last.by.handle.count(), members]))
+  assert.deepEqual(sizes, Array(4).fill(reports.reduce((sum, { signUps }) => sum + signUps, count)))
+  assert.deepEqual(yield* script(Migrations.check([last])), [])
+}, Effect.scoped)
+
+onPostgres("on PostgreSQL", ({ address }) => {
+  const name = `no request fails while ${count} records get an index, a migration and a rollback`
+  it.live(name, () => deploys(address()), isFullScale ? 3_600_000 : undefined)
+})
