@@ -4,6 +4,7 @@
  */
 import { monotonicMillis } from "../backend/time/StoreClock.ts"
 import { typeId } from "../core/typeId.ts"
+import { noteLiveRead } from "../store/liveReads.ts"
 import { holdsFromStart } from "../transaction/contention/readers.ts"
 import { engineIn } from "../transaction/engine/Engine.ts"
 import { asAttempt, type Attempt } from "../transaction/kernel/Attempt.ts"
@@ -33,12 +34,12 @@ class Renewals implements Participant {
 }
 
 /**
- * Whether an expiry time that the attempt has read has passed. If not, calls `wakeAt`. If it may have passed only after
+ * Whether an expiry time that the attempt has read has passed. If not, calls `noteLiveRead`. If it may have passed only after
  * the read, another transaction may have renewed it in time. The engine then checks the reads before it returns a result.
  */
 export const hasExpired = (tx: TxView, expiryMillis: number): boolean => {
   if (expiryMillis > tx.nowMillis()) {
-    tx.wakeAt(expiryMillis)
+    noteLiveRead(tx, expiryMillis)
     return false
   }
   const { root, transaction } = asAttempt(tx)

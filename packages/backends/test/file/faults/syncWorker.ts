@@ -18,7 +18,8 @@ const run = (path: string) =>
   Effect.gen(function* () {
     const backend = yield* FileBackend.make({ path })
     const { commit } = client(backend, "sync")
-    yield* commit(set("a", "1"))
+    // After the checkpoint of opening, the log is overwritten first. Its length must count only these commits.
+    for (let i = 0; i < 10; i++) yield* commit(set("a", "1"))
     // The first one is synced, with the note that there may be such.
     yield* commit(set("b", "0"), "relaxed")
     tell(`synced ${fs.statSync(`${path}-wal`).size}`)
@@ -27,7 +28,7 @@ const run = (path: string) =>
     const last = yield* Effect.exit(commit(set("c", "1")))
     const error = Exit.isFailure(last) ? Cause.squash(last.cause) : undefined
     tell(`last ${error instanceof StoreError.StoreError ? error.reason._tag : last._tag}`)
-    if (process.argv[3] === "die") process.exit(0)
+    if (process.argv[3] === "die") process.kill(process.pid, "SIGKILL")
   })
 
 await Effect.runPromise(Effect.scoped(run(process.argv[2]!)))
