@@ -9,6 +9,7 @@ import type { Backend } from "../../src/backend/Backend.ts"
 import { limitExceeded } from "../../src/backend/errors.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import * as DMap from "../../src/collections/map/DMap.ts"
+import { maxBuildItems } from "../../src/collections/map/indexEntries.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import * as FarStore from "../../testing/FarStore.ts"
 import * as Prng from "../../testing/Prng.ts"
@@ -112,7 +113,7 @@ const situations = new Situations([...disturbances, "short page", "short step", 
 
 /** Makes a store that may refuse the usual pages and steps of a build as too large. */
 const withSmallLimits = (random: Prng.Prng) => {
-  const [maxItems, maxWrites] = [random.pick([300, Infinity]), random.pick([400, Infinity])]
+  const [maxItems, maxWrites] = [260 + random.below(300), 300 + random.below(400)]
   const memory = MemoryBackend.make()
   const refuse = (situation: "short page" | "short step", limit: string) => {
     situations.note(situation)
@@ -122,7 +123,7 @@ const withSmallLimits = (random: Prng.Prng) => {
     ...memory,
     read: (request) =>
       Effect.tap(memory.read(request), ({ ranges }) =>
-        ranges.some(({ entries }, i) => entries.length > maxItems && request.ranges[i]!.limit === 500)
+        ranges.some(({ entries }, i) => entries.length > maxItems && request.ranges[i]!.limit! <= maxBuildItems)
           ? refuse("short page", "answerBytes")
           : Effect.void
       ),

@@ -245,7 +245,8 @@ export interface Mismatch {
   /**
    * `error`: operations would fail with `SchemaMismatch`, or stored results, errors or checkpoints of jobs lack a
    * migration. `warning`: the collection works, but single values may be
-   * unreadable, as after a rollback, or a migration matches nothing, or an index is not built yet or has duplicates.
+   * unreadable, as after a rollback, or a migration matches nothing, or an index is not built yet. Entries that an index
+   * can't take, such as duplicates, are an `error`.
    */
   readonly severity: "error" | "warning"
   /** What differs, and what to do. */
@@ -296,6 +297,9 @@ const mismatchesOf = Effect.fnUntraced(function* <E, R>(collection: Named, verif
 /**
  * Compares collections and their indexes with their store, and returns every mismatch. The list is empty if the
  * application can read all that is stored. Use it in CI, against the store of production or a copy of it.
+ *
+ * It runs new indexes and totals over all entries, and names the first 10 that are too long, make `of` throw, or are duplicates.
+ * It warns if the values of this release will fail the reads of an earlier release's index.
  *
  * It compares each index with all entries of its map, and so notices an `of` or a migration that has changed without a new
  * `version`. For a large map, keep the last `cursor` of `onIndexProgress`. After an interruption, pass it in `resumeAt`.

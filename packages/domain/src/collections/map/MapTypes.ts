@@ -581,7 +581,7 @@ export interface IndexOptions<D, K, V> {
  *
  * A read never misses an entry. It fails with `Undecodable` if this process cannot index an entry that may belong to
  * the result, and with `SchemaMismatch` if it finds that `of` has changed without a new `version`. If the index is not
- * built yet, the read builds it first. For a user who may only read, it then fails with `Denied`.
+ * built yet, the read waits for the build. For a user who may only read, it fails with `Denied` if no process builds.
  *
  * A read first indexes the entries that processes without this index have changed.
  *
