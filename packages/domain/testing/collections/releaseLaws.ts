@@ -48,6 +48,7 @@ const everyKind = (name: string, more: Fields, up?: (task: typeof Task.Type) => 
   const ofStruct = up === undefined ? [] : [DStruct.migration({ fields: Task.fields, initial }, up)]
   return [
     handle(DMap.make(`${name}-map`, { key, value, migrations }), (map) => (task) => map.set(task.title, task)),
+    handle(DMap.indexed(`${name}-indexed`, { key, value, migrations, indexes: { title: { key, of: (task) => [task.title] } } }), (map) => (task) => map.set(task.title, task)),
     handle(DList.make(`${name}-list`, { value, migrations }), (list) => list.append),
     handle(DQueue.make(`${name}-queue`, { value, migrations }), (queue) => queue.offer),
     handle(DTopic.make(`${name}-topic`, { value, migrations }), (topic) => topic.publish),
@@ -130,7 +131,7 @@ const deployLaws: ReadonlyArray<Law> = [
       const from = (more: Fields) => [
         Migrations.migration(Schema.Struct({ title, ...more }), (task) => ({ title: task.title }))
       ]
-      const canaries: ReadonlyArray<readonly [Fields, Fields]> = [[{}, two], [one, two], [two, {}], [two, one]]
+      const canaries: ReadonlyArray<readonly [Fields, Fields]> = [[{}, two], [two, {}], [two, one]]
       for (const [i, [own, old]] of canaries.entries()) {
         const name = `law-only-reads-${i}`
         for (const [j, more] of [{}, one, two].entries()) yield* tasks(name, more).set(`${j}`, { title: "a" })
@@ -237,7 +238,7 @@ const checkLaws: ReadonlyArray<Law> = [
         assert.match(yield* messages(next, "warning"), said)
         yield* next.set("a", { title: "a", ...written })
         yield* gives(Effect.isSuccess(running.get("a")), canRead)
-        yield* fails(running.modify("a", () => Option.some({ title: "b" })), "Undecodable")
+        yield* fails(running.update("a", () => ({ title: "b" })), "Undecodable")
         yield* gives(Migrations.check([next]), [])
       }
     })

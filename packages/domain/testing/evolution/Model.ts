@@ -108,8 +108,9 @@ export const afterMigrate = (release: Release, entry: Entry, isComplete: boolean
   const candidates = entry.candidates.flatMap((stored) => {
     const reading = readingOf(release, stored)
     if (reading === undefined || stored.version === own || reading.rewritten === stored) return [stored]
-    // Values of a newer program stay, unless there is a migration back.
-    if (reading.isPromised && stored.version.number > own.number && reading.how !== "migrated back") return [stored]
+    // Values that read as they are stay. Those of a newer program are rewritten only if none of them needs its Schema.
+    if (!reading.how.startsWith("migrated"))
+      return reading.isPromised && stored.version.number < own.number ? [stored] : [stored, reading.rewritten]
     return isComplete && reading.isPromised ? [reading.rewritten] : [stored, reading.rewritten]
   })
   return { ...entry, candidates }
@@ -154,7 +155,7 @@ export class Model {
       if (version.number > own.number) {
         // A rollback, or an old process that is still running.
         const wasFirst = written.slice(0, position).includes(own)
-        return wasFirst || between(own, version).every(isAllowed)
+        return (wasFirst && !this.#mayBeRetired(own)) || between(own, version).every(isAllowed)
       }
       if (version.era === own.era) return between(version, own).every(isAllowed)
       const isConverted = migrationFor(release, version) !== undefined && (isToMigrate || !this.#mustMigrateFirst)
@@ -165,6 +166,11 @@ export class Model {
   /** Whether the release must be able to write. */
   admitsWrites(release: Release, isToMigrate = false): boolean {
     return this.admits(release, isToMigrate) && !this.#mayBeFenced(release)
+  }
+
+  /** `migrate` of an earlier version may retire a version, which must then fit the later ones anew. */
+  #mayBeRetired({ number }: Version): boolean {
+    return [...this.#migrators].some(({ version }) => version.number < number)
   }
 
   /** `migrate` fences off the versions whose values it converts. */
@@ -203,7 +209,7 @@ export class Model {
       this.#written.add(own)
       this.#retired.delete(own)
     }
-    const older = [...this.#written].filter((version) => version.number < own.number)
+    const older = [...this.#written].filter((version) => version.era < own.era && !this.#retired.has(version))
     if (older.length > 0 || !this.promises(release)) this.#written.add(own)
     if (!isComplete || older.length === 0) return
     this.noteWrite(release)

@@ -136,8 +136,8 @@ const check = Effect.fnUntraced(function* (world: World, process: Process) {
   const found = Result.getOrThrow(yield* world.attempt(process, "check", call, true))
   const error = found.find(({ severity }) => severity === "error")
   world.count(`check: ${error === undefined ? "fits" : "error"}`)
-  if (error !== undefined && world.model.admitsWrites(process.release))
-    throw new Error(`A false alarm: ${error.message}`)
+  if (error !== undefined && fits) throw new Error(`A false alarm: ${error.message}`)
+  if (error === undefined) yield* world.attempt(process, "values, after the check", process.handle.values, true)
 })
 
 const dropIndexes = Effect.fnUntraced(function* (world: World, process: Process) {

@@ -285,6 +285,9 @@ const stopsStart = ({ allowsStart, severity }: Finding): boolean => severity ===
  * Warnings say what the running release will no longer be able to do.
  * Use it in CI, against the store of production or a copy of it.
  *
+ * It runs new indexes and totals over all entries, and names the first 10 that are too long, make `of` throw, or are duplicates.
+ * It warns if the values of this release will fail the reads of an earlier release's index.
+ *
  * It compares each index with all entries of its map, and so notices an `of` or a migration that has changed without a new
  * `version`. For a large map, keep the last `cursor` of `onIndexProgress`. After an interruption, pass it in `resumeAt`.
  *
