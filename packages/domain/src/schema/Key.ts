@@ -178,7 +178,7 @@ export class KeyOf<K> {
     const why =
       exit === undefined ? `a ${this.#primitiveType} was expected` : messageOf(exit as Exit.Failure<unknown, unknown>)
     throw undecodable(
-      `A stored key of ${this.label} does not decode: ${why}. It is unchanged. Perhaps a newer version of the application wrote it`,
+      `A stored key of ${this.label} does not decode: ${why}. The entry ${format(key)} is unchanged. Perhaps a newer version of the application wrote it`,
       { key: format(key) }
     )
   }

@@ -222,6 +222,18 @@ const checkLaws: ReadonlyArray<Law> = [
     })
   },
   {
+    name: "a duplicate stops each start of the release that brings the index, but no restart of one that has served",
+    run: Effect.gen(function* () {
+      const old = DMap.make("law-restart", { key, value: Euros })
+      const next = () => DMap.indexed(old.name, { key, value: Euros, indexes })
+      const shelve = (name: string, shelf: string) => old.set(name, { shelf, euros: 1 })
+      yield* Effect.all([shelve("tea", "a"), shelve("cake", "a"), next().size])
+      yield* fails(start(next()), "SchemaMismatch", /"tea"/)
+      yield* Effect.all([shelve("cake", "b"), start(next()), shelve("cake", "a"), start(next())])
+      assert.match(yield* messages(next(), "error"), /"tea"/)
+    })
+  },
+  {
     name: "the check says what the running release will no longer be able to do",
     run: Effect.gen(function* () {
       const state = Schema.optionalKey(Schema.Literals(["open", "done"]))

@@ -13,6 +13,7 @@ import { Model, readingOf } from "./Model.ts"
 import {
   drawMigrations,
   firstVersion,
+  indexFields,
   nextIndex,
   nextVersion,
   restarted,
@@ -136,6 +137,11 @@ const check = Effect.fnUntraced(function* (world: World, process: Process) {
   const found = Result.getOrThrow(yield* world.attempt(process, "check", call, true))
   const error = found.find(({ severity }) => severity === "error")
   world.count(`check: ${error === undefined ? "fits" : "error"}`)
+  const { model } = world
+  const { release } = process
+  const uniqueKeys = release.index?.unique === true ? indexFields[release.index.field] : () => []
+  const keys = world.entries.flatMap(({ ranks }) => [...new Set(uniqueKeys(ranks))])
+  const fits = model.admitsWrites(release) && model.promises(release) && new Set(keys).size === keys.length
   if (error !== undefined && fits) throw new Error(`A false alarm: ${error.message}`)
   if (error === undefined) yield* world.attempt(process, "values, after the check", process.handle.values, true)
 })

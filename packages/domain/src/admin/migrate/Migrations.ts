@@ -325,8 +325,8 @@ export const check = <const C extends ReadonlyArray<Named>, E = never, R = never
 
 /**
  * A Layer that runs `check` when your application starts. It logs the warnings. If there are errors, it fails with one
- * `SchemaMismatch` that lists them all, so a bad deploy ends before its first request. An unreadable entry stops only a
- * release whose Schema is new. A restart or a rollback logs the entry, and goes on.
+ * `SchemaMismatch` that lists them all, so a bad deploy ends before its first request. A bad entry stops only the
+ * release that brings its Schema or index. A restart or a rollback logs the entry, and goes on.
  *
  * It then waits until the indexes and totals of its maps are built, and logs the progress. If a build meets a duplicate or an
  * entry that it can't index, the Layer fails, too. It rewrites no value and fences off no process, so you can also use it to
@@ -355,9 +355,13 @@ export const layerCheck = <const C extends ReadonlyArray<Named>, E = never, R = 
         const after = yield* findAll([map], { maxIndexEntries: 0 })
         found = [...found.filter(({ allowsStart, collection }) => collection !== map.name || allowsStart === true), ...after]
       }
-      for (const each of found) if (!stopsStart(each)) yield* Effect.logWarning(each.message)
+      const logged = found.filter((each) => !stopsStart(each)).map(({ message }) => message)
+      for (const message of new Set(logged)) yield* Effect.logWarning(message)
       const errors = found.filter(stopsStart)
-      if (errors.length === 0) return
+      if (errors.length === 0) {
+        for (const map of collections) yield* Description.of(map)?.indexUpkeep?.accept ?? Effect.void
+        return
+      }
       const names = [...new Set(errors.map(({ collection }) => collection))]
       const heading = `This process does not fit its store, in ${names.map((name) => JSON.stringify(name)).join(", ")}.`
       return yield* mismatchOf(names[0]!, [heading, ...errors.map(({ message }) => message)].join("\n\n"))

@@ -30,7 +30,7 @@ import { inSmallSteps } from "../../store/StepLimit.ts"
 import { thenPause } from "../../store/thenPause.ts"
 import { engineIn } from "../../transaction/engine/Engine.ts"
 import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
-import type { FirstReads } from "../../transaction/kernel/OperationSpec.ts"
+import type { FirstReads, Opening } from "../../transaction/kernel/OperationSpec.ts"
 import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import { evictAtEnd } from "../../transaction/run/evictAtEnd.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
@@ -81,8 +81,13 @@ export class MapIndexes<K, V> {
   /** The names of the declared totals. */
   readonly #totals: ReadonlyArray<string>
   readonly #byStore = new WeakMap<object, InStore<K, V>>()
+  readonly #declarations: Declarations<K, V>
+  readonly #opening: Opening<any>
 
-  constructor(base: Collection<V>, key: KeyOf<K>, { indexes = {}, totals = {} }: Declarations<K, V> = {}) {
+  constructor(base: Collection<V>, key: KeyOf<K>, declarations: Declarations<K, V> = {}, opening: Opening<any> = base.registration) {
+    const { indexes = {}, totals = {} } = declarations
+    this.#declarations = declarations
+    this.#opening = opening
     this.base = base
     this.key = key
     this.records = new IndexRecords(base)
@@ -191,14 +196,19 @@ export class MapIndexes<K, V> {
    * of such operations, and so do all passes. They leave no entries and no index cells in the read cache.
    */
   operation<A>(run: (tx: TxView) => A): Effect.Effect<A, StoreError, any> {
-    const { items, meta, registration, store } = this.base
+    const { items, meta, store } = this.base
     const prefixes = [items, ...entryCellPrefixes(meta)]
     const step = (tx: TxView) => {
       const result = run(tx)
       evictAtEnd(tx, (key) => prefixes.some((prefix) => key.startsWith(prefix)))
       return result
     }
-    return Operation.make(store, "index", step, registration)
+    return Operation.make(store, "index", step, this.#opening)
+  }
+
+  /** Returns the same indexes for `Migrations.check`, whose operations must not record the map's migrations. */
+  toCheck(): MapIndexes<K, V> {
+    return new MapIndexes(this.base, this.key, this.#declarations, this.base.registration.openingTo("check"))
   }
 
   // Writes -----------------------------------------------------------------------------------------------------------

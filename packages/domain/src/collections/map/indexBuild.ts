@@ -97,6 +97,8 @@ const buildRun = Effect.fnUntraced(function* (
     for (const [i, { index, isValid }] of builds.entries()) {
       if (!isValid(tx)) continue
       for (const from of run.expected[i]!.changedBy) map.records.stopHints(tx, index.id, from)
+      if (run.expected[i]!.failed.bytes > 0 || tx.peek(index.firstFlaw).length > 0)
+        map.records.amend(tx, index.id, { hadFlaws: true })
       const stored = map.records.progressOf(tx, index)!
       const save = (change: Partial<BuildProgress>) => tx.set(index.progress, jsonValue({ ...stored, ...change }))
       if (overflows.has(index.id)) save({ lease: undefined })

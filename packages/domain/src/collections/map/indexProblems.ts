@@ -27,6 +27,8 @@ export interface IndexProblem {
    */
   readonly kind: "unbuilt" | "changed" | "flawed" | "leftBehind"
   readonly message: string
+  /** Set for a flaw that came after a flawless build, so the index may be one of the running release. */
+  readonly isAfterBuild?: boolean
 }
 
 /** Lists the first flaws that the store knows of: among the entries with a note, and the recorded duplicates. */
@@ -53,7 +55,8 @@ const inspect = Effect.fnUntraced(function* (map: Indexes, declared: Declared<an
     const isReady = records.stateOf(tx, index.id) === "ready"
     const isComplete = isReady && tx.peek({ ...rangeWithin(index.changedEntries), limit: 1 }).length === 0
     const hinted = stored === undefined ? records.predecessorsOf(tx, definition) : records.hintedBy(tx, index.id)
-    return { index, isReady, isComplete, hinted }
+    const wasFlawless = isReady && records.definitionOf(tx, index.id)?.hadFlaws !== true
+    return { index, isReady, wasFlawless, isComplete, hinted }
   })
 })
 
@@ -87,7 +90,7 @@ export const findProblems = Effect.fnUntraced(function* <E, R>(
   const dry = yield* dryBuild(map, incomplete, hinting, verification)
   const size = yield* map.operation((tx) => tx.counter(base.sizeKey))
   const problems: Array<IndexProblem> = []
-  for (const { index, isReady } of all) {
+  for (const { index, isReady, wasFlawless } of all) {
     if (!isReady && size > 0) problems.push(unbuilt(index, size))
     const [missing] = differences.get(index) ?? []
     const mismatch = missing === undefined ? index.mismatch : index.differsAt(missing)
@@ -96,7 +99,7 @@ export const findProblems = Effect.fnUntraced(function* <E, R>(
       continue
     }
     const flaws = new Set([...(dry.get(index)?.flaws ?? []), ...(yield* storedFlaws(map, index))])
-    for (const message of [...flaws].slice(0, maxListedFlaws)) problems.push({ kind: "flawed", message })
+    for (const message of [...flaws].slice(0, maxListedFlaws)) problems.push({ kind: "flawed", message, isAfterBuild: wasFlawless })
   }
   const withoutHints = (tx: TxView) => {
     const kept = all.flatMap(({ hinted, index }) => {

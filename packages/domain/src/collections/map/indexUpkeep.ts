@@ -104,7 +104,7 @@ export class IndexUpkeep {
 
   /** Compares the declared indexes with the store. Only reads. */
   problems<E, R>(verification: Verification<E, R>): Effect.Effect<ReadonlyArray<IndexProblem>, StoreError | E, any> {
-    return outsideTransactions(findProblems(this.#indexes, verification))
+    return outsideTransactions(findProblems(this.#indexes.toCheck(), verification))
   }
 
   /** For `layerCheck`. Opens the map, and waits until no request would have to wait for an index. Returns whether it has any. */
@@ -113,6 +113,16 @@ export class IndexUpkeep {
     if (indexes.declared.length === 0) return Effect.succeed(false)
     const open = indexes.base.operation("open", () => {})
     return open.pipe(Effect.andThen(indexes.ifAllowed(indexes.untilComplete(indexes.declared))), Effect.as(true))
+  }
+
+  /** For a `layerCheck` that has passed. The release now serves, so later flaws must not keep it from starting. */
+  get accept(): Work<unknown> {
+    const indexes = this.#indexes
+    if (indexes.declared.length === 0) return Effect.void
+    const forget = indexes.operation((tx) => {
+      for (const { id, isUsed } of this.#list(tx)) if (isUsed) indexes.records.amend(tx, id, { hadFlaws: undefined })
+    })
+    return indexes.ifAllowed(forget)
   }
 
   /**
