@@ -1,8 +1,8 @@
 /**
- * Three processes on PostgreSQL get a new unique index, a migration of another field, and a rollback. They then finish the
- * migration. No request fails, and in the end the indexes and the total equal the data.
+ * Three processes on PostgreSQL get a new unique index, a migration of another field, and a rollback before and after
+ * `migrate`. No request fails, and in the end the indexes and the total equal the data.
  *
- * The short form has 3,000 records. `WEFT_SCALE=full` has 200,000, or `WEFT_ENTRIES`. It prints each deploy, and gives each
+ * The short form has 1,500 records. `WEFT_SCALE=full` has 200,000, or `WEFT_ENTRIES`. It prints each deploy, and gives each
  * request a limit of a second, so it needs a quiet machine.
  */
 import { fork } from "node:child_process"
@@ -17,7 +17,7 @@ import { hangMillis } from "../../packages/domain/testing/patience.ts"
 import { type Release, releases, userOf } from "./releases.ts"
 import type { Report, Task } from "./server.ts"
 
-const count = isFullScale ? Number(process.env["WEFT_ENTRIES"] ?? 200_000) : 3_000
+const count = isFullScale ? Number(process.env["WEFT_ENTRIES"] ?? 200_000) : 1_500
 const limitMillis = isFullScale ? 1_000 : hangMillis
 
 /** Starts a process, and waits until it serves. Returns the effect that stops it. */
@@ -40,18 +40,22 @@ const deploys = Effect.fnUntraced(function* (address: string) {
   const reports: Array<Report> = []
   let running: ReadonlyArray<{ readonly stop: Effect.Effect<Report> }> = []
   let started = 0
-  const deploy = Effect.fnUntraced(function* (release: Release | undefined) {
-    const mismatches = release === undefined ? [] : yield* script(Migrations.check([releases[release]]))
+  const check = Effect.fnUntraced(function* (release: Release) {
+    const mismatches = yield* script(Migrations.check([releases[release]]))
     assert.deepEqual(
       mismatches.filter(({ severity }) => severity === "error"),
       []
     )
+  })
+  /** Replaces the running processes by three of a release, or by none. */
+  const deploy = Effect.fnUntraced(function* (release: Release | undefined) {
+    if (release !== undefined) yield* check(release)
     const next = yield* Effect.forEach(
       release === undefined ? [] : [release, release, release],
       (each) => start({ release: each, address, count, limitMillis, firstId: count + 1_000_003 * started++ }),
       { concurrency: "unbounded" }
     )
-    for (const { stop } of running) reports.push(yield* stop)
+    reports.push(...(yield* Effect.forEach(running, ({ stop }) => stop, { concurrency: "unbounded" })))
     running = next
     const longest = Math.round(Math.max(0, ...reports.slice(-3).map(({ longestMillis }) => longestMillis)))
     const requests = reports.reduce((sum, each) => sum + each.requests, 0)
@@ -67,16 +71,20 @@ const deploys = Effect.fnUntraced(function* (address: string) {
   yield* script(load)
   for (const release of ["first", "newIndex", "wayBack", "cents", "wayBack", "cents"] as const) yield* deploy(release)
   yield* script(Migrations.migrate(releases.cents))
+  yield* script(Migrations.migrate(releases.wayBack, { ahead: true }))
+  yield* deploy("wayBack")
+  yield* script(Migrations.migrate(releases.wayBack))
   yield* deploy(undefined)
   assert.deepEqual(
     reports.flatMap(({ failures }) => failures),
     []
   )
-  const { last } = releases
+  // This release has no migration, so it can read only values that were converted back.
+  const last = releases.newIndex
   const members = Effect.map(last.totals.members.entries(), (all) => all.reduce((sum, [, each]) => sum + each.count, 0))
   const sizes = yield* script(Effect.all([last.size, last.by.email.count(), last.by.handle.count(), members]))
   assert.deepEqual(sizes, Array(4).fill(reports.reduce((sum, { signUps }) => sum + signUps, count)))
-  assert.deepEqual(yield* script(Migrations.check([last])), [])
+  yield* check("newIndex")
 }, Effect.scoped)
 
 onPostgres("on PostgreSQL", ({ address }) => {

@@ -23,8 +23,7 @@ export const releases = {
     value: Euros,
     migrations: [Migrations.migrationBack(Cents, down, { up })]
   }),
-  cents: DMap.indexed("users", { ...later, value: Cents, migrations: [Migrations.migration(Euros, up)] }),
-  last: DMap.indexed("users", { ...later, value: Cents })
+  cents: DMap.indexed("users", { ...later, value: Cents, migrations: [Migrations.migration(Euros, up)] })
 }
 
 export type Release = keyof typeof releases

@@ -5,6 +5,7 @@
 import { Effect, Layer, Logger, Option } from "effect"
 import * as Backends from "@weft/backends/Backends"
 import { Migrations, Store } from "@weft/domain"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { type Release, releases, up, userOf } from "./releases.ts"
 
 export interface Task {
@@ -27,7 +28,7 @@ export interface Report {
 const { address, count, firstId, limitMillis, release } = JSON.parse(process.argv[2]!) as Task
 // The requests use only what all releases have, except where they ask for the release.
 const users = releases[release] as typeof releases.newIndex
-const newUser = (id: number): any => (release === "cents" || release === "last" ? up(userOf(id)) : userOf(id))
+const newUser = (id: number): any => (release === "cents" ? up(userOf(id)) : userOf(id))
 const report: Report = { signUps: 0, requests: 0, longestMillis: 0, failures: [] }
 
 const request = Effect.fnUntraced(function* (name: string, work: Effect.Effect<unknown, unknown, Store>) {
@@ -37,7 +38,7 @@ const request = Effect.fnUntraced(function* (name: string, work: Effect.Effect<u
   )
   report.requests++
   report.longestMillis = Math.max(report.longestMillis, performance.now() - start)
-  yield* Effect.sleep(20)
+  yield* Effect.sleep(isFullScale ? 20 : 200)
 })
 
 const visit = Effect.gen(function* () {

@@ -123,7 +123,7 @@ const withSmallLimits = (random: Prng.Prng) => {
     ...memory,
     read: (request) =>
       Effect.tap(memory.read(request), ({ ranges }) =>
-        ranges.some(({ entries }, i) => entries.length > maxItems && request.ranges[i]!.limit! <= maxBuildItems)
+        ranges.some((entries, i) => entries.length > maxItems && request.ranges[i]!.limit! <= maxBuildItems)
           ? refuse("short page", "answerBytes")
           : Effect.void
       ),

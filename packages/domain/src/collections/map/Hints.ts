@@ -14,7 +14,7 @@ import type { Value } from "../../core/values/Value.ts"
 import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
 import type { Collection } from "../base/Collection.ts"
-import type { EntryCells, IndexedEntry } from "./IndexCells.ts"
+import type { EntryCells, IndexedEntry } from "./IndexedEntry.ts"
 import { IndexRecords, jsonOf, jsonValue } from "./IndexRecords.ts"
 
 const unknownKeys = jsonValue(null)

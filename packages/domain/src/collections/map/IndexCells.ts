@@ -36,6 +36,7 @@ import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import { type Collection, isExpiredNow, presenceMarker } from "../base/Collection.ts"
 import { decodeOnce } from "./decodeOnce.ts"
 import { Hints } from "./Hints.ts"
+import type { EntryCells, IndexedEntry } from "./IndexedEntry.ts"
 import { IndexKeys } from "./IndexKeys.ts"
 import { rangeWithin } from "./IndexRecords.ts"
 import type { Keyed } from "./MapTypes.ts"
@@ -55,18 +56,7 @@ const maxReadMarks = 256
 /** How far the clocks of two processes may differ before a comparison takes that for a missing unique key. */
 const maxSkewMillis = 1_000
 
-/** The index cells of an entry, without the key of the entry. */
-export type EntryCells = ReadonlySet<Key>
-
 const noCells: EntryCells = new Set()
-
-/** A stored entry with its index cells, or the reason why this process can't compute them. */
-export interface IndexedEntry {
-  readonly entrySuffix: Key
-  readonly found: Result.Result<EntryCells, StoreError>
-  /** Whether the entry is there, and has not expired. */
-  readonly isLive: boolean
-}
 
 /** An index cell that fits its entry. `item` is the entry. */
 export interface Match {

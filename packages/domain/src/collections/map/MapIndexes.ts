@@ -42,7 +42,8 @@ import { BackgroundWork } from "./BackgroundWork.ts"
 import { buildThenRestart } from "./buildThenRestart.ts"
 import { setHint } from "./Hints.ts"
 import { build, buildOnePage, type Overflows } from "./indexBuild.ts"
-import type { EntryCells, IndexCells } from "./IndexCells.ts"
+import type { IndexCells } from "./IndexCells.ts"
+import type { EntryCells } from "./IndexedEntry.ts"
 import * as Entries from "./indexEntries.ts"
 import type { Work } from "./indexPass.ts"
 import { type Declared, IndexRecords } from "./IndexRecords.ts"
@@ -84,7 +85,12 @@ export class MapIndexes<K, V> {
   readonly #declarations: Declarations<K, V>
   readonly #opening: Opening<any>
 
-  constructor(base: Collection<V>, key: KeyOf<K>, declarations: Declarations<K, V> = {}, opening: Opening<any> = base.registration) {
+  constructor(
+    base: Collection<V>,
+    key: KeyOf<K>,
+    declarations: Declarations<K, V> = {},
+    opening: Opening<any> = base.registration
+  ) {
     const { indexes = {}, totals = {} } = declarations
     this.#declarations = declarations
     this.#opening = opening

@@ -21,7 +21,8 @@ import { expiryOf } from "../../core/values/ValueMetadata.ts"
 import type { KeyOf } from "../../schema/Key.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
 import type { Collection } from "../base/Collection.ts"
-import { cannotIndex, type EntryCells, IndexCells, type IndexedEntry } from "./IndexCells.ts"
+import { cannotIndex, IndexCells } from "./IndexCells.ts"
+import type { EntryCells, IndexedEntry } from "./IndexedEntry.ts"
 import type { Keyed, Total } from "./MapTypes.ts"
 
 /** The encoded keys of an entry in their order, each followed by the entry's encoded amount. */

@@ -20,7 +20,8 @@ import { murmur3 } from "../../core/keys/murmur3.ts"
 import { limitsOf } from "../../transaction/kernel/refusals.ts"
 import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import { outdatedIndex, presenceMarker } from "../base/Collection.ts"
-import { formatEntry, holdersOf, type IndexCells, type IndexedEntry } from "./IndexCells.ts"
+import { formatEntry, holdersOf, type IndexCells } from "./IndexCells.ts"
+import type { IndexedEntry } from "./IndexedEntry.ts"
 import { rangeWithin, type Witness } from "./IndexRecords.ts"
 
 type Index = IndexCells<any, any>
