@@ -163,7 +163,10 @@ export const make = <const F extends Fields, Id = Store>(
   checkFeatures("DStruct.make", options, ["migrations"])
   const { fields, initial, migrations, store } = options
   const value = codecOf(schemaOf(fields))
-  const hooks: Hooks = { prepareRewrite: (tx, items) => parts.prepareRewrite(tx, items), examiner: (tx) => parts.examiner(tx) }
+  const hooks: Hooks = {
+    prepareRewrite: (tx, items) => parts.prepareRewrite(tx, items),
+    examiner: (tx) => parts.examiner(tx)
+  }
   const base = new Collection<any>({ name, kind: "DStruct", store, value, migrations, migrates: "onWhole" }, hooks)
   const cells = cellsOf(base.items, fields)
   const parts = partsOf(base, cells)

@@ -453,7 +453,8 @@ export class Comparison {
     const start = `${this.#label} gets a new Schema. The running release (schema number ${running.number}) will`
     if (reading?.how === "migrate") {
       if (reading.isNewer || (twin !== undefined && this.#isRecorded(reading.migrations[0]!))) return undefined
-      const others = twin === undefined ? "" : `, and then for those of schema number ${twin.number}, which look the same`
+      const others =
+        twin === undefined ? "" : `, and then for those of schema number ${twin.number}, which look the same`
       return `${start} fail with Undecodable for each value that this one writes${others}, also after a rollback. To prevent that, first deploy it with a Migrations.migrationBack, if it has none`
     }
     if (reading !== undefined || twin !== undefined) return undefined
@@ -483,7 +484,7 @@ export class Comparison {
       details === ""
         ? "Add a migration from the old Schema, make the change compatible (for example, make new fields optional), or use another name"
         : "Give a migration exactly the old Schema, or add another one for it"
-    const message = `${this.#incompatible(number, why)}${details}Nothing was read or written. ${advice}. If that Schema was a mistake, remove what only it allows from the values, and run Migrations.migrate with the release before it. ${withoutValues(this.#declared.name)}`
+    const message = `${this.#incompatible(number, why)}${details}Nothing was read or written. ${advice}. If that Schema was a mistake, use the release before it to overwrite or remove the values that need it, and to run Migrations.migrate. ${withoutValues(this.#declared.name)}`
     // If a later schema exists that this application can read, a process with the migration has written before. It may
     // have replaced all old values. The mismatch then counts only if an old value is left.
     const dependsOnValues = this.#records.some((each) => each.number > number && this.#canRead(each))
@@ -560,7 +561,9 @@ const newerValue = (key: Key, number: number, why: ReadonlyArray<string>, part: 
   undecodable(
     `The value of ${formatEntry(key)} was written under another schema (number ${number}), and this process cannot read it:\n${listOf(why)}` +
       "It is unchanged, and during a deploy it only waits for the new release. Read it with the application that wrote it, or add a Migrations.migrationBack from its Schema" +
-      (part === undefined ? ". If that release is gone, you can also overwrite or remove the value" : ` to \`${part}Migrations\``),
+      (part === undefined
+        ? ". If that release is gone, you can also overwrite or remove the value"
+        : ` to \`${part}Migrations\``),
     { key: format(key), newerSchema: number }
   )
 

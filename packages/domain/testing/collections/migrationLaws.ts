@@ -51,7 +51,9 @@ const rewritten = (collection: { readonly name: string }) =>
 
 /** The result of the check, without its warnings about the running release. */
 const ownMismatches = (collections: ReadonlyArray<{ readonly name: string }>) =>
-  Effect.map(Migrations.check(collections), (found) => found.filter(({ message }) => !message.includes("The running release")))
+  Effect.map(Migrations.check(collections), (found) =>
+    found.filter(({ message }) => !message.includes("The running release"))
+  )
 
 const numbered = (count: number) => Array.from({ length: count }, (_, i) => [`k${1000 + i}`, { price: i }] as const)
 

@@ -6,7 +6,20 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { TestClock } from "effect/testing"
 import type { StoreError } from "../../src/backend/StoreError.ts"
-import { DDoc, DJobs, DList, DMap, DQueue, DRef, DSet, DStruct, DTopic, Migrations, type Store, Tx } from "../../src/index.ts"
+import {
+  DDoc,
+  DJobs,
+  DList,
+  DMap,
+  DQueue,
+  DRef,
+  DSet,
+  DStruct,
+  DTopic,
+  Migrations,
+  type Store,
+  Tx
+} from "../../src/index.ts"
 import type { Law } from "./concurrentLaws.ts"
 import { fails, gives } from "./migrationLaws.ts"
 
@@ -48,7 +61,15 @@ const everyKind = (name: string, more: Fields, up?: (task: typeof Task.Type) => 
   const ofStruct = up === undefined ? [] : [DStruct.migration({ fields: Task.fields, initial }, up)]
   return [
     handle(DMap.make(`${name}-map`, { key, value, migrations }), (map) => (task) => map.set(task.title, task)),
-    handle(DMap.indexed(`${name}-indexed`, { key, value, migrations, indexes: { title: { key, of: (task) => [task.title] } } }), (map) => (task) => map.set(task.title, task)),
+    handle(
+      DMap.indexed(`${name}-indexed`, {
+        key,
+        value,
+        migrations,
+        indexes: { title: { key, of: (task) => [task.title] } }
+      }),
+      (map) => (task) => map.set(task.title, task)
+    ),
     handle(DList.make(`${name}-list`, { value, migrations }), (list) => list.append),
     handle(DQueue.make(`${name}-queue`, { value, migrations }), (queue) => queue.offer),
     handle(DTopic.make(`${name}-topic`, { value, migrations }), (topic) => topic.publish),
@@ -63,7 +84,8 @@ const everyKind = (name: string, more: Fields, up?: (task: typeof Task.Type) => 
   ]
 }
 
-const writeAll = (handles: ReadonlyArray<Handle>, value: unknown) => Effect.forEach(handles, ({ write }) => write(value))
+const writeAll = (handles: ReadonlyArray<Handle>, value: unknown) =>
+  Effect.forEach(handles, ({ write }) => write(value))
 
 const typoLaws: ReadonlyArray<Law> = [
   {
@@ -93,7 +115,7 @@ const typoLaws: ReadonlyArray<Law> = [
       yield* gives(rewritten(running), 2)
       yield* typo.set("b", { title: "b", nte: "kept" })
       yield* gives(rewritten(running), 0)
-      yield* fails(next().size, "SchemaMismatch", /was a mistake, remove what only it allows/)
+      yield* fails(next().size, "SchemaMismatch", /was a mistake, use the release before it/)
       yield* running.set("b", { title: "b" })
       yield* Migrations.migrate(running)
       yield* next().set("c", { title: "c", note: "new" })
@@ -105,7 +127,10 @@ const typoLaws: ReadonlyArray<Law> = [
     name: "migrate gives no value of a mistaken release a Schema on the other side of a migration",
     run: Effect.gen(function* () {
       const loud = [Migrations.migration(Task, (task) => ({ title: task.title.toUpperCase() }))]
-      for (const [i, [ofTypo, ofNext]] of [[loud, []], [[], loud]].entries()) {
+      for (const [i, [ofTypo, ofNext]] of [
+        [loud, []],
+        [[], loud]
+      ].entries()) {
         const name = `law-typo-line-${i}`
         yield* tasks(name).set("a", { title: "a" })
         yield* tasks(name, { nte: text }, ofTypo).set("b", { title: "b" })
@@ -131,7 +156,11 @@ const deployLaws: ReadonlyArray<Law> = [
       const from = (more: Fields) => [
         Migrations.migration(Schema.Struct({ title, ...more }), (task) => ({ title: task.title }))
       ]
-      const canaries: ReadonlyArray<readonly [Fields, Fields]> = [[{}, two], [two, {}], [two, one]]
+      const canaries: ReadonlyArray<readonly [Fields, Fields]> = [
+        [{}, two],
+        [two, {}],
+        [two, one]
+      ]
       for (const [i, [own, old]] of canaries.entries()) {
         const name = `law-only-reads-${i}`
         for (const [j, more] of [{}, one, two].entries()) yield* tasks(name, more).set(`${j}`, { title: "a" })
@@ -171,7 +200,8 @@ const deployLaws: ReadonlyArray<Law> = [
       const name = "law-way-back"
       const back = { key, value: Euros, migrations: [Migrations.migrationBack(Cents, down, { up })] }
       const step1 = () => DMap.indexed(name, { ...back, indexes })
-      const step2 = () => DMap.indexed(name, { key, value: Cents, indexes, migrations: [Migrations.migration(Euros, up)] })
+      const step2 = () =>
+        DMap.indexed(name, { key, value: Cents, indexes, migrations: [Migrations.migration(Euros, up)] })
       yield* step1().set("tea", { shelf: "b", euros: 2.5 })
       for (const how of ["with the index", "without the index", "ahead"]) {
         const serving = step2()
@@ -182,7 +212,10 @@ const deployLaws: ReadonlyArray<Law> = [
         yield* Migrations.migrate(how === "without the index" ? DMap.make(name, back) : step1())
         const first = DMap.indexed(name, { key, value: Euros, indexes })
         yield* first.set("wine", { shelf: "c", euros: 9 })
-        assert.deepEqual((yield* first.by.shelf.entries()).map(([, { euros }]) => euros), [3.99, 2.5, 9])
+        assert.deepEqual(
+          (yield* first.by.shelf.entries()).map(([, { euros }]) => euros),
+          [3.99, 2.5, 9]
+        )
       }
     })
   }
@@ -196,7 +229,10 @@ const checkLaws: ReadonlyArray<Law> = [
       yield* writeAll(everyKind(name, {}), { title: "no URL" })
       const version = Effect.map(Tx.versioned(tasks(`${name}-map`).size), (read) => read.version)
       const before = yield* version
-      for (const { collection } of everyKind(name, { host: text }, (task) => ({ ...task, host: new URL(task.title).host }))) {
+      for (const { collection } of everyKind(name, { host: text }, (task) => ({
+        ...task,
+        host: new URL(task.title).host
+      }))) {
         assert.match(yield* messages(collection, "error"), /the migration threw/, collection.name)
         yield* fails(start(collection), "SchemaMismatch", /the migration threw/)
       }
@@ -250,7 +286,10 @@ const checkLaws: ReadonlyArray<Law> = [
         assert.match(yield* messages(next, "warning"), said)
         yield* next.set("a", { title: "a", ...written })
         yield* gives(Effect.isSuccess(running.get("a")), canRead)
-        yield* fails(running.update("a", () => ({ title: "b" })), "Undecodable")
+        yield* fails(
+          running.update("a", () => ({ title: "b" })),
+          "Undecodable"
+        )
         yield* gives(Migrations.check([next]), [])
       }
     })

@@ -353,7 +353,10 @@ export const layerCheck = <const C extends ReadonlyArray<Named>, E = never, R = 
         if (!(yield* indexes.untilReady)) continue
         // The indexes now have all entries, and records of their flaws. So this check needs no pass to find those.
         const after = yield* findAll([map], { maxIndexEntries: 0 })
-        found = [...found.filter(({ allowsStart, collection }) => collection !== map.name || allowsStart === true), ...after]
+        found = [
+          ...found.filter(({ allowsStart, collection }) => collection !== map.name || allowsStart === true),
+          ...after
+        ]
       }
       const logged = found.filter((each) => !stopsStart(each)).map(({ message }) => message)
       for (const message of new Set(logged)) yield* Effect.logWarning(message)

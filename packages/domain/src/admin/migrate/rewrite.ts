@@ -158,7 +158,9 @@ export class Rewriter<E, R> {
       .map(({ number }) => number)
       .filter((number) => !history.dropped.includes(number) && !isFenced(history, number))
       .filter((number) =>
-        history.retired.includes(number) ? values.readingOf(tx, number)?.how === "migrate" : this.#isOldSchema(tx, number)
+        history.retired.includes(number)
+          ? values.readingOf(tx, number)?.how === "migrate"
+          : this.#isOldSchema(tx, number)
       )
   }
 
@@ -209,7 +211,9 @@ export class Rewriter<E, R> {
         Stream.runHead
       )
       // An old value may have moved to a new place before the scan began.
-      return Option.isNone(first) && (yield* spansOf(this.#base)).length > spans.length ? yield* this.#findFirstOld : first
+      return Option.isNone(first) && (yield* spansOf(this.#base)).length > spans.length
+        ? yield* this.#findFirstOld
+        : first
     })
   }
 

@@ -117,7 +117,10 @@ export const make = <S extends Schema.Constraint, Id = Store>(
   const { initial, store, value } = options
   const node = new DocNode(value.ast)
   const codec = new Codec<S["Type"]>(value, false, (ast) => new DocNode(ast).cells())
-  const hooks: Hooks = { prepareRewrite: (tx, items) => parts.prepareRewrite(tx, items), examiner: (tx) => parts.examiner(tx) }
+  const hooks: Hooks = {
+    prepareRewrite: (tx, items) => parts.prepareRewrite(tx, items),
+    examiner: (tx) => parts.examiner(tx)
+  }
   const base = new Collection<S["Type"]>({ ...options, name, kind: "DDoc", value: codec, migrates: "onWhole" }, hooks)
   if (node.codec !== undefined)
     throw new RangeError(`The value of ${JSON.stringify(name)} must be a struct or a record`)

@@ -39,8 +39,8 @@ export interface Definition extends Pick<Generation, "name" | "version" | "isUni
   readonly isOnTrial?: true | undefined
   /** The fingerprints of code that has failed its trial, each with the suffix of an entry that differs. */
   readonly refutedCode?: ReadonlyArray<readonly [number, Key]> | undefined
-  /** Set if the build has met a duplicate or an entry that it can't index, until a `layerCheck` finds none. */
-  readonly hadFlaws?: true | undefined
+  /** Set if the build may have met a duplicate or an entry that it can't index, until a `layerCheck` finds none. */
+  readonly mayHaveFlaws?: true | undefined
   /** Set if `migrate` has built this generation because another one lacked cells. */
   readonly mends?: Mending | undefined
   /** The numbers of the schemas whose values were indexed by hints. A migration back may give these values other keys. */
@@ -303,7 +303,7 @@ export class IndexRecords {
   amend(
     tx: TxView,
     id: number,
-    change: Pick<Definition, "verifiedCode" | "hadFlaws" | "isOnTrial" | "refutedCode" | "hintedSchemas">
+    change: Pick<Definition, "verifiedCode" | "mayHaveFlaws" | "isOnTrial" | "refutedCode" | "hintedSchemas">
   ): void {
     const stored = this.definitionOf(tx, id)
     const next = { ...stored, ...change }

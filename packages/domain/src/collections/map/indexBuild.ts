@@ -13,7 +13,7 @@ import { presenceMarker } from "../base/Collection.ts"
 import type { IndexCells } from "./IndexCells.ts"
 import { maxBuildItems } from "./indexEntries.ts"
 import { type Indexes, inSteps, type Pace, readRun, thenYield } from "./indexPass.ts"
-import { type BuildProgress, jsonValue } from "./IndexRecords.ts"
+import { type BuildProgress, jsonValue, rangeWithin } from "./IndexRecords.ts"
 
 type Index = IndexCells<any, any>
 
@@ -97,12 +97,13 @@ const buildRun = Effect.fnUntraced(function* (
     for (const [i, { index, isValid }] of builds.entries()) {
       if (!isValid(tx)) continue
       for (const from of run.expected[i]!.changedBy) map.records.stopHints(tx, index.id, from)
-      if (run.expected[i]!.failed.bytes > 0 || tx.peek(index.firstFlaw).length > 0)
-        map.records.amend(tx, index.id, { hadFlaws: true })
       const stored = map.records.progressOf(tx, index)!
       const save = (change: Partial<BuildProgress>) => tx.set(index.progress, jsonValue({ ...stored, ...change }))
       if (overflows.has(index.id)) save({ lease: undefined })
       else if (!run.hasMore) {
+        // Each duplicate, and each entry that can't be indexed, has a note now.
+        if (tx.peek({ ...rangeWithin(index.changedEntries), limit: 1 }).length > 0)
+          map.records.amend(tx, index.id, { mayHaveFlaws: true })
         tx.delete(index.progress)
         map.records.setState(tx, index.id, "ready")
       } else if (stored.after < run.last) save({ after: run.last, count: first.count + run.count })

@@ -55,7 +55,7 @@ const inspect = Effect.fnUntraced(function* (map: Indexes, declared: Declared<an
     const isReady = records.stateOf(tx, index.id) === "ready"
     const isComplete = isReady && tx.peek({ ...rangeWithin(index.changedEntries), limit: 1 }).length === 0
     const hinted = stored === undefined ? records.predecessorsOf(tx, definition) : records.hintedBy(tx, index.id)
-    const wasFlawless = isReady && records.definitionOf(tx, index.id)?.hadFlaws !== true
+    const wasFlawless = isReady && records.definitionOf(tx, index.id)?.mayHaveFlaws !== true
     return { index, isReady, wasFlawless, isComplete, hinted }
   })
 })
@@ -99,7 +99,8 @@ export const findProblems = Effect.fnUntraced(function* <E, R>(
       continue
     }
     const flaws = new Set([...(dry.get(index)?.flaws ?? []), ...(yield* storedFlaws(map, index))])
-    for (const message of [...flaws].slice(0, maxListedFlaws)) problems.push({ kind: "flawed", message, isAfterBuild: wasFlawless })
+    for (const message of [...flaws].slice(0, maxListedFlaws))
+      problems.push({ kind: "flawed", message, isAfterBuild: wasFlawless })
   }
   const withoutHints = (tx: TxView) => {
     const kept = all.flatMap(({ hinted, index }) => {

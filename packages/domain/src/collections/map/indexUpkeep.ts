@@ -120,7 +120,8 @@ export class IndexUpkeep {
     const indexes = this.#indexes
     if (indexes.declared.length === 0) return Effect.void
     const forget = indexes.operation((tx) => {
-      for (const { id, isUsed } of this.#list(tx)) if (isUsed) indexes.records.amend(tx, id, { hadFlaws: undefined })
+      for (const { id, isUsed } of this.#list(tx))
+        if (isUsed) indexes.records.amend(tx, id, { mayHaveFlaws: undefined })
     })
     return indexes.ifAllowed(forget)
   }

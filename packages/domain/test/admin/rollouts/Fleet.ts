@@ -72,7 +72,10 @@ export class Fleet {
         })
       const commit: typeof far.commit = (requests) => (isDead ? Effect.never : far.commit(requests))
       const scope = yield* Scope.fork(yield* Effect.scope)
-      const { run } = yield* Scope.provide(FarStore.openProcess(isAuditor ? this.#server : { ...far, read, commit }), scope)
+      const { run } = yield* Scope.provide(
+        FarStore.openProcess(isAuditor ? this.#server : { ...far, read, commit }),
+        scope
+      )
       const kill = Effect.suspend(() => {
         isDead = true
         return Effect.asVoid(Effect.forkDetach(Scope.close(scope, Exit.void)))
@@ -120,7 +123,9 @@ export class Fleet {
       const acknowledge = (key: number, points: number) =>
         this.#acknowledged.set(key, Math.max(points, this.#acknowledged.get(key) ?? 0))
       const requests: Record<string, Effect.Effect<unknown, unknown, Store>> = {
-        login: Effect.map(users.by["email"]!.get(emailOf(id)), (found) => assert.equal(Option.getOrThrow(found)[0], id)),
+        login: Effect.map(users.by["email"]!.get(emailOf(id)), (found) =>
+          assert.equal(Option.getOrThrow(found)[0], id)
+        ),
         "sign-up": Effect.map(users.set(serial, userOf(release, serial, 0)), () => acknowledge(serial, 0)),
         update: Effect.map(
           users.update(id, (user) => ({ ...user, ...userOf(release, id, Math.max(serial, user.points)) })),
@@ -134,7 +139,8 @@ export class Fleet {
         this.#inFlight.delete(serial)
         if (Exit.isSuccess(exit)) return
         if (excuses?.(process, String(exit.cause)) === true) this.excused++
-        else this.#failures.push(`${name} in ${JSON.stringify(release)} after "${this.log.at(-1)}": ${String(exit.cause)}`)
+        else
+          this.#failures.push(`${name} in ${JSON.stringify(release)} after "${this.log.at(-1)}": ${String(exit.cause)}`)
       })
     })
   }
@@ -154,7 +160,10 @@ export class Fleet {
     return Effect.gen({ self: this }, function* () {
       yield* Effect.sleep(8 * requestGapMillis)
       yield* this.serve(this.serving)
-      assert.ok(this.#failures.length === 0, `${this.#failures.length} requests have failed, first a ${this.#failures[0]}`)
+      assert.ok(
+        this.#failures.length === 0,
+        `${this.#failures.length} requests have failed, first a ${this.#failures[0]}`
+      )
     })
   }
 
@@ -172,7 +181,8 @@ export class Fleet {
   #compare({ release, users }: Process) {
     return Effect.gen({ self: this }, function* () {
       const data = new Map(yield* users.entries())
-      for (const [id, points] of this.#acknowledged) assert.ok(data.get(id)?.points >= points, `A write of ${id} is lost`)
+      for (const [id, points] of this.#acknowledged)
+        assert.ok(data.get(id)?.points >= points, `A write of ${id} is lost`)
       for (const user of data.values()) assert.equal(user[`amount${release.era}`], user.points + release.era)
       for (const name of ["email", ...release.indexes]) {
         const rows = [...data].flatMap(([id, user]) => keysIn(release, name, user).map((key) => ({ id, key })))

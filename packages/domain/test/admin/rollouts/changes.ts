@@ -153,7 +153,9 @@ const readerWithEarlierSchema = Effect.fnUntraced(function* (fleet: Fleet) {
   const running = withField(earlier, `tag${fleet.serial()}`)
   yield* deploy(fleet, running)
   yield* write(fleet, running, fleet.serial())
-  yield* fleet.script({ ...earlier, from: running }, (process) => Effect.andThen(layerCheck(process), process.users.get(0)))
+  yield* fleet.script({ ...earlier, from: running }, (process) =>
+    Effect.andThen(layerCheck(process), process.users.get(0))
+  )
   yield* deploy(fleet, running)
 })
 
@@ -195,7 +197,10 @@ const rollingDeploy = (last: 1 | 2 | 3 | 4, goesBack: boolean) =>
     const { random, release: before } = fleet
     const id = fleet.serial()
     const step4 = { ...before, era: id }
-    const [step1, step2] = [{ ...before, backFrom: step4 }, { ...step4, from: before }]
+    const [step1, step2] = [
+      { ...before, backFrom: step4 },
+      { ...step4, from: before }
+    ]
     yield* deploy(fleet, step1)
     if (random.chance(0.3)) {
       situations.note("a migration throws for one entry")

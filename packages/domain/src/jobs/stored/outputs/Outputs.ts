@@ -70,8 +70,11 @@ class TypedOutputs<A> implements Outputs<A> {
     this.#codec = new Codec(schema, true, undefined, asJson)
     this.part = new Collection(
       { name, kind: "DJobs", store, value: this.#codec, migrations, part },
-      { prepareRewrite: (tx, items) => this.#prepareRewrite(tx, items),
- examiner: (tx) => (item) => this.part.values.examine(tx, this.#asValue(tx, cells.get(item)!, item.key), item.key) }
+      {
+        prepareRewrite: (tx, items) => this.#prepareRewrite(tx, items),
+        examiner: (tx) => (item) =>
+          this.part.values.examine(tx, this.#asValue(tx, cells.get(item)!, item.key), item.key)
+      }
     )
     this.#own = fingerprintOf(this.part.registration)
     this.#prefix = encode([name, kind])

@@ -1,0 +1,125 @@
+/** Follows the guide "Changing your data" for each change that needs a migration, and the advice of errors on the way. */
+import { assert, it } from "@effect/vitest"
+import { Effect, Logger, Schema } from "effect"
+import { DMap, Migrations, Store } from "../../src/index.ts"
+import { fails, gives } from "../../testing/collections/migrationLaws.ts"
+
+type Fields = Readonly<Record<string, Schema.Codec<any, any>>>
+
+const [int, text] = [Schema.Int, Schema.String]
+const note = Schema.optionalKey(text)
+const struct = (fields: Fields) => Schema.Struct({ id: int, ...fields }) as Schema.Codec<any, any>
+const inMemory = Effect.provide([Store.layerMemory, Logger.layer([])])
+
+const release = (fields: Fields, ...migrations: Array<Migrations.Migration<any, any>>) =>
+  DMap.indexed("map", {
+    key: int,
+    value: struct(fields),
+    migrations,
+    indexes: { id: { key: int, of: ({ id }) => [id], unique: true } }
+  })
+
+/** A Schema, and the value that all entries have under it. */
+type Side = readonly [Fields, object]
+
+/** Each change has the side before, the side after, and the Schemas that have written earlier. */
+const changes: Record<string, readonly [Side, Side, ...Array<Fields>]> = {
+  "add a required field": [
+    [{}, {}],
+    [{ plan: text }, { plan: "free" }]
+  ],
+  "add a check": [
+    [{ n: int }, { n: -1 }],
+    [{ n: int.check(Schema.isGreaterThan(0)) }, { n: 1 }]
+  ],
+  "remove a field": [
+    [{ n: int }, { n: 1 }],
+    [{}, {}]
+  ],
+  "remove an optional field": [
+    [{ note }, {}],
+    [{}, {}]
+  ],
+  "remove the optional field of the last release": [[{ note }, {}], [{}, {}], {}],
+  "remove the optional field of the last of three releases": [[{ note, tag: note }, {}], [{ note }, {}], {}, { note }],
+  "require an optional field": [[{ note }, {}], [{ note: text }, { note: "" }], {}],
+  "rename a field": [
+    [{ n: int }, { n: 1 }],
+    [{ m: int }, { m: 1 }]
+  ],
+  "rename an optional field": [[{ note }, {}], [{ remark: note }, {}], {}],
+  "change a type": [
+    [{ n: int }, { n: 1 }],
+    [{ n: text }, { n: "1" }]
+  ],
+  "allow null": [
+    [{ n: int }, { n: 0 }],
+    [{ n: Schema.NullOr(int) }, { n: null }]
+  ],
+  "change a meaning": [
+    [{ n: int }, { n: 1 }],
+    [
+      { n: int, unit: note },
+      { n: 100, unit: "cent" }
+    ]
+  ],
+  "change a transformation": [
+    [{ n: Schema.FiniteFromString }, { n: 1 }],
+    [{ n: Schema.FiniteFromString.annotate({ storedAs: "cents" }) }, { n: 100 }]
+  ]
+}
+
+for (const [name, [[before, old], [after, next], ...earlier]] of Object.entries(changes)) {
+  it.effect(`${name}: the rolling deploy, its way back, and the deploy once more`, () =>
+    Effect.gen(function* () {
+      const [up, down] = [({ id }: any) => ({ id, ...next }), ({ id }: any) => ({ id, ...old })]
+      const step1 = () => release(before, Migrations.migrationBack(struct(after), down, { up }))
+      const step2 = () => release(after, Migrations.migration(struct(before), up))
+      let size = 0
+      const works = Effect.fnUntraced(function* (map: ReturnType<typeof release>, valueOf: typeof up) {
+        assert.deepEqual(
+          (yield* Migrations.check([map])).flatMap(({ message, severity }) => (severity === "error" ? [message] : [])),
+          [],
+          `at size ${size}`
+        )
+        yield* map.set(size, valueOf({ id: size++ }))
+        yield* gives(
+          map.by.id.entries(),
+          Array.from({ length: size }, (_, id) => [id, valueOf({ id })])
+        )
+      })
+      for (const fields of [...earlier, before]) yield* works(release(fields), down)
+      for (let round = 0; round < 2; round++) {
+        for (let i = 0; i < 2; i++) yield* Effect.andThen(works(step1(), down), works(step2(), up))
+        yield* Migrations.migrate(step2())
+        yield* works(release(after), up)
+        yield* Migrations.migrate(step1(), { ahead: true })
+        yield* Effect.andThen(works(step1(), down), works(step2(), up))
+        yield* Migrations.migrate(step1())
+        yield* works(release(before), down)
+      }
+    }).pipe(inMemory)
+  )
+}
+
+it.effect("the errors on the way back from a required field lead to its end", () =>
+  Effect.gen(function* () {
+    const up = ({ id }: any) => ({ id, plan: "free" })
+    const back = (options: Migrations.BackOptions<any, any>) =>
+      release(
+        {},
+        Migrations.migrationBack(struct({ plan: text }), ({ id }) => ({ id }), options)
+      )
+    const next = release({ plan: text }, Migrations.migration(struct({}), up))
+    yield* release({}).set(1, { id: 1 })
+    yield* next.set(2, { id: 2, plan: "paid" })
+    yield* Migrations.migrate(next)
+    yield* fails(Migrations.migrate(release({})), "SchemaMismatch", /give this release a migrationBack/)
+    yield* fails(Migrations.migrate(back({})), "Undecodable", /give it `up`/)
+    yield* fails(Migrations.migrate(back({ up })), "Undecodable", /`allowLoss: true`/)
+    yield* next.set(3, { id: 3, plan: "paid" })
+    yield* Migrations.migrate(back({ allowLoss: true }))
+    yield* release({}).set(4, { id: 4 })
+    yield* gives(release({}).by.id.keys(), [1, 2, 3, 4])
+  }).pipe(inMemory)
+)
