@@ -281,6 +281,9 @@ export class Comparison {
     const own = { shape: this.#declared.description.value!, number: this.#ownNumber }
     if (isBack === true || !this.isRegistered || stored.number > own.number) return false
     if (!this.#fitsOwnRatherThan(stored.shape, shape) || !Lineage.fits(own.shape, shape)) return false
+    // The wider Schema has written without a migration, so there is none to undo. This release removes its fields again.
+    const wider = this.#inUse.find((each) => each.number > own.number && Lineage.isSame(each.shape, shape))
+    if (wider !== undefined && !Lineage.isBefore(own, wider, this.#linesOfStore)) return false
     const line = this.#recordedLine(shape)
     return line === undefined || !Lineage.isPast(own, line)
   }

@@ -158,6 +158,7 @@ const deployLaws: ReadonlyArray<Law> = [
       ]
       const canaries: ReadonlyArray<readonly [Fields, Fields]> = [
         [{}, two],
+        [one, two],
         [two, {}],
         [two, one]
       ]
@@ -287,7 +288,7 @@ const checkLaws: ReadonlyArray<Law> = [
         yield* next.set("a", { title: "a", ...written })
         yield* gives(Effect.isSuccess(running.get("a")), canRead)
         yield* fails(
-          running.update("a", () => ({ title: "b" })),
+          Tx.transact(Effect.andThen(running.get("a"), running.set("a", { title: "b" }))),
           "Undecodable"
         )
         yield* gives(Migrations.check([next]), [])

@@ -352,7 +352,7 @@ export const layerCheck = <const C extends ReadonlyArray<Named>, E = never, R = 
         if (indexes === undefined || found.some(stopsStart)) continue
         if (!(yield* indexes.untilReady)) continue
         // The indexes now have all entries, and records of their flaws. So this check needs no pass to find those.
-        const after = yield* findAll([map], { maxIndexEntries: 0 })
+        const after = yield* findAll<never, never>([map], { maxIndexEntries: 0 })
         found = [
           ...found.filter(({ allowsStart, collection }) => collection !== map.name || allowsStart === true),
           ...after
