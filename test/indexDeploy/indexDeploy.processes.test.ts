@@ -1,9 +1,9 @@
 /**
- * Three processes on PostgreSQL get a new unique index, a migration of another field, and a rollback before and after
- * `migrate`. No request fails, and in the end the indexes and the total equal the data.
+ * Three processes on PostgreSQL get a new unique index, a migration of another field, and a rollback after `migrate`.
+ * No request fails, and in the end the indexes and the total equal the data.
  *
- * The short form has 1,500 records. `WEFT_SCALE=full` has 200,000, or `WEFT_ENTRIES`. It prints each deploy, and gives each
- * request a limit of a second, so it needs a quiet machine.
+ * The short form has 1,500 records. `WEFT_SCALE=full` has 200,000, or `WEFT_ENTRIES`. It also rolls back before `migrate`,
+ * prints each deploy, and gives each request a limit of a second, so it needs a quiet machine.
  */
 import { fork } from "node:child_process"
 import { join } from "node:path"
@@ -69,7 +69,8 @@ const deploys = Effect.fnUntraced(function* (address: string) {
       )
   })
   yield* script(load)
-  for (const release of ["first", "newIndex", "wayBack", "cents", "wayBack", "cents"] as const) yield* deploy(release)
+  for (const release of ["first", "newIndex", "wayBack", "cents"] as const) yield* deploy(release)
+  if (isFullScale) yield* Effect.andThen(deploy("wayBack"), deploy("cents"))
   yield* script(Migrations.migrate(releases.cents))
   yield* script(Migrations.migrate(releases.wayBack, { ahead: true }))
   yield* deploy("wayBack")
