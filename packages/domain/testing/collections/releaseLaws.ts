@@ -224,12 +224,10 @@ const deployLaws: ReadonlyArray<Law> = [
 
 const checkLaws: ReadonlyArray<Law> = [
   {
-    name: "the check runs the migrations of every kind on the stored values, and writes nothing",
+    name: "the check runs the migrations of every kind on the stored values, and records none of them",
     run: Effect.gen(function* () {
       const name = "law-check-values"
       yield* writeAll(everyKind(name, {}), { title: "no URL" })
-      const version = Effect.map(Tx.versioned(tasks(`${name}-map`).size), (read) => read.version)
-      const before = yield* version
       for (const { collection } of everyKind(name, { host: text }, (task) => ({
         ...task,
         host: new URL(task.title).host
@@ -239,7 +237,8 @@ const checkLaws: ReadonlyArray<Law> = [
       }
       for (const { collection } of everyKind(name, { host: text }, (task) => ({ ...task, host: "" })))
         yield* gives(messages(collection, "error"), "")
-      yield* gives(version, before)
+      // A recorded migration would refuse this release.
+      yield* writeAll(everyKind(name, { host: text }), { title: "a" })
     })
   },
   {

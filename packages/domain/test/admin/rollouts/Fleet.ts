@@ -35,7 +35,7 @@ export class Fleet {
   /** The time of the first build, which had one index and one total. */
   buildMillis = 0
   readonly #server: ReturnType<typeof MemoryBackend.make>
-  readonly #maxPageEntries: number
+  readonly #maxResponseBytes: number
   readonly #size: number
   /** The points of each user's last acknowledged write. */
   readonly #acknowledged = new Map<number, number>()
@@ -47,7 +47,7 @@ export class Fleet {
     this.random = random
     this.#size = this.#serial = size
     this.#server = MemoryBackend.make({ limits: { requestWrites: random.pick([400, 400, 100_000]) } })
-    this.#maxPageEntries = random.pick([300, Infinity])
+    this.#maxResponseBytes = random.pick([25_000, Infinity])
   }
 
   /** Returns a number that no user or name has yet. */
@@ -68,7 +68,8 @@ export class Fleet {
       const read: typeof far.read = (request) =>
         Effect.tap(far.read(request), ({ ranges }) => {
           const count = Math.max(0, ...ranges.map(({ length }) => length))
-          return count > this.#maxPageEntries ? Effect.fail(tooLarge) : Effect.sleep(count)
+          const bytes = ranges.flat().reduce((sum, { cell }) => sum + cell.value.size, 0)
+          return bytes > this.#maxResponseBytes ? Effect.fail(tooLarge) : Effect.sleep(count)
         })
       const commit: typeof far.commit = (requests) => (isDead ? Effect.never : far.commit(requests))
       const scope = yield* Scope.fork(yield* Effect.scope)
@@ -92,12 +93,12 @@ export class Fleet {
   }
 
   /** Stores the first users. Requests choose among these. */
-  load(release: Release): Step {
+  load(release: Release, points = 0): Step {
     const ids = Arr.range(0, this.#size - 1)
     this.#acknowledged.clear()
-    for (const id of ids) this.#acknowledged.set(id, 0)
+    for (const id of ids) this.#acknowledged.set(id, points)
     const map = unindexed(release)
-    const store = (some: Array<number>) => map.setMany(some.map((id) => [id, userOf(release, id, 0)]))
+    const store = (some: Array<number>) => map.setMany(some.map((id) => [id, userOf(release, id, points)]))
     return this.script(release, () => Effect.forEach(Arr.chunksOf(ids, 15), store, { discard: true }), true)
   }
 

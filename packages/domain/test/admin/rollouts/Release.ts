@@ -23,7 +23,7 @@ export const teams = [0, 1, 2]
 export const userOf = ({ era }: Release, id: number, points: number): User => ({
   email: emailOf(id),
   site: `https://example.org/${id}/${points}`,
-  team: Math.abs(id + points) % teams.length,
+  team: (id + points) % teams.length,
   points,
   [`amount${era}`]: points + era
 })

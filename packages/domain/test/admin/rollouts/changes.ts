@@ -107,15 +107,14 @@ const killedBuilder = Effect.fnUntraced(function* (fleet: Fleet) {
 /** The builder holds entries that are gone, while a second process begins the build anew. */
 const clearDuringBuild = Effect.fnUntraced(function* (fleet: Fleet) {
   const [before, next] = [fleet.release, withIndex(fleet)]
-  yield* write(fleet, before, -1)
   yield* fleet.serve([])
   const builder = yield* fleet.start(next)
   const replaceData = Effect.gen(function* () {
     while (!(yield* fleet.script(next, isBuilding, true))) yield* Effect.sleep(20)
-    yield* Effect.sleep(fleet.random.between(100, 250))
+    yield* Effect.sleep(fleet.buildMillis * (0.1 + 0.1 * fleet.random.unit()))
     yield* fleet.script(before, ({ users }) => users.clear, true)
-    yield* fleet.load(before)
-    yield* fleet.script(next, build)
+    yield* fleet.load(before, fleet.serial())
+    yield* fleet.script(next, ({ users }) => users.size, true)
   })
   yield* Effect.all([builder.run(build(builder)), replaceData], { concurrency: 2 })
   yield* builder.kill
