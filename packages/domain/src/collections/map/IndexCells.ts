@@ -9,11 +9,12 @@
  */
 import * as Result from "effect/Result"
 import { notUnique, schemaMismatch, undecodable } from "../../backend/errors.ts"
-import type { StoreError } from "../../backend/StoreError.ts"
+import { StoreError } from "../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import {
   cellPrefix,
   type Generation,
+  labelOf,
   markOf,
   markStale,
   ownerIn,
@@ -21,7 +22,9 @@ import {
   splitIndexCell
 } from "../../core/commits/Generations.ts"
 import { type Key, type Part, prefixEnd, successor } from "../../core/keys/Key.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodePart, format, formatPart } from "../../core/keys/KeyDecode.ts"
+import type { Shape } from "../../core/values/Shape.ts"
 import type { Value } from "../../core/values/Value.ts"
 import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { expiryOf, hasSameContent } from "../../core/values/ValueMetadata.ts"
@@ -32,6 +35,8 @@ import { keyTooLong, limitsOf } from "../../transaction/kernel/refusals.ts"
 import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import { type Collection, isExpiredNow, presenceMarker } from "../base/Collection.ts"
 import { decodeOnce } from "./decodeOnce.ts"
+import { Hints } from "./Hints.ts"
+import type { EntryCells, IndexedEntry } from "./IndexedEntry.ts"
 import { IndexKeys } from "./IndexKeys.ts"
 import { rangeWithin } from "./IndexRecords.ts"
 import type { Keyed } from "./MapTypes.ts"
@@ -51,18 +56,7 @@ const maxReadMarks = 256
 /** How far the clocks of two processes may differ before a comparison takes that for a missing unique key. */
 const maxSkewMillis = 1_000
 
-/** The index cells of an entry, without the key of the entry. */
-export type EntryCells = ReadonlySet<Key>
-
 const noCells: EntryCells = new Set()
-
-/** A stored entry with its index cells, or the reason why this process can't compute them. */
-export interface IndexedEntry {
-  readonly entrySuffix: Key
-  readonly found: Result.Result<EntryCells, StoreError>
-  /** Whether the entry is there, and has not expired. */
-  readonly isLive: boolean
-}
 
 /** An index cell that fits its entry. `item` is the entry. */
 export interface Match {
@@ -124,6 +118,7 @@ export class IndexCells<K, V> {
   readonly flawedEntries: Key
   /** Key of the cell that says how far the build is, or later the comparison with new code. */
   readonly progress: Key
+  readonly hints: Hints
   /**
    * The error for reads, if this process's `of` gives other keys than the `of` that built these cells. This process
    * then neither reads nor updates the cells.
@@ -136,6 +131,8 @@ export class IndexCells<K, V> {
   verified: "none" | "sample" | "all" = "none"
   /** Called by a read that marks make slower, to have the stale cells removed. */
   onMarks: (tx: TxView) => void = () => {}
+  /** Called by a request that meets many notes. Its time limit may end it before it has indexed them. */
+  onBacklog: (tx: TxView) => void = () => {}
   readonly #entryKey: KeyOf<K>
   readonly #options: Keyed<K, V>
   readonly #indexKeys: IndexKeys
@@ -146,7 +143,7 @@ export class IndexCells<K, V> {
     this.name = generation.name
     this.isUnique = generation.isUnique
     this.kind = generation.isTotal === true ? "total" : "index"
-    this.label = `${this.kind} ${JSON.stringify(this.name)} of map ${JSON.stringify(base.name)}`
+    this.label = labelOf(base.name, generation)
     this.key = new KeyOf(options.key, this.label)
     this.nullableFields = options.nullableFields ?? []
     this.base = base
@@ -155,6 +152,7 @@ export class IndexCells<K, V> {
     this.flawedEntries = cellPrefix(base.meta, "flaw", generation)
     this.marks = cellPrefix(base.meta, "stale", generation)
     this.progress = cellPrefix(base.meta, "build", generation)
+    this.hints = new Hints(base, generation, this.cells)
     this.#entryKey = entryKey
     this.#options = options
     this.#indexKeys = new IndexKeys((tx, cellKey, value) => this.#partsOf(tx, cellKey, value))
@@ -183,7 +181,10 @@ export class IndexCells<K, V> {
   cellsOf(tx: TxView, cellKey: Key, value: Value | undefined, isNew = false): Result.Result<EntryCells, StoreError> {
     if (value === undefined) return Result.succeed(noCells)
     const entry = this.#decodeEntry(tx, cellKey, value)
-    if (Result.isFailure(entry)) return Result.fail(entry.failure)
+    if (Result.isFailure(entry)) {
+      const hinted = isNew ? undefined : this.hints.cellsOf(tx, cellKey)
+      return hinted === undefined ? Result.fail(entry.failure) : Result.succeed(hinted)
+    }
     // An index key and the entry's key together may exceed `keyBytes`. For a stored entry that is a flaw. The limit also
     // holds in a unique index, because the entry may become a duplicate.
     const maxLength = limitsOf(tx).keyBytes
@@ -195,9 +196,41 @@ export class IndexCells<K, V> {
       return Result.fail(cannotIndex(cellKey, "its key and its index key are too long together (the limit keyBytes)"))
     } catch (error) {
       if (isNew) throw error
+      if (StoreError.is(error) && error.reason._tag === "LimitExceeded")
+        return Result.fail(cannotIndex(cellKey, "its index key is too long (the limit keyBytes)"))
       const why = this.kind === "total" ? "`of` or `sum` fails for it" : "`of` throws, or returns an invalid key"
       return Result.fail(cannotIndex(cellKey, `${why}: ${String(error)}`))
     }
+  }
+
+  /** Returns the encoded index keys of an entry even if they can't be stored, as when they are too long. Else `undefined`. */
+  wantedCellsOf(tx: TxView, cellKey: Key, value: Value): ReadonlyArray<Key> | undefined {
+    const entry = this.#decodeEntry(tx, cellKey, value)
+    if (Result.isFailure(entry)) return undefined
+    // `encodePart` throws if the cast is wrong.
+    const encode = () =>
+      this.key.partsOf(this.#options.of(...entry.success)).map((part) => this.cells + encodePart(part as Part))
+    return Result.getOrUndefined(Result.try(encode))
+  }
+
+  /** Returns the old shape of the migration that converts a value, if its cells were not those `found` before that. */
+  migrationThatChanges(
+    tx: TxView,
+    cellKey: Key,
+    value: Value,
+    found: Result.Result<EntryCells, StoreError>
+  ): Shape | undefined {
+    const { items, values } = this.base
+    const reading = values.readingOf(tx, schemaNumberOf(value.bytes))
+    if (reading?.how !== "migrate" || reading.isNewer || Result.isFailure(found)) return undefined
+    const { codec, shape } = reading.migrations[0]!
+    // The earlier release declares the index alike, so this process's `of` stands for that of the release.
+    const before = Result.try(() =>
+      this.encode(values.decodeIgnoringSchema(codec, value, cellKey), this.#entryKey.decode(cellKey, items.length))
+    )
+    const isKept = (cells: ReadonlyArray<Key>) =>
+      new Set(cells).size === found.success.size && cells.every((cell) => found.success.has(cell))
+    return Result.isSuccess(before) && isKept(before.success) ? undefined : shape
   }
 
   /** Calls `of`, and encodes its keys. Throws if one is not valid. */
@@ -424,14 +457,14 @@ export class IndexCells<K, V> {
   }
 
   /** Returns the cell and the entry's suffix of a record. */
-  #split(record: Key): readonly [Key, Key] {
+  splitRecord(record: Key): readonly [Key, Key] {
     const { next } = decodePart(record, this.cells.length)
     return [record.slice(0, next), record.slice(next)]
   }
 
   /** Writes records while the generation is `building`. Their entries may have changed since, and then have notes and marks. */
   addRecords(tx: TxView, records: ReadonlyArray<Key>): void {
-    const pairs = this.uniqueAmong(records).map((record) => this.#split(record))
+    const pairs = this.uniqueAmong(records).map((record) => this.splitRecord(record))
     tx.prefetch(
       pairs.map(([cell]) => cell),
       []
@@ -449,11 +482,11 @@ export class IndexCells<K, V> {
   lacking(tx: TxView, records: ReadonlyArray<Key>): ReadonlyArray<Key> {
     const rest = this.isUnique ? this.#withoutOwners(tx, records) : records
     tx.prefetch(rest, [])
-    return rest.filter((record) => tx.get(record) === undefined).map((record) => this.#split(record)[1])
+    return rest.filter((record) => tx.get(record) === undefined).map((record) => this.splitRecord(record)[1])
   }
 
   #withoutOwners(tx: TxView, records: ReadonlyArray<Key>): ReadonlyArray<Key> {
-    const pairs = records.map((record) => this.#split(record))
+    const pairs = records.map((record) => this.splitRecord(record))
     tx.prefetch(
       pairs.map(([cell]) => cell),
       []
@@ -470,10 +503,8 @@ export class IndexCells<K, V> {
    */
   missingAmong(tx: TxView, entrySuffixes: ReadonlyArray<Key>, maxCells = Infinity): ReadonlyArray<Key> {
     const { items } = this.base
-    tx.prefetch(
-      entrySuffixes.map((entrySuffix) => items + entrySuffix),
-      []
-    )
+    const cellKeys = entrySuffixes.map((entrySuffix) => items + entrySuffix)
+    tx.prefetch([...cellKeys, ...this.hints.toFetch(cellKeys)], [])
     const failed: Array<Key> = []
     const records = entrySuffixes.flatMap((entrySuffix) => {
       const value = tx.get(items + entrySuffix)
@@ -530,6 +561,7 @@ export class IndexCells<K, V> {
   /** Fetches what `#statusOf` reads: the entries, and the cells of the owners beside duplicates. */
   #prefetchStatus(tx: TxView, rows: ReadonlyArray<Row>): void {
     const keys = rows.map(({ cellKey }) => cellKey)
+    for (const hint of this.hints.toFetch(keys)) keys.push(hint)
     if (this.isUnique)
       for (const { key, next } of rows) if (next < key.length && this.isUniqueCell(key)) keys.push(key.slice(0, next))
     tx.prefetch(keys, [])
@@ -546,7 +578,8 @@ export class IndexCells<K, V> {
     }
     if (this.#indexKeys.includes(tx, cellKey, value, part)) return "current"
     const found = this.cellsOf(tx, cellKey, value)
-    if (Result.isFailure(found)) return "trusted"
+    if (Result.isFailure(found))
+      return this.wantedCellsOf(tx, cellKey, value)?.includes(key.slice(0, next)) === false ? "hidden" : "trusted"
     if (found.success.has(key.slice(0, next))) return "current"
     return this.#isNewer(tx, value) ? "hidden" : "stale"
   }
