@@ -23,7 +23,7 @@ import { hasSameContent, withMetadataOf, withoutMetadata } from "../core/values/
 import type { TxView } from "../transaction/kernel/TxView.ts"
 import { type Codec, undecodableValue } from "./Codec.ts"
 import { CodecEffects } from "./CodecEffects.ts"
-import type { Reading } from "./Comparison.ts"
+import { mismatchOf, type Reading } from "./Comparison.ts"
 import type { PreparedMigration } from "./Migration.ts"
 import {
   newerReads,
@@ -283,14 +283,27 @@ export class CollectionValues<A> {
   }
 
   /**
-   * Returns whether this process sees all of a value. Throws `StoreError`: `Undecodable` if it can't read the value, and
-   * `InvalidInput` if it can't store what a migration makes of it.
+   * Returns whether this process sees all of a value. Throws `StoreError`: `Undecodable` if it can't read the value,
+   * `InvalidInput` if it can't store what a migration makes of it, and `SchemaMismatch` if a migration would miss it.
    */
   examine(tx: TxView, value: Value, key: Key, codec: Codec<any> = this.#codec!): boolean {
     const reading = this.readingOf(tx, schemaNumberOf(value.bytes))
     if (reading?.how === "migrate" && this.#migrates !== "onWhole") this.#knownPart(tx, value, key, codec)
     else this.#decodeByReading(tx, reading, value, key, codec)
+    if (this.#migrates !== "onWhole") this.#checkBypassed(tx, value, key, codec)
     return this.#lossOf(tx, value, key, codec) === undefined
+  }
+
+  /** Throws `StoreError` (`SchemaMismatch`) if a value would bypass a migration that changes it. */
+  #checkBypassed(tx: TxView, value: Value, key: Key, codec: Codec<any>): void {
+    const { bypassed } = this.#registration.schemasIn(tx.store)
+    if (bypassed?.number !== schemaNumberOf(value.bytes)) return
+    const migrated = this.#decodeAndMigrate(bypassed.migration, new Value(value.bytes), key)
+    if (hasSameContent(this.#encodeAs(0, migrated, key, codec), value)) return
+    throw mismatchOf(
+      this.#registration.name,
+      `The value of ${formatEntry(key)} has an earlier Schema that equals this release's, so the new migration would not convert it. It is unchanged. Make the new Schema differ: rename the field whose meaning changes`
+    )
   }
 
   /** Like `decodeOrError`, for a value that was read at `version`, outside this transaction. */

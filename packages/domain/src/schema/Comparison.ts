@@ -282,8 +282,7 @@ export class Comparison {
     if (isBack === true || !this.isRegistered || stored.number > own.number) return false
     if (!this.#fitsOwnRatherThan(stored.shape, shape) || !Lineage.fits(own.shape, shape)) return false
     // The wider Schema has written without a migration, so there is none to undo. This release removes its fields again.
-    const wider = this.#inUse.find((each) => each.number > own.number && Lineage.isSame(each.shape, shape))
-    if (wider !== undefined && !Lineage.isBefore(own, wider, this.#linesOfStore)) return false
+    if (this.#hasGrownInto(shape)) return false
     const line = this.#recordedLine(shape)
     return line === undefined || !Lineage.isPast(own, line)
   }
@@ -415,6 +414,22 @@ export class Comparison {
     const { fenced, retired } = this.stored.history
     const own = this.#ownNumber
     return retired.includes(own) && !fenced.some(({ isLifted, number }) => number === own && isLifted !== true)
+  }
+
+  /**
+   * Returns a new migration that the stored values of the application's own schema would bypass. That happens if the
+   * migration removes the optional fields of a later release, which has read these values as they are.
+   */
+  get bypassed(): { readonly number: number; readonly migration: PreparedMigration } | undefined {
+    const migration = this.#forward.find((each) => this.#hasGrownInto(each.shape) && !this.#isRecorded(each))
+    return migration && { number: this.#ownNumber, migration }
+  }
+
+  /** Whether a later schema in use has this shape, and reads the values of the application's schema as they are. */
+  #hasGrownInto(shape: Shape): boolean {
+    const own = { shape: this.#declared.description.value!, number: this.#ownNumber }
+    const later = this.#inUse.find((each) => each.number > own.number && Lineage.isSame(each.shape, shape))
+    return later !== undefined && Lineage.fits(own.shape, shape) && !Lineage.isBefore(own, later, this.#linesOfStore)
   }
 
   /** The schemas in use whose values the application neither converts nor reads as they are. */

@@ -62,6 +62,7 @@ export interface KnownSchemas {
   readonly since: number
   readonly fence: WriteFence
   readonly purpose: Purpose
+  readonly bypassed: Comparison["bypassed"]
 }
 
 export interface RegistrationOptions {
@@ -415,7 +416,14 @@ export class Registration {
     ]
     return {
       store,
-      schemas: { number: isComplete ? own.number : undefined, readings, since, fence, purpose },
+      schemas: {
+        number: isComplete ? own.number : undefined,
+        readings,
+        since,
+        fence,
+        purpose,
+        bypassed: comparison.bypassed
+      },
       comparison,
       unrecorded: comparison.unrecorded(verdicts),
       mismatches,

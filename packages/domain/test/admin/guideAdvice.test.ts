@@ -123,3 +123,25 @@ it.effect("the errors on the way back from a required field lead to its end", ()
     yield* gives(release({}).by.id.keys(), [1, 2, 3, 4])
   }).pipe(inMemory)
 )
+
+it.effect("the check refuses a migration that the values of an equal, earlier Schema would bypass", () =>
+  Effect.gen(function* () {
+    const running = { n: int, note }
+    const inCents = (field: string) =>
+      release(
+        { [field]: int },
+        Migrations.migration(struct(running), ({ id, n }) => ({ id, [field]: 100 * n }))
+      )
+    yield* release({ n: int }).set(1, { id: 1, n: 1 })
+    yield* release(running).set(2, { id: 2, n: 2 })
+    yield* fails(
+      Effect.provide(Effect.void, Migrations.layerCheck([inCents("n")])),
+      "SchemaMismatch",
+      /rename the field/
+    )
+    assert.deepEqual(
+      (yield* inCents("cents").values()).map(({ cents }) => cents),
+      [100, 200]
+    )
+  }).pipe(inMemory)
+)

@@ -286,10 +286,7 @@ const checkLaws: ReadonlyArray<Law> = [
         assert.match(yield* messages(next, "warning"), said)
         yield* next.set("a", { title: "a", ...written })
         yield* gives(Effect.isSuccess(running.get("a")), canRead)
-        yield* fails(
-          Tx.transact(Effect.andThen(running.get("a"), running.set("a", { title: "b" }))),
-          "Undecodable"
-        )
+        yield* fails(Tx.transact(Effect.andThen(running.get("a"), running.set("a", { title: "b" }))), "Undecodable")
         yield* gives(Migrations.check([next]), [])
       }
     })

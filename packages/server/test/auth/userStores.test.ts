@@ -135,7 +135,7 @@ describe("a user of a store", () => {
         const prices = DMap.make("prices", { key: Schema.String, value: Schema.String, migrations })
         yield* DMap.make("prices", { key: Schema.String, value: Schema.Int }).set("tea", 3).pipe(on(backend))
         yield* mayRead("prices")
-        expect(yield* Migrations.check([prices]).pipe(on(ada))).toEqual([])
+        expect(yield* Migrations.check([prices]).pipe(on(ada))).toMatchObject([{ severity: "warning" }])
         const changes = [Effect.asVoid(Migrations.migrate(prices)), Effect.asVoid(Migrations.drop("prices"))]
         for (const change of changes) {
           expect((yield* Effect.flip(change).pipe(on(ada))).reason._tag).toBe("Denied")

@@ -45,6 +45,7 @@ const ofIndex = ({ isAfterBuild = false, kind, message }: IndexProblem): Finding
 const ofEntries = (base: Collection<any>, { comparison }: Findings, maxEntries: number) =>
   Effect.map(unreadableEntries(base, maxEntries), (errors) =>
     errors.map((each): Finding => {
+      if (each.reason._tag === "SchemaMismatch") return error(each)
       const isOfNewerRelease = each.reason._tag === "Undecodable" && each.reason.newerSchema !== undefined
       return { ...error(each), allowsStart: comparison.isRegistered || isOfNewerRelease }
     })

@@ -47,4 +47,4 @@ export const examineAll = (
   })
 }
 
-const valueErrors: ReadonlyArray<string> = ["Undecodable", "InvalidInput", "Corrupt"]
+const valueErrors: ReadonlyArray<string> = ["Undecodable", "InvalidInput", "SchemaMismatch", "Corrupt"]

@@ -1,6 +1,6 @@
 /** A store, the processes that serve from it, and the requests that keep arriving. Only public operations are used. */
 import assert from "node:assert/strict"
-import { Array as Arr, Duration, Effect, Exit, Layer, Option, Scope } from "effect"
+import { Array as Arr, Duration, Effect, Exit, Latch, Layer, Option, Scope } from "effect"
 import { limitExceeded } from "../../../src/backend/errors.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import { Migrations, type Store } from "../../../src/index.ts"
@@ -14,6 +14,8 @@ export interface Process {
   readonly release: Release
   readonly users: ReturnType<typeof usersOf>
   readonly run: <A, E>(effect: Effect.Effect<A, E, Store>) => Effect.Effect<A, E>
+  /** While this is closed, the responses with a page of the map don't arrive. */
+  readonly pages: Latch.Latch
   /** No further commit reaches the store. */
   readonly kill: Effect.Effect<void>
 }
@@ -63,13 +65,15 @@ export class Fleet {
   start(release: Release, isAuditor = false): Step<Process> {
     return Effect.gen({ self: this }, function* () {
       let isDead = false
+      const pages = Latch.makeUnsafe(true)
       const far = FarStore.remote(this.#server, { there: Effect.sleep(10), back: Effect.sleep(10) })
       const tooLarge = limitExceeded("The response is too large", { limit: "maxFrameBytes", max: 1, actual: 2 })
       const read: typeof far.read = (request) =>
         Effect.tap(far.read(request), ({ ranges }) => {
           const count = Math.max(0, ...ranges.map(({ length }) => length))
           const bytes = ranges.flat().reduce((sum, { cell }) => sum + cell.value.size, 0)
-          return bytes > this.#maxResponseBytes ? Effect.fail(tooLarge) : Effect.sleep(count)
+          if (bytes > this.#maxResponseBytes) return Effect.fail(tooLarge)
+          return Effect.delay(count > 100 ? pages.await : Effect.void, count)
         })
       const commit: typeof far.commit = (requests) => (isDead ? Effect.never : far.commit(requests))
       const scope = yield* Scope.fork(yield* Effect.scope)
@@ -81,7 +85,7 @@ export class Fleet {
         isDead = true
         return Effect.asVoid(Effect.forkDetach(Scope.close(scope, Exit.void)))
       })
-      return { release, users: usersOf(release), run, kill }
+      return { release, users: usersOf(release), run, pages, kill }
     })
   }
 

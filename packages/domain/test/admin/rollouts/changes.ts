@@ -1,7 +1,7 @@
 /** The changes that a team makes to a running application: by the guide, or with a mistake and then by the advice. */
 import assert from "node:assert/strict"
 import { Effect } from "effect"
-import { DMap, Migrations } from "../../../src/index.ts"
+import { Migrations } from "../../../src/index.ts"
 import { Situations } from "../../../testing/Situations.ts"
 import { type Fleet, layerCheck, type Process, type Step } from "./Fleet.ts"
 import { type Release, type User, userOf } from "./Release.ts"
@@ -109,20 +109,18 @@ const clearDuringBuild = Effect.fnUntraced(function* (fleet: Fleet) {
   const [before, next] = [fleet.release, withIndex(fleet)]
   yield* fleet.serve([])
   const builder = yield* fleet.start(next)
+  yield* builder.pages.close
   const replaceData = Effect.gen(function* () {
-    while (!(yield* fleet.script(next, isBuilding, true))) yield* Effect.sleep(20)
-    yield* Effect.sleep(fleet.buildMillis * (0.1 + 0.1 * fleet.random.unit()))
+    yield* Effect.sleep("3 seconds")
     yield* fleet.script(before, ({ users }) => users.clear, true)
     yield* fleet.load(before, fleet.serial())
-    yield* fleet.script(next, ({ users }) => users.size, true)
+    yield* fleet.script(next, ({ users }) => users.size)
+    yield* builder.pages.open
   })
   yield* Effect.all([builder.run(build(builder)), replaceData], { concurrency: 2 })
   yield* builder.kill
   yield* deploy(fleet, next)
 })
-
-const isBuilding = ({ release, users }: Process) =>
-  Effect.map(DMap.storedIndexes(users), (all) => all.some(({ name }) => name === release.indexes.at(-1)))
 
 const buildAhead = Effect.fnUntraced(function* (fleet: Fleet) {
   const name = `coupon${fleet.serial()}`
