@@ -28,7 +28,7 @@ export const unreadableEntries = Effect.fnUntraced(function* (
     Stream.mapEffect((items) => base.operation("check", (tx) => errorsIn(tx, items), opening)),
     Stream.flattenIterable,
     // All cells of a document fail with the same error.
-    Stream.changesWith((a, b) => a.message === b.message),
+    Stream.changesWith((a, b) => a === b),
     Stream.take(maxListedEntries),
     Stream.runCollect
   )

@@ -14,8 +14,8 @@ export interface Process {
   readonly release: Release
   readonly users: ReturnType<typeof usersOf>
   readonly run: <A, E>(effect: Effect.Effect<A, E, Store>) => Effect.Effect<A, E>
-  /** While this is closed, the responses with a page of the map don't arrive. */
-  readonly pages: Latch.Latch
+  /** While this is closed, commits of many cells wait, such as those of a build. */
+  readonly largeCommits: Latch.Latch
   /** No further commit reaches the store. */
   readonly kill: Effect.Effect<void>
 }
@@ -65,7 +65,7 @@ export class Fleet {
   start(release: Release, isAuditor = false): Step<Process> {
     return Effect.gen({ self: this }, function* () {
       let isDead = false
-      const pages = Latch.makeUnsafe(true)
+      const largeCommits = Latch.makeUnsafe(true)
       const far = FarStore.remote(this.#server, { there: Effect.sleep(10), back: Effect.sleep(10) })
       const tooLarge = limitExceeded("The response is too large", { limit: "maxFrameBytes", max: 1, actual: 2 })
       const read: typeof far.read = (request) =>
@@ -73,9 +73,12 @@ export class Fleet {
           const count = Math.max(0, ...ranges.map(({ length }) => length))
           const bytes = ranges.flat().reduce((sum, { cell }) => sum + cell.value.size, 0)
           if (bytes > this.#maxResponseBytes) return Effect.fail(tooLarge)
-          return Effect.delay(count > 100 ? pages.await : Effect.void, count)
+          return Effect.sleep(count)
         })
-      const commit: typeof far.commit = (requests) => (isDead ? Effect.never : far.commit(requests))
+      const commit: typeof far.commit = (requests) => {
+        const isLarge = requests.some(({ writes }) => writes.length > 100)
+        return isDead ? Effect.never : Effect.andThen(isLarge ? largeCommits.await : Effect.void, far.commit(requests))
+      }
       const scope = yield* Scope.fork(yield* Effect.scope)
       const { run } = yield* Scope.provide(
         FarStore.openProcess(isAuditor ? this.#server : { ...far, read, commit }),
@@ -85,7 +88,7 @@ export class Fleet {
         isDead = true
         return Effect.asVoid(Effect.forkDetach(Scope.close(scope, Exit.void)))
       })
-      return { release, users: usersOf(release), run, pages, kill }
+      return { release, users: usersOf(release), run, largeCommits, kill }
     })
   }
 

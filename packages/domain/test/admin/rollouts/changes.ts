@@ -11,7 +11,6 @@ export const situations = new Situations([
   "a builder is killed before its end",
   "migrate is killed before its end",
   "a canary stops reads of an index whose keys it changes",
-  "a value has the misspelt field",
   "a migration throws for one entry",
   "the migration is deleted too early"
 ])
@@ -109,13 +108,13 @@ const clearDuringBuild = Effect.fnUntraced(function* (fleet: Fleet) {
   const [before, next] = [fleet.release, withIndex(fleet)]
   yield* fleet.serve([])
   const builder = yield* fleet.start(next)
-  yield* builder.pages.close
+  yield* builder.largeCommits.close
   const replaceData = Effect.gen(function* () {
     yield* Effect.sleep("3 seconds")
     yield* fleet.script(before, ({ users }) => users.clear, true)
     yield* fleet.load(before, fleet.serial())
     yield* fleet.script(next, ({ users }) => users.size)
-    yield* builder.pages.open
+    yield* builder.largeCommits.open
   })
   yield* Effect.all([builder.run(build(builder)), replaceData], { concurrency: 2 })
   yield* builder.kill
@@ -130,19 +129,19 @@ const buildAhead = Effect.fnUntraced(function* (fleet: Fleet) {
   yield* write(fleet, next, fleet.serial(), { [name]: "free" })
 })
 
-const typo = Effect.fnUntraced(function* (fleet: Fleet) {
-  const [before, id, isNeeded] = [fleet.release, fleet.serial(), fleet.random.chance(0.5)]
-  const [misspelt, next] = [withField(before, `nte${id}`), withField(before, `note${id}`)]
-  yield* deploy(fleet, misspelt)
-  yield* write(fleet, misspelt, id, isNeeded ? { [`nte${id}`]: "text" } : {})
-  yield* deploy(fleet, before)
-  situations.note("a value has the misspelt field", isNeeded)
-  if (isNeeded) yield* migrate(fleet, before)
-  yield* expectError(fleet, next, `nte${id}`)
-  if (isNeeded) yield* write(fleet, before, id)
-  yield* migrate(fleet, fleet.random.pick([before, next]))
-  yield* deploy(fleet, next)
-})
+const typo = (isNeeded: boolean) =>
+  Effect.fnUntraced(function* (fleet: Fleet) {
+    const [before, id] = [fleet.release, fleet.serial()]
+    const [misspelt, next] = [withField(before, `nte${id}`), withField(before, `note${id}`)]
+    yield* deploy(fleet, misspelt)
+    yield* write(fleet, misspelt, id, isNeeded ? { [`nte${id}`]: "text" } : {})
+    yield* deploy(fleet, before)
+    if (isNeeded) yield* migrate(fleet, before)
+    yield* expectError(fleet, next, `nte${id}`)
+    if (isNeeded) yield* write(fleet, before, id)
+    yield* migrate(fleet, fleet.random.pick([before, next]))
+    yield* deploy(fleet, next)
+  })
 
 /** A release removes the latest field again, by a migration. It starts and reads, and is taken back. */
 const readerWithEarlierSchema = Effect.fnUntraced(function* (fleet: Fleet) {
@@ -236,7 +235,8 @@ export const changes: Readonly<Record<string, (fleet: Fleet) => Step<unknown>>> 
   "an index that throws": badEntry("throws"),
   "a duplicate": badEntry("duplicate"),
   "building ahead": buildAhead,
-  "a typo": typo,
+  "a typo that no value has": typo(false),
+  "a typo that a value has": typo(true),
   "a reader with an earlier Schema": readerWithEarlierSchema,
   "a canary without a migration back": canaryWithoutWayBack,
   "a rollback of step 1": rollingDeploy(1, true),
