@@ -138,7 +138,7 @@ export class Codec<A> implements LateEncoder {
   /** Throws `StoreError` (`Undecodable`) if what a migration returned does not fit the Schema. */
   checkMigrated(migrated: unknown, key: Key): void {
     if (this.isValid(migrated)) return
-    throw undecodableValue(key, `the migration returned ${formatInput(migrated)}, which does not fit`)
+    throw unmigratable(key, `the migration returned ${formatInput(migrated)}, which does not fit`)
   }
 
   isValid(input: unknown): boolean {
@@ -428,5 +428,12 @@ export const undecodableValue = (key: Key, why: string): StoreError =>
   undecodable(
     `The value of ${formatEntry(key)} does not decode with the collection's Schema: ${why}. It is unchanged. ` +
       "Read it with the Schema that it was written under, or add a migration",
+    { key: format(key) }
+  )
+
+/** The error for an old value that its migration does not convert. */
+export const unmigratable = (key: Key, why: string): StoreError =>
+  undecodable(
+    `The value of ${formatEntry(key)} can't be converted: ${why}. It is unchanged. Correct the migration, or overwrite or remove the value`,
     { key: format(key) }
   )

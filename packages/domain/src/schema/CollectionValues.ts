@@ -21,7 +21,7 @@ import { Value } from "../core/values/Value.ts"
 import { schemaNumberOf, withSchemaNumber } from "../core/values/ValueCodec.ts"
 import { hasSameContent, withMetadataOf, withoutMetadata } from "../core/values/ValueMetadata.ts"
 import type { TxView } from "../transaction/kernel/TxView.ts"
-import { type Codec, undecodableValue } from "./Codec.ts"
+import { type Codec, unmigratable } from "./Codec.ts"
 import { CodecEffects } from "./CodecEffects.ts"
 import { mismatchOf, type Reading } from "./Comparison.ts"
 import type { PreparedMigration } from "./Migration.ts"
@@ -353,7 +353,7 @@ export class CollectionValues<A> {
     try {
       migrated = up(old)
     } catch (error) {
-      throw undecodableValue(key, `the migration threw ${String(error)}`)
+      throw unmigratable(key, `the migration threw ${String(error)}`)
     }
     this.#codec!.checkMigrated(migrated, key)
     return migrated as A

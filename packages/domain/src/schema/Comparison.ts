@@ -106,6 +106,9 @@ export const withoutValues = (name: string): string =>
 export const labelOf = ({ name, part }: Pick<Declared, "name" | "part">): string =>
   `${part === undefined ? "Collection" : `The \`${part}\` of`} ${JSON.stringify(name)}`
 
+const hasMigrationElsewhere =
+  "value: another process has a migration for these values. If its release was rolled back, run Migrations.migrate with the running one. If that is not enough, give your new fields other names than that release did"
+
 const descriptions = new WeakMap<SchemaRecord, Description>()
 
 /**
@@ -387,7 +390,7 @@ export class Comparison {
     const wasMigrated = Lineage.isBefore(own, stored, this.#lines)
     if (why.length === 0 && !needsMigration && !wasMigrated) return { number, reading: undefined }
     if (needsMigration) {
-      return this.#needsMigration(stored, [...why, "value: another process has a migration for these values"])
+      return this.#needsMigration(stored, [...why, hasMigrationElsewhere])
     }
     if (wasMigrated) {
       return this.#newer(number, [

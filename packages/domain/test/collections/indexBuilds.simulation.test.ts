@@ -90,7 +90,7 @@ it("one process builds, and another one goes on where it has died", () =>
       builder.isStopped = true
       expect(yield* other.run(DMap.storedIndexes(plain))).toMatchObject([{ state: "building", indexed: 2_000 }])
       yield* Effect.sleep(500)
-      expect(other.seen.size).toBe(0)
+      expect(other.seen.size).toBe(maxBuildItems)
       expect(yield* timeToServe(other, 30)).toBeLessThan(1_000)
       expect([other.seen.has(1_999), other.seen.has(2_000)]).toEqual([false, true])
       expect(yield* other.run(other.first.by.same.count())).toBe(count + 1)
@@ -105,6 +105,20 @@ it("processes that end after one request complete a build", () =>
         run(Effect.andThen(first.get(1), DMap.storedIndexes(first)))
       )
       yield* until(Effect.scoped(shortLife), ([index]) => index!.state === "ready", { maxPauses: count / 500 })
+    })
+  ))
+
+it("a process that ends with the lease keeps no short-lived process from making progress", () =>
+  inSim(
+    Effect.gen(function* () {
+      const server = yield* filledStore
+      const builder = yield* startProcess(server)
+      yield* builder.run(builder.first.size)
+      yield* until(() => builder.seen.has(700), eachMillisecond)
+      builder.isStopped = true
+      const { first, run } = yield* startProcess(server)
+      yield* run(first.get(1))
+      expect(yield* run(DMap.storedIndexes(first))).toMatchObject([{ indexed: 2 * maxBuildItems }])
     })
   ))
 

@@ -183,6 +183,80 @@ export const indexReleaseLaws: ReadonlyArray<Law> = [
     })
   },
   {
+    name: "index release: the second of three releases gets no changed keys for the values of the first",
+    run: Effect.gen(function* () {
+      // The third release either moves all users, or undoes the move of the second.
+      for (const [second, third] of [
+        [0, 10],
+        [10, 0]
+      ] as const) {
+        const move = (user: User, by: number) => ({ ...user, team: user.team + by })
+        const { next, old } = releasesOf(`release-third-${third}`, (user) => move(user, second))
+        const last = DMap.indexed(old.name, {
+          ...declared,
+          value: Schema.Struct({ ...Before.fields, level: key }),
+          migrations: [
+            Migrations.migration(Before, (user) => ({ ...move(user, third), level: 0 })),
+            Migrations.migration(After, ({ plan: _, ...user }) => ({ ...move(user, third - second), level: 0 }))
+          ]
+        })
+        yield* Effect.all([old.setMany(users(2)), start(next)])
+        yield* Effect.all([next.set(9, { email: "a", team: 0, plan: "paid" }), next.remove(9)])
+        yield* last.update(1, (user) => ({ ...user, level: 1 }))
+        assert.equal(yield* reasonOf(next.totals.members.get(1 + second)), "Undecodable")
+        assert.deepEqual(yield* next.by.email.keys({ equals: "1" }), [1])
+      }
+    })
+  },
+  {
+    name: "index release: the old release gets the keys of a rewritten `of` only if they are its own",
+    run: Effect.gen(function* () {
+      const by = (of: (user: User) => Array<string>) => ({ key, indexes: { email: { key: text, of } } })
+      const migrations = [Migrations.migration(Before, (user) => ({ ...user, plan: "free" }))]
+      for (const email of ["Ada", "ada"]) {
+        const old = DMap.indexed(`release-of-${email}`, { ...by((user) => [user.email]), value: Before })
+        const next = DMap.indexed(old.name, { ...by((user) => [user.email.toLowerCase()]), value: After, migrations })
+        yield* old.set(1, { email, team: 0 })
+        const warns = (yield* Migrations.check([next])).some(({ message }) => message.startsWith("An earlier release"))
+        yield* next.update(1, (user) => ({ ...user, plan: "paid" }))
+        const lookup = yield* reasonOf(old.by.email.keys({ equals: email }))
+        assert.deepEqual([warns, lookup], email === "Ada" ? [true, "Undecodable"] : [false, "none"])
+      }
+    })
+  },
+  {
+    name: "index release: after a rollback, the advice lets a corrected migration run beside the old release",
+    run: Effect.gen(function* () {
+      const { next: wrong, old } = releasesOf("release-corrected", (user) => ({ ...user, team: 9 }))
+      const { next } = releasesOf(old.name)
+      yield* Effect.all([old.setMany(users(2)), start(wrong)])
+      assert.match(yield* errorsOf(next), /rolled back.*dropUnusedIndexes/)
+      yield* Effect.all([DMap.dropUnusedIndexes(old), start(next), next.set(2, { email: "a", team: 1, plan: "paid" })])
+      assert.deepEqual(yield* old.by.team.keys({ equals: 1 }), [1, 2])
+    })
+  },
+  {
+    name: "index release: a bad entry that comes after a build ahead stops the first start",
+    run: Effect.gen(function* () {
+      const indexes = { site: { key: text, of: (url: string) => [new URL(url).href] } }
+      const old = DMap.make("release-ahead", { key, value: text })
+      const next = DMap.indexed(old.name, { key, value: text, indexes })
+      yield* Effect.all([old.set(1, "a:1"), Migrations.migrate(next, { ahead: true }), old.set(2, "none")])
+      assert.match((yield* Effect.flip(start(next))).message, /entry 2\b.*throws/)
+      yield* Effect.all([old.remove(2), start(next)])
+    })
+  },
+  {
+    name: "index release: an entry for which the migration throws names its cure",
+    run: Effect.gen(function* () {
+      const { next, old } = releasesOf("release-throws", (user) => ({ ...user, email: `${BigInt(user.email)}` }))
+      yield* Effect.all([old.setMany(users(2)), start(next), old.set(2, { email: "a", team: 0 })])
+      assert.match((yield* Effect.flip(next.by.email.get("1"))).message, /entry 2\b.*overwrite or remove/)
+      yield* next.set(2, { email: "a", team: 0, plan: "free" })
+      assert.equal(yield* next.by.email.count(), 3)
+    })
+  },
+  {
     name: "index release: a migration back gives its own keys, whether the old release has indexed the value before or not",
     run: Effect.gen(function* () {
       for (const isIndexedBefore of [true, false]) {

@@ -172,6 +172,20 @@ const deployLaws: ReadonlyArray<Law> = [
     })
   },
   {
+    name: "after the rollback of a required field, the advice for an optional one works",
+    run: Effect.gen(function* () {
+      for (const hasWritten of [false, true]) {
+        const name = `law-then-optional-${hasWritten}`
+        const canary = tasks(name, { note: title }, [Migrations.migration(Task, (task) => ({ ...task, note: "" }))])
+        yield* tasks(name).set("a", { title: "a" })
+        yield* hasWritten ? canary.set("b", { title: "b", note: "" }) : canary.get("a")
+        assert.match(yield* messages(tasks(name, { note: text }), "error"), /rolled back, run Migrations.migrate/)
+        yield* Effect.all([tasks(name).removeMany(["b"]), Migrations.migrate(tasks(name))])
+        yield* gives(tasks(name, hasWritten ? { remark: text } : { note: text }).values(), [{ title: "a" }])
+      }
+    })
+  },
+  {
     name: "a pause or a subscription registers no further Schema",
     run: Effect.gen(function* () {
       const [name, value] = ["law-no-value", Schema.Struct({ title, nte: text })]

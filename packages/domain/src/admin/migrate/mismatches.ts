@@ -32,10 +32,10 @@ const error = ({ reason }: StoreError): Finding => ({ severity: "error", message
 
 const warning = (message: string): Finding => ({ severity: "warning", message })
 
-const ofIndex = ({ isAfterBuild = false, kind, message }: IndexProblem): Finding => ({
+const ofIndex = ({ hasServed = false, kind, message }: IndexProblem): Finding => ({
   severity: kind === "changed" || kind === "flawed" ? "error" : "warning",
   message,
-  allowsStart: isAfterBuild
+  allowsStart: hasServed
 })
 
 /**

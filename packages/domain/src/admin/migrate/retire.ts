@@ -14,6 +14,7 @@ import * as Stream from "effect/Stream"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Collection } from "../../collections/base/Collection.ts"
 import type { Key } from "../../core/keys/Key.ts"
+import * as Lineage from "../../core/values/Lineage.ts"
 import type { Retirable } from "../../schema/Comparison.ts"
 import { raiseGeneration } from "../../schema/generation.ts"
 import { scan } from "../../store/scan.ts"
@@ -50,6 +51,7 @@ export class Retirement {
   get run(): Work<number> {
     const { registration, store } = this.#base
     return Effect.gen({ self: this }, function* () {
+      yield* this.#withoutOpening((tx) => this.#forgetReaders(tx))
       for (const each of yield* this.#withoutOpening((tx) => registration.retirable(tx)))
         this.#unneeded.set(registration.places.tagOf(each.record), each)
       if (this.#unneeded.size === 0) return 0
@@ -68,6 +70,21 @@ export class Retirement {
 
   #withoutOpening<A>(run: (tx: TxView) => A): Work<A> {
     return Operation.make(this.#base.store, `${this.#base.name}.migrate`, run)
+  }
+
+  /**
+   * Forgets that later releases have read this Schema's values through a migration. After a rollback, that record would refuse
+   * a release that makes their new field optional. The record stays if nothing else shows that the values need the migration.
+   */
+  #forgetReaders(tx: TxView): void {
+    const { registration } = this.#base
+    const { history } = registration.readStored(tx)
+    const own = registration.description.value
+    if (own === undefined || registration.isAdopted) return
+    const readThrough = history.readThrough.filter(
+      ({ from, to }) => !Lineage.isSame(from, own) || Lineage.fits(from, to)
+    )
+    if (readThrough.length < history.readThrough.length) registration.writeHistory(tx, { ...history, readThrough })
   }
 
   #tagIn(item: Item): number {

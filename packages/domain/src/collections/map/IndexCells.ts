@@ -24,7 +24,6 @@ import {
 import { type Key, type Part, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodePart, format, formatPart } from "../../core/keys/KeyDecode.ts"
-import type { Shape } from "../../core/values/Shape.ts"
 import type { Value } from "../../core/values/Value.ts"
 import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { expiryOf, hasSameContent } from "../../core/values/ValueMetadata.ts"
@@ -213,24 +212,19 @@ export class IndexCells<K, V> {
     return Result.getOrUndefined(Result.try(encode))
   }
 
-  /** Returns the old shape of the migration that converts a value, if its cells were not those `found` before that. */
-  migrationThatChanges(
-    tx: TxView,
-    cellKey: Key,
-    value: Value,
-    found: Result.Result<EntryCells, StoreError>
-  ): Shape | undefined {
+  /** Whether a migration converts a value, and its cells were not those `found` before that. */
+  isChangedByMigration(tx: TxView, cellKey: Key, value: Value, found: Result.Result<EntryCells, StoreError>): boolean {
     const { items, values } = this.base
     const reading = values.readingOf(tx, schemaNumberOf(value.bytes))
-    if (reading?.how !== "migrate" || reading.isNewer || Result.isFailure(found)) return undefined
-    const { codec, shape } = reading.migrations[0]!
+    if (reading?.how !== "migrate" || reading.isNewer || Result.isFailure(found)) return false
+    const { codec } = reading.migrations[0]!
     // The earlier release declares the index alike, so this process's `of` stands for that of the release.
     const before = Result.try(() =>
       this.encode(values.decodeIgnoringSchema(codec, value, cellKey), this.#entryKey.decode(cellKey, items.length))
     )
     const isKept = (cells: ReadonlyArray<Key>) =>
       new Set(cells).size === found.success.size && cells.every((cell) => found.success.has(cell))
-    return Result.isSuccess(before) && isKept(before.success) ? undefined : shape
+    return Result.isFailure(before) || !isKept(before.success)
   }
 
   /** Calls `of`, and encodes its keys. Throws if one is not valid. */
@@ -541,7 +535,7 @@ export class IndexCells<K, V> {
     const [what, code] = this.kind === "total" ? ["keys or another amount", "`of`, its `sum`"] : ["keys", "`of`"]
     return schemaMismatch(
       `The ${this.label} has other ${what} for entry ${formatEntry(entrySuffix)} than this process computes, so its ${code} or a migration has changed. Nothing was read or written. ` +
-        `Give the ${this.kind} \`version: ${next}\`, and it is built anew. If no process with the other code runs, Migrations.migrate mends it, too`,
+        `Give the ${this.kind} \`version: ${next}\`, and it is built anew. If a release that was rolled back has built it, you can instead call DMap.dropUnusedIndexes with the running release. If no other release runs, Migrations.migrate mends it, too`,
       { collection: this.base.name }
     )
   }

@@ -39,7 +39,7 @@ export interface Definition extends Pick<Generation, "name" | "version" | "isUni
   readonly isOnTrial?: true | undefined
   /** The fingerprints of code that has failed its trial, each with the suffix of an entry that differs. */
   readonly refutedCode?: ReadonlyArray<readonly [number, Key]> | undefined
-  /** Set if the build may have met a duplicate or an entry that it can't index, until a `layerCheck` finds none. */
+  /** Set by the build of a map that has entries, until a `layerCheck` finds no flaw. Until then, a flaw stops the start. */
   readonly mayHaveFlaws?: true | undefined
   /** Set if `migrate` has built this generation because another one lacked cells. */
   readonly mends?: Mending | undefined
@@ -262,17 +262,10 @@ export class IndexRecords {
     return this.hintedBy(tx, id).length > 0
   }
 
-  /** Whether the users of a generation have a migration from this shape, or had one. */
-  hasMigration(tx: TxView, id: number, from: Shape.Shape): boolean {
-    return includesAll(this.definitionOf(tx, id)?.migrations ?? [], [from])
-  }
-
-  /** Records that the migration from a shape changes a key of generation `id`. Its keys then mean nothing before that migration. */
-  stopHints(tx: TxView, id: number, from: Shape.Shape): void {
-    for (const earlier of this.hintedBy(tx, id)) {
-      if (this.hasMigration(tx, earlier.id, from)) continue
+  /** Records that an entry has other keys in generation `id` than in an earlier release. */
+  stopHints(tx: TxView, id: number): void {
+    for (const earlier of this.hintedBy(tx, id))
       this.#change(tx, earlier.id, { hintsFrom: earlier.hintsFrom!.filter((each) => each !== id) })
-    }
   }
 
   addHintedSchemas(tx: TxView, id: number, numbers: ReadonlySet<number>): void {

@@ -262,8 +262,8 @@ export class MapIndexes<K, V> {
     // Only the end of the build proves that the migration leaves the keys alone.
     if (after !== undefined) this.ready(tx, index.name)
     // The earlier release may have written this entry after the build.
-    const from = before && index.migrationThatChanges(tx, cellKey, before, index.cellsOf(tx, cellKey, before))
-    if (from !== undefined && after !== undefined) records.stopHints(tx, index.id, from)
+    if (before && after && index.isChangedByMigration(tx, cellKey, before, index.cellsOf(tx, cellKey, before)))
+      records.stopHints(tx, index.id)
     const found = index.cellsOf(tx, cellKey, after ?? before)
     const hint = givesHint(index) && Result.isSuccess(found) ? index.hints.encode(found.success) : undefined
     setHint(tx, base, earlier, cellKey, hint, after === undefined)
@@ -417,6 +417,18 @@ export class MapIndexes<K, V> {
         return index
       })
     return Effect.catchIf(inSmallSteps(sampleItems, find), isTooLarge, () => find(0))
+  }
+
+  /**
+   * Whether an earlier release has stored other keys for some entries than this process computes. Its `of` may differ although
+   * its `version` does not, or it may have migrations of its own. If neither is so, this reads no cells.
+   */
+  differsFromEarlier(tx: TxView, name: string, entrySuffixes: ReadonlyArray<Key>): boolean {
+    const { codeWithoutMigrations, definition, options } = this.declared.find((each) => each.definition.name === name)!
+    return this.records
+      .predecessorsOf(tx, definition)
+      .filter(({ id }) => !this.records.isVerifiedFor(tx, id, codeWithoutMigrations))
+      .some((earlier) => openCells(this.base, this.key, earlier, options).missingAmong(tx, entrySuffixes).length > 0)
   }
 
   /** Finds or adds the generation of an index, and uses it from now on. */

@@ -8,7 +8,6 @@ import * as Effect from "effect/Effect"
 import * as Iterable from "effect/Iterable"
 import type { Key } from "../../core/keys/Key.ts"
 import { murmur3 } from "../../core/keys/murmur3.ts"
-import type { Shape } from "../../core/values/Shape.ts"
 import { formatEntry, type IndexCells } from "./IndexCells.ts"
 import { flawsAmong } from "./indexEntries.ts"
 import { type Indexes, inSteps, type Pace, readRun, recordsPerStep } from "./indexPass.ts"
@@ -26,8 +25,8 @@ const longHashOf = (cell: Key): number => (murmur3(cell) >>> 0) * 2 ** 20 + (has
 /** What the passes find for one index or total. */
 class Findings {
   readonly flaws = new Set<string>()
-  /** The old shapes of the migrations that change an index key. */
-  readonly changedBy = new Set<Shape>()
+  /** Whether an entry has other keys than in an earlier release. */
+  hasOtherKeys = false
   readonly #index: Index
   /** The hash of each unique key, in 8 bytes. */
   readonly #hashes: Array<number> = []
@@ -74,7 +73,7 @@ class Findings {
   }
 }
 
-/** Runs indexes over about `maxEntries` entries. For those in `hinting`, also finds the migrations that change their keys. */
+/** Runs indexes over about `maxEntries` entries. For those in `hinting`, also compares the keys with those of earlier releases. */
 export const dryBuild = Effect.fnUntraced(function* (
   map: Indexes,
   indexes: ReadonlyArray<Index>,
@@ -93,9 +92,9 @@ export const dryBuild = Effect.fnUntraced(function* (
   const pass = Effect.fnUntraced(function* (open: ReadonlyArray<Index>, visit: "summarize" | "examine") {
     for (let [after, count, hasMore] = ["", 0, open.length > 0]; hasMore && count < maxEntries;) {
       const run = yield* readRun(map, open, after, maxEntries - count, pace, hinting)
-      for (const { changedBy, failed, index, records } of run.expected) {
+      for (const { failed, index, records } of run.expected) {
         const findings = found.get(index)!
-        for (const from of changedBy) findings.changedBy.add(from)
+        findings.hasOtherKeys ||= run.withOtherKeys.has(index)
         for (const some of Iterable.chunksOf(records, recordsPerStep))
           yield* pace(Effect.sync(() => some.forEach((record) => findings[visit](record))))
         yield* confirm(index, failed)

@@ -13,7 +13,7 @@ import { presenceMarker } from "../base/Collection.ts"
 import type { IndexCells } from "./IndexCells.ts"
 import { maxBuildItems } from "./indexEntries.ts"
 import { type Indexes, inSteps, type Pace, readRun, thenYield } from "./indexPass.ts"
-import { type BuildProgress, jsonValue, rangeWithin } from "./IndexRecords.ts"
+import { type BuildProgress, jsonValue } from "./IndexRecords.ts"
 
 type Index = IndexCells<any, any>
 
@@ -96,14 +96,13 @@ const buildRun = Effect.fnUntraced(function* (
   yield* map.operation((tx) => {
     for (const [i, { index, isValid }] of builds.entries()) {
       if (!isValid(tx)) continue
-      for (const from of run.expected[i]!.changedBy) map.records.stopHints(tx, index.id, from)
+      if (run.withOtherKeys.has(index)) map.records.stopHints(tx, index.id)
       const stored = map.records.progressOf(tx, index)!
       const save = (change: Partial<BuildProgress>) => tx.set(index.progress, jsonValue({ ...stored, ...change }))
       if (overflows.has(index.id)) save({ lease: undefined })
       else if (!run.hasMore) {
-        // Each duplicate, and each entry that can't be indexed, has a note now.
-        if (tx.peek({ ...rangeWithin(index.changedEntries), limit: 1 }).length > 0)
-          map.records.amend(tx, index.id, { mayHaveFlaws: true })
+        const isNew = map.records.definitionOf(tx, index.id)?.mends === undefined
+        if (isNew && first.count + run.count > 0) map.records.amend(tx, index.id, { mayHaveFlaws: true })
         tx.delete(index.progress)
         map.records.setState(tx, index.id, "ready")
       } else if (stored.after < run.last) save({ after: run.last, count: first.count + run.count })
@@ -112,14 +111,13 @@ const buildRun = Effect.fnUntraced(function* (
   return overflows
 })
 
-/** Indexes one page of entries, unless a builder is at work. That completes a small map. Returns whether a build is left. */
+/**
+ * Indexes one page of entries, which completes a small map. Returns whether a build is left. It ignores the lease, because a
+ * short-lived process would otherwise stop all those that start within a second of its end.
+ */
 export const buildOnePage = Effect.fnUntraced(function* (map: Indexes, indexes: ReadonlyArray<Index>) {
-  const { builds, isBuilding } = yield* map.operation((tx) => {
-    const all = unfinished(tx, map, indexes)
-    const idle = all.filter(({ stored }) => stored?.lease === undefined || stored.lease.untilMillis <= tx.nowMillis())
-    return { builds: idle.map(({ index }) => resume(tx, map, index)), isBuilding: all.length > 0 }
-  })
-  if (builds.length === 0) return isBuilding
+  const builds = yield* map.operation((tx) => unfinished(tx, map, indexes).map(({ index }) => resume(tx, map, index)))
+  if (builds.length === 0) return false
   yield* buildRun(map, builds, maxBuildItems, thenYield)
   return yield* map.operation((tx) => unfinished(tx, map, indexes).length > 0)
 })

@@ -10,7 +10,6 @@ import * as Iterable from "effect/Iterable"
 import * as Result from "effect/Result"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
-import type { Shape } from "../../core/values/Shape.ts"
 import type { KeyOf } from "../../schema/Key.ts"
 import { inSmallSteps, StepLimit } from "../../store/StepLimit.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
@@ -29,6 +28,7 @@ export interface Indexes {
   readonly key: KeyOf<any>
   readonly records: IndexRecords
   operation<A>(run: (tx: TxView) => A): Work<A>
+  differsFromEarlier(tx: TxView, name: string, entrySuffixes: ReadonlyArray<Key>): boolean
 }
 
 /** Runs a step, and then lets others run. */
@@ -44,42 +44,39 @@ export const recordsPerStep = 1_000
 
 const readPage = (
   tx: TxView,
-  { base: { items } }: Indexes,
+  map: Indexes,
   indexes: ReadonlyArray<Index>,
   hinting: ReadonlyArray<Index>,
   after: Key,
   limit: number
 ) => {
+  const { items } = map.base
   const entries = tx.range({ start: successor(items + after), end: prefixEnd(items), limit })
   // `failed` has the suffixes of the entries whose cells this process can't compute.
-  const expected = indexes.map((index) => ({
-    index,
-    records: Array<Key>(),
-    failed: Array<Key>(),
-    changedBy: new Set<Shape>()
-  }))
+  const expected = indexes.map((index) => ({ index, records: Array<Key>(), failed: Array<Key>() }))
   const cellKeys = entries.map(({ key }) => key)
   tx.prefetch(
     indexes.flatMap((index) => index.hints.toFetch(cellKeys)),
     []
   )
+  const entrySuffixes = cellKeys.map((key) => key.slice(items.length))
+  const withOtherKeys = new Set(hinting.filter(({ name }) => map.differsFromEarlier(tx, name, entrySuffixes)))
   for (const { key, value } of entries) {
     const entrySuffix = key.slice(items.length)
-    for (const { changedBy, failed, index, records } of expected) {
+    for (const { failed, index, records } of expected) {
       const found = index.cellsOf(tx, key, value)
       if (Result.isFailure(found)) failed.push(entrySuffix)
       else for (const record of index.recordsOf(entrySuffix, found.success)) records.push(record)
-      const from = hinting.includes(index) ? index.migrationThatChanges(tx, key, value, found) : undefined
-      if (from !== undefined) changedBy.add(from)
+      if (hinting.includes(index) && index.isChangedByMigration(tx, key, value, found)) withOtherKeys.add(index)
     }
   }
-  const last = entries.at(-1)?.key.slice(items.length) ?? after
-  return { expected, last, count: entries.length, hasMore: entries.length === limit }
+  const last = entrySuffixes.at(-1) ?? after
+  return { expected, withOtherKeys, last, count: entries.length, hasMore: entries.length === limit }
 }
 
 /**
- * Reads about `maxEntries` entries after a suffix, which is empty at the start. Returns their records, sorted. For the indexes in
- * `hinting`, `changedBy` has the old shapes of the migrations that change an index key.
+ * Reads about `maxEntries` entries after a suffix, which is empty at the start. Returns their records, sorted. `withOtherKeys` has
+ * those of `hinting` in which an entry has other keys than in an earlier release.
  */
 export const readRun = Effect.fnUntraced(function* (
   map: Indexes,
@@ -89,24 +86,19 @@ export const readRun = Effect.fnUntraced(function* (
   pace: Pace,
   hinting: ReadonlyArray<Index> = []
 ) {
-  const expected = indexes.map((index) => ({
-    index,
-    records: new SortedRun(),
-    failed: new SortedRun(),
-    changedBy: new Set<Shape>()
-  }))
-  const run = { expected, last: after, count: 0, hasMore: true }
+  const expected = indexes.map((index) => ({ index, records: new SortedRun(), failed: new SortedRun() }))
+  const run = { expected, withOtherKeys: new Set<Index>(), last: after, count: 0, hasMore: true }
   const nextPage = inSmallSteps(maxBuildItems, (limit) =>
     map.operation((tx) => readPage(tx, map, indexes, hinting, run.last, limit))
   )
   const bytes = () => expected.reduce((sum, { failed, records }) => sum + failed.bytes + records.bytes, 0)
   while (run.hasMore && run.count < maxEntries && bytes() < maxRunBytes) {
     const page = yield* pace(nextPage)
-    for (const [i, { changedBy, failed, records }] of page.expected.entries()) {
+    for (const [i, { failed, records }] of page.expected.entries()) {
       expected[i]!.records.add(records)
       expected[i]!.failed.add(failed)
-      for (const from of changedBy) expected[i]!.changedBy.add(from)
     }
+    for (const index of page.withOtherKeys) run.withOtherKeys.add(index)
     Object.assign(run, { count: run.count + page.count, hasMore: page.hasMore, last: page.last })
   }
   return run

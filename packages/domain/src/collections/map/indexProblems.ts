@@ -3,7 +3,6 @@ import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { type Generation, labelOf } from "../../core/commits/Generations.ts"
 import type { Key } from "../../core/keys/Key.ts"
-import type { Shape } from "../../core/values/Shape.ts"
 import { inSmallSteps } from "../../store/StepLimit.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { dryBuild, maxListedFlaws } from "./dryBuild.ts"
@@ -27,8 +26,8 @@ export interface IndexProblem {
    */
   readonly kind: "unbuilt" | "changed" | "flawed" | "leftBehind"
   readonly message: string
-  /** Set for a flaw that came after a flawless build, so the index may be one of the running release. */
-  readonly isAfterBuild?: boolean
+  /** Set for a flaw in an index with which a release may have served. */
+  readonly hasServed?: boolean
 }
 
 /** Lists the first flaws that the store knows of: among the entries with a note, and the recorded duplicates. */
@@ -55,8 +54,8 @@ const inspect = Effect.fnUntraced(function* (map: Indexes, declared: Declared<an
     const isReady = records.stateOf(tx, index.id) === "ready"
     const isComplete = isReady && tx.peek({ ...rangeWithin(index.changedEntries), limit: 1 }).length === 0
     const hinted = stored === undefined ? records.predecessorsOf(tx, definition) : records.hintedBy(tx, index.id)
-    const wasFlawless = isReady && records.definitionOf(tx, index.id)?.mayHaveFlaws !== true
-    return { index, isReady, wasFlawless, isComplete, hinted }
+    const hasServed = isReady && records.definitionOf(tx, index.id)?.mayHaveFlaws !== true
+    return { index, isReady, hasServed, isComplete, hinted }
   })
 })
 
@@ -86,11 +85,11 @@ export const findProblems = Effect.fnUntraced(function* <E, R>(
   const ready = fitting(({ isReady }) => isReady)
   const differences = yield* findDifferences(map, ready, verification)
   const incomplete = fitting(({ isComplete }) => !isComplete)
-  const hinting = fitting(({ hinted }) => hinted.length > 0)
+  const hinting = fitting(({ hinted, isComplete }) => !isComplete && hinted.length > 0)
   const dry = yield* dryBuild(map, incomplete, hinting, verification)
   const size = yield* map.operation((tx) => tx.counter(base.sizeKey))
   const problems: Array<IndexProblem> = []
-  for (const { index, isReady, wasFlawless } of all) {
+  for (const { index, isReady, hasServed } of all) {
     if (!isReady && size > 0) problems.push(unbuilt(index, size))
     const [missing] = differences.get(index) ?? []
     const mismatch = missing === undefined ? index.mismatch : index.differsAt(missing)
@@ -99,15 +98,10 @@ export const findProblems = Effect.fnUntraced(function* <E, R>(
       continue
     }
     const flaws = new Set([...(dry.get(index)?.flaws ?? []), ...(yield* storedFlaws(map, index))])
-    for (const message of [...flaws].slice(0, maxListedFlaws))
-      problems.push({ kind: "flawed", message, isAfterBuild: wasFlawless })
+    for (const message of [...flaws].slice(0, maxListedFlaws)) problems.push({ kind: "flawed", message, hasServed })
   }
-  const withoutHints = (tx: TxView) => {
-    const kept = all.flatMap(({ hinted, index }) => {
-      const changedBy: ReadonlyArray<Shape> = [...(dry.get(index)?.changedBy ?? [])]
-      return hinted.filter(({ id }) => changedBy.every((from) => records.hasMigration(tx, id, from)))
-    })
-    return records.ofEarlierReleases(tx).filter(({ id }) => !kept.some((each) => each.id === id))
-  }
+  const kept = all.flatMap(({ hinted, index }) => (dry.get(index)?.hasOtherKeys === true ? [] : hinted))
+  const withoutHints = (tx: TxView) =>
+    records.ofEarlierReleases(tx).filter(({ id }) => !kept.some((each) => each.id === id))
   return [...problems, ...(yield* map.operation(withoutHints)).map((generation) => leftBehind(map, generation))]
 })
