@@ -45,11 +45,13 @@ export class Fleet {
   readonly #inFlight = new Set<number>()
   #serial: number
 
-  constructor(random: Prng, size: number) {
+  constructor(random: Prng, size: number, hasSmallLimits: boolean) {
     this.random = random
     this.#size = this.#serial = size
-    this.#server = MemoryBackend.make({ limits: { requestWrites: random.pick([400, 400, 100_000]) } })
-    this.#maxResponseBytes = random.pick([25_000, Infinity])
+    this.#server = MemoryBackend.make({
+      limits: { requestWrites: hasSmallLimits ? random.between(350, 450) : 100_000 }
+    })
+    this.#maxResponseBytes = hasSmallLimits ? random.between(22_000, 30_000) : Infinity
   }
 
   /** Returns a number that no user or name has yet. */

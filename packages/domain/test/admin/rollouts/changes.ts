@@ -117,7 +117,9 @@ const clearDuringBuild = Effect.fnUntraced(function* (fleet: Fleet) {
     yield* builder.largeCommits.open
   })
   yield* Effect.all([builder.run(build(builder)), replaceData], { concurrency: 2 })
-  yield* builder.kill
+  // Later updates would start a search for stale cells, which would hide those of the builder.
+  yield* fleet.serve([builder])
+  yield* fleet.audit
   yield* deploy(fleet, next)
 })
 

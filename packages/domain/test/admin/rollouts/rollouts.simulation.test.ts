@@ -21,7 +21,7 @@ const histories = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 50 : 1)
 const names = Object.keys(changes)
 
 const play = Effect.fnUntraced(function* (fleet: Fleet, chosen: ReadonlyArray<string>) {
-  yield* fleet.begin({ era: 0, optional: [], indexes: fleet.random.pick([[], ["amount"], ["amount"]]) })
+  yield* fleet.begin({ era: 0, optional: [], indexes: ["amount"] })
   for (const name of chosen) {
     fleet.log.push(name)
     yield* changes[name]!(fleet)
@@ -34,7 +34,7 @@ const play = Effect.fnUntraced(function* (fleet: Fleet, chosen: ReadonlyArray<st
 const runHistory = (first: string, seed: number) => {
   const random = new Prng(seed * names.length + names.indexOf(first))
   const isLarge = first in longBuilds
-  const fleet = new Fleet(random, isLarge ? random.between(1_600, 1_800) : random.between(10, 40))
+  const fleet = new Fleet(random, isLarge ? random.between(1_600, 1_800) : random.between(10, 40), seed % 3 !== 0)
   const further = Array.from({ length: isLarge ? 0 : random.between(0, seed % 4) }, () => random.pick(names))
   const replay = `WEFT_SEED=${seed} WEFT_HISTORIES=1 npx vitest run rollouts.simulation -t "${first}"`
   return new Sim({ seed, idleTurns: 1 }).run(
