@@ -243,7 +243,9 @@ export const catchUp = (index: Index, tx: TxView, maxWrites: number, onUnreadabl
     const entrySuffixes = suffixesIn(tx, index.changedEntries, undefined, limit)
     if (entrySuffixes.length === 0) return []
     if (entrySuffixes.length > firstChangedItems) index.onBacklog(tx)
-    const entries = readEntries(index, tx, entrySuffixes, maxWrites, onUnreadable)
+    // A store with a low limit would refuse the commit at each try. The operation also writes marks and cells of its own.
+    const allowed = Math.min(maxWrites, limitsOf(tx).requestWrites / 8)
+    const entries = readEntries(index, tx, entrySuffixes, allowed, onUnreadable)
     if (entries.length < entrySuffixes.length) throw outdatedIndex
     return entries.length === limit ? read(undefined) : entries
   }

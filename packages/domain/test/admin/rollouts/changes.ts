@@ -1,7 +1,7 @@
 /** The changes that a team makes to a running application: by the guide, or with a mistake and then by the advice. */
 import assert from "node:assert/strict"
 import { Effect } from "effect"
-import { Migrations } from "../../../src/index.ts"
+import { Migrations, Tx } from "../../../src/index.ts"
 import { Situations } from "../../../testing/Situations.ts"
 import { type Fleet, layerCheck, type Process, type Step } from "./Fleet.ts"
 import { type Release, type User, userOf } from "./Release.ts"
@@ -111,7 +111,7 @@ const clearDuringBuild = Effect.fnUntraced(function* (fleet: Fleet) {
   yield* builder.largeCommits.close
   const replaceData = Effect.gen(function* () {
     yield* Effect.sleep("3 seconds")
-    yield* fleet.script(before, ({ users }) => users.clear, true)
+    yield* fleet.script(before, ({ users }) => Tx.transact(users.clear), true)
     yield* fleet.load(before, fleet.serial())
     yield* fleet.script(next, ({ users }) => users.size)
     yield* builder.largeCommits.open
