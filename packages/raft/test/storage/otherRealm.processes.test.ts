@@ -6,7 +6,7 @@ import * as path from "node:path"
 import { expect, it, onTestFinished } from "vitest"
 
 const program = `
-  globalThis.Uint8Array = (await import("node:vm")).runInNewContext("Uint8Array")
+  Object.assign(globalThis, { Uint8Array: (await import("node:vm")).runInNewContext("Uint8Array") })
   const { openInline } = await import(${JSON.stringify(new URL("../../src/SqliteLogStorage.ts", import.meta.url))})
   for (const state of ["new", "existing"]) {
     await new Promise((resolve) => openInline({ path: "log" }).close(resolve))
