@@ -64,7 +64,7 @@ const trace = (self: AnyEffect, own: Engine.Engine): Effect.Effect<Trace<any>, a
           writes: journal.writes(),
           fetches: [...fetches],
           keepsSnapshot: isLongReader(attempt),
-          hotKeys: journal.hasWrites ? keys.filter((key) => own.turnPolicy.turns.hotKeys.isHot(key)) : []
+          hotKeys: journal.hasWrites ? own.line.spotsAmong({ keys, ranges: [] }).map(({ start }) => start) : []
         }
       }
     )

@@ -16,10 +16,11 @@ import { sharedByCopies } from "../backend/copies.ts"
 import { refusedError } from "../backend/refusedError.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import type { AskedId, CommitId, CommitRequest, Outcome, Reply } from "../core/commits/Commit.ts"
+import { rangeOf } from "../core/commits/Reads.ts"
 import type { Version } from "../core/commits/Version.ts"
 import { sendFenced } from "../store/moves/Forwarding.ts"
 import { checksOf, PendingCommit, unknownCommit } from "../transaction/commits/PendingCommit.ts"
-import { isHeldBack } from "../transaction/contention/Contender.ts"
+import { beforeCommit, contenderIn, isHeldBack, turnRuleOf } from "../transaction/contention/Contender.ts"
 import { type Engine, engineIn } from "../transaction/engine/Engine.ts"
 import type { Attempt } from "../transaction/kernel/Attempt.ts"
 import { type Abort, conflictOn, tooOld } from "../transaction/kernel/Ending.ts"
@@ -67,7 +68,7 @@ export class ExternalCommit {
   private readonly engine: Engine
   private readonly restore: Restore
   private readonly ids: ExternalIds
-  private prepared: Pick<CommitRequest, "reads" | "ranges" | "writes"> | undefined = undefined
+  private prepared: Pick<CommitRequest, "reads" | "ranges" | "writes" | "turn"> | undefined = undefined
   private result: Exit.Exit<unknown> = Exit.void
   /** The id of the commit, once that is sent. */
   private sentId: AskedId | undefined = undefined
@@ -120,7 +121,11 @@ export class ExternalCommit {
       if (!("reads" in checks)) return this.abort(checks)
       // The external transaction must not stay open while this one waits.
       if (isHeldBack(engine, attempt)) return this.abort(giveWay(attempt))
-      this.prepared = { ...checks, writes: pending.writes }
+      const lineUp = beforeCommit(engine, attempt, pending.writes)
+      if (lineUp !== undefined) return this.abort(lineUp)
+      // The request has a client id of its own, so the store would take a member's own turn for that of another client.
+      const turn = contenderIn(attempt.transaction)?.turn === undefined ? turnRuleOf(engine, attempt) : undefined
+      this.prepared = { ...checks, writes: pending.writes, turn }
       return Effect.void
     })
   }
@@ -222,6 +227,7 @@ export class ExternalCommit {
       }
       case "Conflict":
         this.notice(reply.version)
+        if (reply.takenKey !== undefined) return this.abort({ _tag: "LineUp", spots: [rangeOf(reply.takenKey)] })
         return this.abort(conflictOn(reply, false))
       case "TooOld":
         this.notice(reply.version)

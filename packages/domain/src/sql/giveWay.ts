@@ -4,7 +4,7 @@
  */
 import * as Effect from "effect/Effect"
 import { typeId } from "../core/typeId.ts"
-import { isHeldBack } from "../transaction/contention/Contender.ts"
+import { contenderIn, isHeldBack } from "../transaction/contention/Contender.ts"
 import { engineIn } from "../transaction/engine/Engine.ts"
 import type { Attempt } from "../transaction/kernel/Attempt.ts"
 import { type Abort, conflictOn } from "../transaction/kernel/Ending.ts"
@@ -13,7 +13,7 @@ import type { Participant } from "../transaction/kernel/Participant.ts"
 const untilNotHeldBack = (attempt: Attempt): Effect.Effect<void> => {
   const engine = engineIn(attempt)
   if (!isHeldBack(engine, attempt)) return Effect.void
-  attempt.transaction.contender?.releaseKeys()
+  contenderIn(attempt.transaction)?.stepAside()
   return Effect.flatMap(engine.localPriority.changed, () => untilNotHeldBack(attempt))
 }
 

@@ -41,8 +41,17 @@ export class Footprint {
   private isFull = false
   /** Covers all keys. */
   coversAll = false
-  /** How many keys and ranges were added that it did not cover yet. */
-  added = 0
+  /** Whether it has the spots of a turn. Each stays a range of its own, because its start is its name. */
+  isTurn = false
+
+  static ofTurn(spots: Iterable<Span>): Footprint {
+    return Object.assign(new Footprint(), { isTurn: true, ranges: [...spots].slice(0, maxFootprintKeys) })
+  }
+
+  /** Returns a range in which one of the writes changes a single key. */
+  rangeWith(writes: ReadonlyArray<Write>): Span | undefined {
+    return this.ranges.find(({ end, start }) => writes.some((each) => "key" in each && start <= each.key && each.key < end))
+  }
 
   addKey(key: Key): void {
     if (this.isFull || this.has(key)) return
@@ -66,7 +75,6 @@ export class Footprint {
 
   /** If the list is too long, widens the collection that has most of it. */
   private afterAdding(): void {
-    this.added++
     if (this.keys.size + this.ranges.length <= maxFootprintKeys) return
     const counts = new Map<Channel, number>()
     for (const channel of [...[...this.keys].map(prefixOf), ...this.ranges.map(channelOf)].filter(canWiden))
@@ -136,7 +144,7 @@ export class Footprint {
     const stored = this.coversAll
       ? { client, commitMillis }
       : { client, commitMillis, keys: [...this.keys], ranges: this.ranges.map(({ end, start }) => [start, end]) }
-    return new Value(encodeString(JSON.stringify(stored), 0, codecBytes.json))
+    return new Value(encodeString(JSON.stringify(this.isTurn ? { ...stored, isTurn: true } : stored), 0, codecBytes.json))
   }
 }
 
@@ -150,10 +158,11 @@ export const fromValue = (
   try {
     const stored: unknown = JSON.parse(decodeString(value.bytes, codecBytes.json))
     if (!isStored(stored)) return undefined
-    const footprint = new Footprint()
+    const spans = (stored.ranges ?? []).map(([start, end]) => ({ start, end }))
+    const footprint = stored.isTurn === true ? Footprint.ofTurn(spans) : new Footprint()
     if (stored.keys === undefined) footprint.coverAll()
     for (const key of stored.keys ?? []) footprint.addKey(key)
-    for (const [start, end] of stored.ranges ?? []) footprint.addRange(start, end)
+    for (const { end, start } of spans) footprint.addRange(start, end)
     return { client: stored.client, commitMillis: Number(stored.commitMillis) || 0, footprint }
   } catch {
     return undefined
@@ -163,6 +172,7 @@ export const fromValue = (
 interface Stored {
   readonly client: string
   readonly commitMillis?: unknown
+  readonly isTurn?: unknown
   readonly keys?: ReadonlyArray<Key>
   readonly ranges?: ReadonlyArray<readonly [Key, Key]>
 }

@@ -22,12 +22,13 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { CommitRequest, Write } from "../../core/commits/Commit.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
+import { rangeOf } from "../../core/commits/Reads.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { invariant } from "../../core/invariant.ts"
 import { removeFirst } from "../../core/removeFirst.ts"
 import type { StoreClient } from "../client/StoreClient.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
-import { type Abort, conflictOn, newEpoch, type Restart, tooOld } from "../kernel/Ending.ts"
+import { type Abort, conflictOn, newEpoch, tooOld } from "../kernel/Ending.ts"
 import { type Answer, Batch, unknownOutcome } from "./Batch.ts"
 import { BatchFootprint } from "./BatchFootprint.ts"
 import { CommitThrottle } from "./CommitThrottle.ts"
@@ -61,8 +62,6 @@ const wholeBatches = 256
 const quietTurns = 24
 const slowSyncMillis = 1
 
-const turnTaken: Restart = { _tag: "Restart", reason: "another process had the turn on one of its keys" }
-
 const hasId = ({ sequence }: PendingCommit): boolean => sequence >= 0
 
 const hasMisledReaders = ({ status, wasRead }: PendingCommit): boolean => status === "failed" && wasRead
@@ -79,8 +78,8 @@ export class GroupCommit {
   private noticedVersion: Version = -1
   private isRecording = false
   private mustBackOff = false
-  /** Whether further commits are about to join the queue, because the members of a turn still run. */
-  isGathering = false
+  /** The number of turns whose members still run. Their commits are about to join the queue. */
+  gatheringTurns = 0
   /** No batch is halved until `stats.batches` has reached this. */
   private halvesFrom = 0
   /** Whether the running code is inside `flush`, in the middle of a transaction's step. */
@@ -291,7 +290,7 @@ export class GroupCommit {
    * and no other process keeps the store busy.
    */
   private get isComplete(): boolean {
-    if (this.isGathering) return false
+    if (this.gatheringTurns > 0) return false
     const { company } = this.calls
     if (company === 1) return this.openCount === 1 && !this.isSyncSlow
     const { length } = this.queue
@@ -508,7 +507,7 @@ export class GroupCommit {
     if (pending.opened !== undefined && pending.opened !== engine.opened) return newEpoch
     const checks = checksOf(pending, earlier)
     if (!("reads" in checks)) return checks
-    const { atMillis, base, durability, turn, writes } = pending
+    const { atMillis, base, durability, turn, turnSlot, writes } = pending
     if (writes.length > 0 && pending.sequence < 0) pending.sequence = ++engine.sequence
     invariant(!hasId(pending) || pending.sequence >= resolvedBelow, "the store keeps the outcome of a commit in flight")
     pending.status = "sent"
@@ -522,7 +521,8 @@ export class GroupCommit {
       ranges: checks.ranges,
       writes,
       durability,
-      turn
+      turn,
+      turnSlot
     }
   }
 
@@ -587,7 +587,7 @@ export class GroupCommit {
         if (reply.error.reason._tag === "CommitUnknown") this.unknownOutcomes.add(pending.sequence)
         return reply
       case "Conflict":
-        if (reply.takenKey !== undefined) return { _tag: "Stale", stale: turnTaken, takenKey: reply.takenKey }
+        if (reply.takenKey !== undefined) return { _tag: "Stale", stale: { _tag: "LineUp", spots: [rangeOf(reply.takenKey)] } }
         return {
           _tag: "Stale",
           stale: conflictOn(reply, reply.dependsOn !== undefined || this.isLocalSince(pending.base, reply.version, 0))

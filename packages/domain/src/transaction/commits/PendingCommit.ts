@@ -76,6 +76,7 @@ export class PendingCommit {
   sentMillis: number | undefined = undefined
   durability: Durability | undefined = undefined
   turn: CommitRequest["turn"] = undefined
+  turnSlot: number | undefined = undefined
   /** What `Attempt.opened` was. If the engine's differs when the batch is built, the store is in a new epoch. */
   opened: object | undefined = undefined
   /**

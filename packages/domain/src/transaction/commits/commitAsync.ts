@@ -10,7 +10,7 @@ import { isSameClock } from "../../backend/time/hostClock.ts"
 import type { AskedId, Outcome, Write } from "../../core/commits/Commit.ts"
 import { itemsTakenBy, type TakenItems } from "../../core/commits/TakenItems.ts"
 import { prefixes } from "../../core/sessions/SessionCells.ts"
-import { type ContendedEngine, isHeldBack } from "../contention/Contender.ts"
+import { beforeCommit, type ContendedEngine, contenderIn, isHeldBack, turnRuleOf } from "../contention/Contender.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
 import { type Abort, tooOld } from "../kernel/Ending.ts"
 import type { Committer } from "../kernel/EngineParts.ts"
@@ -66,16 +66,17 @@ export class AsyncCommitter implements Committer {
     const { journal, snapshot, transaction } = attempt
     attempt.active = false
     const writes = Exit.isSuccess(exit) && journal.hasWrites ? journal.writes() : []
-    // While a priority holds this commit back, a turn would be in vain, and the transaction has only a few.
+    // While a priority holds this commit back, a turn would be in vain.
     const mustWait = writes.length > 0 && isHeldBack(engine, attempt)
-    const restart = mustWait ? undefined : engine.turnPolicy.afterBody(attempt, writes.length > 0)
-    if (restart !== undefined) {
-      attempt.abort(restart)
+    const lineUp = mustWait ? undefined : beforeCommit(engine, attempt, writes)
+    if (lineUp !== undefined) {
+      attempt.abort(lineUp)
       return Exit.succeed(false)
     }
     if (writes.length === 0 && !snapshot.needsCheck) return Exit.succeed(this.countReadOnly())
-    // A read is cheaper than a commit without writes.
-    if (writes.length === 0 && snapshot.state === "cached" && engine.backend.readCache !== undefined)
+    // A read is cheaper than a commit without writes. But the next member of a turn would have to wait for it.
+    const isCached = snapshot.state === "cached" && engine.backend.readCache !== undefined
+    if (writes.length === 0 && isCached && contenderIn(transaction)?.turn === undefined)
       return Effect.map(this.reader.checkCached(attempt), () => attempt.ending === undefined && this.countReadOnly())
     const refresh = writes.length > 0 ? engine.sharedPriority.refreshAfter(snapshot.firstReadMillis) : undefined
     if (refresh !== undefined) return Effect.as(refresh, false)
@@ -89,7 +90,7 @@ export class AsyncCommitter implements Committer {
         case "HeldBack":
           return Effect.as(engine.localPriority.changed, false)
         case "Stale":
-          attempt.abort(this.endingAfter(attempt, resolution))
+          attempt.abort(this.endingAfter(attempt, resolution.stale))
           return Exit.succeed(false)
         case "Failed":
           return restartsAfter(attempt, resolution.error) ? Exit.succeed(false) : Exit.fail(resolution.error)
@@ -97,8 +98,7 @@ export class AsyncCommitter implements Committer {
     })
   }
 
-  private endingAfter(attempt: Attempt, { stale, takenKey }: Extract<Resolution, { _tag: "Stale" }>): Abort {
-    if (takenKey !== undefined) return this.engine.turnPolicy.afterRejection(attempt, takenKey) ?? stale
+  private endingAfter(attempt: Attempt, stale: Abort): Abort {
     const backsOff = stale === tooOld && attempt.transaction.number > attemptsWithoutBackoff
     return backsOff ? { ...tooOld, first: Effect.sleep(tooOldBackoffMillis) } : stale
   }
@@ -144,8 +144,7 @@ const submit = (
     // This check and `enqueue` are one synchronous step. Otherwise a transaction could get priority in between, and
     // this commit would overwrite its reads.
     if (writes.length > 0 && isHeldBack(engine, attempt)) {
-      transaction.contender?.releaseKeys()
-      engine.turnPolicy.turns.leave(transaction)
+      contenderIn(transaction)?.stepAside()
       resume(Effect.succeed({ _tag: "HeldBack" }))
       return undefined
     }
@@ -157,7 +156,10 @@ const submit = (
     const clock = transaction.clock()
     const atMillis = isSameClock(clock, engine.clock) ? -1 : engine.nowMillis(clock)
     const pending = groupCommit.enqueue(attempt, writes, atMillis)
-    if (PendingCommit.is(pending)) engine.turnPolicy.noteQueued(attempt, pending)
+    if (PendingCommit.is(pending)) {
+      if (writes.length > 0) pending.turn = turnRuleOf(engine, attempt)
+      contenderIn(transaction)?.leaveLine(pending)
+    }
     // From here on, other transactions can read this commit's writes speculatively. So those that queue for its keys
     // need not wait for its outcome.
     transaction.contender?.releaseKeys()
@@ -191,7 +193,7 @@ const submit = (
   // The attempt may have read a version beyond the lineage, perhaps that of a batch in flight. A commit that is queued
   // now is then in no lineage, and other transactions can't read its writes. So if transactions queue for the keys of
   // this one, it waits for the outcome of that batch first.
-  const unanswered = transaction.hasQueued ? groupCommit.mayHaveMade(attempt.version) : undefined
+  const unanswered = transaction.contender !== undefined ? groupCommit.mayHaveMade(attempt.version) : undefined
   const again = () => submit(engine, attempt, writes, exit)
   if (unanswered !== undefined) return Effect.flatMap(groupCommit.awaitOutcome(unanswered), again)
   if (attempt.snapshot.state !== "speculative" || speculativeReads.moveToNewest(attempt) !== "impossible")

@@ -1,13 +1,9 @@
 /**
- * Decides what a transaction does between a conflict and its next attempt. By default it first backs off, if the
- * conflict was with another process. Then it queues for the keys that had conflicts. After several conflicts it gets
- * priority instead.
+ * Owns all that one transaction does to win against others. It gathers the facts, lets `nextMove.ts` decide, and then queues
+ * for keys, lines up or takes priority.
  *
- * A retry policy of the caller replaces the backoff, and decides whether to go on. During a delay of the policy, the
- * transaction holds nothing. It queues or gets priority afterwards.
- *
- * After a wrong guess it only queues, and only if it may write. All writers of its process have the same outdated cache,
- * and would otherwise fetch the key together and then conflict.
+ * After each real conflict, a retry policy of the caller first decides whether to go on. It replaces the backoff. During its
+ * delay, the transaction holds nothing.
  */
 import * as Context from "effect/Context"
 import * as Duration from "effect/Duration"
@@ -15,103 +11,78 @@ import * as Effect from "effect/Effect"
 import * as Random from "effect/Random"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
-import type { Range } from "../../core/commits/Commit.ts"
+import type { Range, Write } from "../../core/commits/Commit.ts"
 import { Footprint } from "../../core/commits/Footprint.ts"
+import { WriteKind } from "../../core/commits/JournalEntry.ts"
+import { concat, rangeOf, type Reads } from "../../core/commits/Reads.ts"
+import { maxTurnKeys } from "../../core/commits/Turns.ts"
 import { channelOf, prefixOf } from "../../core/keys/Channels.ts"
-import type { Key } from "../../core/keys/Key.ts"
+import { type Key, successor } from "../../core/keys/Key.ts"
+import { IsOutside } from "../../interop/sharedWork.ts"
 import { IsYielding } from "../client/Policy.ts"
 import { asAttempt, type Attempt } from "../kernel/Attempt.ts"
-import type { Loss } from "../kernel/Ending.ts"
+import type { LineUp, Loss } from "../kernel/Ending.ts"
 import type * as Kernel from "../kernel/EngineParts.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import type { Conflict } from "../kernel/TransactOptions.ts"
 import type { TxView } from "../kernel/TxView.ts"
-import { HeldPriority, type PrioritizingEngine } from "./HeldPriority.ts"
+import { HeldPriority } from "./HeldPriority.ts"
+import type { Spot } from "./HotSpots.ts"
 import type { KeyQueues, QueuedTransaction } from "./KeyQueues.ts"
+import { costWindow, type Line } from "./Line.ts"
 import { NestedLimits, type PolicyState } from "./NestedLimits.ts"
+import { backoffMillis, fewLosses, type History, mayLineUp, nextMove, type Standing } from "./nextMove.ts"
 import { askPolicies } from "./policies.ts"
-import { needsSnapshot } from "./readers.ts"
+import { needsSnapshot, readsMoreThan } from "./readers.ts"
 import { slowMillisOf } from "./SharedPriority.ts"
-import type { TurnPolicy } from "./TurnPolicy.ts"
+import { maxBodyMillis, type MemberCommit, type Place, type Turn, type TurnEngine } from "./Turn.ts"
 import { priorityUsedUp } from "./TxError.ts"
 
-/**
- * On a remote store, a transaction runs again at once after its first so many conflicts with other processes. The round
- * trips of a retry are delay enough, and most retries succeed.
- */
-const freeRetries = 3
-
-/** Backoff after further conflicts, in milliseconds. Doubles from the first value to the second, with random jitter. */
-const backOffFirstMillis = 1
-const backOffMaxMillis = 32
-
-/** A transaction queues for this many keys at most. With more, queues no longer help. */
-const maxQueuedKeys = 64
-
-/**
- * A transaction gets local priority after so many conflicts within the process. The second value applies if it has too
- * many keys to queue for.
- */
-const priorityAfter = 3
-const priorityAfterManyKeys = 2
-
-/**
- * Priority over other processes stops them for several round trips, so it is only for transactions that starve. A
- * transaction needs at least `sharedPriorityAfter` conflicts with other processes. Usually the first of these must also
- * be `sharedPriorityMillis` ago.
- */
-const sharedPriorityAfter = 2
-const sharedPriorityMillis = 100
-
-/**
- * On a slow network or a busy machine, ordinary retries take longer than `sharedPriorityMillis`. Many transactions
- * would then get priority, and slow down all others. So a transaction without a limit (`canWait`) also waits for the
- * time of `sharedPriorityBatches` commits, but at most for `maxSharedPriorityMillis`.
- */
-const sharedPriorityBatches = 30
-const maxSharedPriorityMillis = 1000
-
-/**
- * A transaction that has read more than `manyKeys` keys, or has lost `manyConflicts` times, will hardly win by luck. It
- * gets priority without waiting for these times.
- */
-const manyKeys = 64
-const manyConflicts = 12
-
-/** The engine, as contenders use it. */
-export interface ContendedEngine extends PrioritizingEngine {
-  readonly keyQueues: KeyQueues
-  readonly turnPolicy: TurnPolicy
-  readonly groupCommit: { readonly batchMillis: number } | undefined
-  contenderOf(transaction: RunningTransaction): Contender
-  /** Called after each real conflict. */
-  noteConflict(transaction: RunningTransaction, conflict: Loss): void
+/** What the reader knows of an attempt. */
+export interface TrialRun {
+  /** What another attempt would probably read, and what this one did not find in memory. */
+  readonly reads: Reads
+  readonly fetched: Reads
+  readonly isFetching: boolean
 }
 
-export class Contender implements Kernel.Contender, QueuedTransaction, PolicyState {
+/** The engine, as contenders use it. */
+export interface ContendedEngine extends TurnEngine {
+  readonly keyQueues: KeyQueues
+  readonly line: Line
+  contenderOf(transaction: RunningTransaction): Contender
+  trialRunOf(attempt: Attempt): TrialRun
+  /** Called after each real conflict, and after each wait in line. */
+  noteConflict(transaction: RunningTransaction, conflict: Loss): void
+  noteTurnWait(transaction: RunningTransaction, millis: number): void
+}
+
+export class Contender implements Kernel.Contender, QueuedTransaction, PolicyState, History {
   private readonly engine: ContendedEngine
   private readonly transaction: RunningTransaction
+  standing: Standing = "new"
+  /** What it holds in the queues, in the line, and as priority. */
+  readonly heldKeys: Array<Key> = []
+  private place: Place | undefined = undefined
+  priority: HeldPriority | undefined = undefined
+  local = 0
+  foreign = 0
+  lostTurns = 0
+  private hasOutlastedTurn = false
   /** The keys that the transaction queues for: each key on which it has lost, and the bounds of each such range. */
   private lostKeys: Set<Key> | undefined = undefined
-  readonly heldKeys: Array<Key> = []
-  /** Number of conflicts since the last wait: `local` with transactions of this engine, `foreign` with others. */
-  private local = 0
-  foreign = 0
-  /** The times of the first conflict, and of the first with another process since the last wait. */
+  /** The names of the spots on which it has lost to other processes since the last wait. Set at the first such loss. */
+  lostSpots: Set<Key> | undefined = undefined
+  /** The time of the first conflict. */
   private startMillis: number | undefined = undefined
-  private foreignSinceMillis = 0
   /** When the last body began, and how long it took. A wait for its commit says nothing about the next attempt. */
   private bodyStartMillis: number | undefined = undefined
   private bodyMillis = 0
   /** The option `escalate`. If the transaction and its nested ones disagree, `false` holds. */
   private escalate: boolean | undefined
-  /** Whether another process has changed a read since the last wait, be it before the attempt. */
-  hasLostToOtherProcess = false
   policyStep: PolicyState["policyStep"] = undefined
-  turns = 0
   /** What the attempts since the last wait have read, and what they have written or lost on. */
   private footprints: { readonly reads: Footprint; readonly contested: Footprint } | undefined = undefined
-  priority: HeldPriority | undefined = undefined
 
   constructor(engine: ContendedEngine, transaction: RunningTransaction) {
     this.engine = engine
@@ -131,6 +102,33 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     return this.priority?.isHeld === true
   }
 
+  /** The turn in which the body runs. */
+  get turn(): Turn | undefined {
+    const { place } = this
+    return place?.turn?.members.has(place) === true ? place.turn : undefined
+  }
+
+  /** The body of an external transaction may wait for locks of its own. A turn's lease bounds what that costs others. */
+  get limit(): History["limit"] {
+    const { context, options } = this.transaction
+    if (Context.get(context, IsYielding)) return "optimistic"
+    if (options.external !== undefined && this.escalate !== true) return "inLine"
+    return this.escalate === false ? "localPriority" : "sharedPriority"
+  }
+
+  get fitsNoTurn(): boolean {
+    return this.hasOutlastedTurn && this.bodyMillis >= maxBodyMillis
+  }
+
+  get isUrgent(): boolean {
+    if (this.policyStep !== undefined || this.escalate === true || this.engine.sync !== undefined) return true
+    return this.isSlow || readsMoreThan(this.transaction.attempt!.journal, maxTurnKeys)
+  }
+
+  private get isSlow(): boolean {
+    return this.bodyMillis >= slowMillisOf(this.engine)
+  }
+
   /** Called with the option of a nested transaction. */
   noteEscalate(escalate: boolean): void {
     if (this.escalate !== false) this.escalate = escalate
@@ -147,25 +145,24 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   }
 
   afterLoss(attempt: Attempt, loss: Loss): Effect.Effect<void, unknown> {
-    if (!loss.local) this.hasLostToOtherProcess = true
-    if (!loss.local && loss._tag === "Conflict") this.engine.turnPolicy.noteConflict(attempt, loss)
+    const lost = loss.local ? [] : this.spotsOf(attempt, loss)
+    const repeated = lost.filter(({ start }) => this.lostSpots?.has(start))
+    if (!loss.local) this.lostSpots = new Set([...(this.lostSpots ?? []), ...lost.map(({ start }) => start)])
     if (needsSnapshot(this.engine, attempt, loss)) {
       if (loss._tag === "Conflict") this.count(loss)
       this.transaction.keepsSnapshot = true
       this.releaseAll()
       return Effect.void
     }
-    const takeTurn = () => this.engine.turnPolicy.afterLoss(attempt)
-    const compete = Effect.suspend(() => this.compete(attempt, loss))
-    if (loss._tag === "WrongGuess")
-      return attempt.hasBodyEnded && !attempt.journal.hasWrites ? Effect.void : (takeTurn() ?? compete)
+    const move = (backsOff = false) => this.move(attempt, loss, { lost, repeated }, backsOff)
+    if (loss._tag === "WrongGuess") return attempt.hasBodyEnded && !attempt.journal.hasWrites ? Effect.void : move()
     const asked = askPolicies(this.engine, this.transaction, this, this.count(loss))
     const refusal = this.refusalOfRetry()
-    if (asked === undefined) return refusal ?? takeTurn() ?? Effect.flatMapEager(this.backOff(loss), () => compete)
+    if (asked === undefined) return refusal ?? move(!loss.local)
     return Effect.flatMap(asked, (delay) => {
-      if (refusal !== undefined || !Duration.isPositive(delay)) return refusal ?? takeTurn() ?? compete
+      if (refusal !== undefined || !Duration.isPositive(delay)) return refusal ?? move()
       this.releaseAll()
-      return Effect.flatMap(Effect.sleep(delay), () => takeTurn() ?? compete)
+      return Effect.flatMap(Effect.sleep(delay), () => move())
     })
   }
 
@@ -189,32 +186,19 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     const now = monotonicMillis(this.transaction.clock())
     this.startMillis ??= now
     if (loss.local) this.local++
-    else if (this.foreign++ === 0) this.foreignSinceMillis = now
+    else this.foreign++
     this.engine.noteConflict(this.transaction, loss)
     const { _tag, ...changed } = loss
     return { ...changed, attempt: this.local + this.foreign, elapsedMillis: now - this.startMillis }
   }
 
-  /** The default policy. There is no delay after a local conflict, or while this process has a turn. */
-  private backOff({ local }: Loss): Effect.Effect<void> {
-    const { backend, sync, turnPolicy } = this.engine
-    if (local || backend.hasTurn?.() === true || turnPolicy.turns.has(this.transaction)) return Effect.void
-    const lost = this.foreign - (sync === undefined && backend.hasTurn === undefined ? freeRetries : 0)
-    if (lost <= 0) return Effect.void
-    const millis = Math.min(backOffFirstMillis * 2 ** (lost - 1), backOffMaxMillis)
-    return Effect.flatMap(Random.next, (random) => Effect.sleep(millis * (0.5 + random)))
-  }
-
-  /**
-   * Makes the transaction queue for its keys. After several conflicts gives it local priority instead, and shared
-   * priority if it starves because of other processes.
-   */
-  private compete(attempt: Attempt, loss: Loss): Effect.Effect<void, StoreError> {
-    const { context, options } = this.transaction
-    if (Context.get(context, IsYielding)) return Effect.void
-    // A transaction with priority makes other writers wait. The body of an external transaction may be slow, so it gets
-    // priority only if its caller asks for it with `escalate`.
-    if (options.external !== undefined && this.escalate !== true) return Effect.void
+  private move(
+    attempt: Attempt,
+    loss: Loss,
+    { lost, repeated }: Record<"lost" | "repeated", ReadonlyArray<Range>>,
+    backsOff: boolean
+  ): Effect.Effect<void, StoreError> {
+    const { engine, place, transaction, turn } = this
     const { contested, reads } = (this.footprints ??= { reads: new Footprint(), contested: new Footprint() })
     // A priority cell must cover all that the next attempt reads. That is not known if the body was cut short, or has lost
     // on a key that no earlier attempt has read. The cell then covers the collections of the conflict.
@@ -223,40 +207,142 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
       ...loss.ranges.filter(({ end, start }) => !attempt.hasBodyEnded || !reads.hasRange(start, end)).map(channelOf)
     ]
     addAttempt(reads, contested, attempt, loss)
-    if (loss._tag === "WrongGuess") return this.isPrioritized ? Effect.void : this.queueForKeys(loss)
-    // The priority of a member would hold back all other members. They would lose their turn, and then need priority, too.
-    // A transaction has only a few turns, and its conflicts in them still count afterwards.
-    if (this.canWait && this.engine.turnPolicy.turns.has(this.transaction)) return this.queueForKeys(loss)
-    const hasManyKeys = (this.lostKeys?.size ?? 0) > maxQueuedKeys
-    const needsLocal = this.isPrioritized || this.local >= (hasManyKeys ? priorityAfterManyKeys : priorityAfter)
-    // A slow transaction has time for few attempts with priority, and must not lose one of them to another process.
-    const needsShared =
-      (this.foreign >= sharedPriorityAfter && this.starves(reads)) ||
-      (needsLocal && this.bodyMillis >= slowMillisOf(this.engine))
-    if (needsShared && this.escalate !== false) {
+    const canWinInTurn = turn?.isOpen === true && (loss.local || turn.sharedKey !== undefined)
+    if (!canWinInTurn) this.loseTurn()
+    const heated = [...(place?.spots ?? []), ...repeated.filter((spot) => this.deservesLine(attempt, spot))]
+    const spots = this.isWriter && obeysTurns(engine, transaction) ? this.hotSpotsOf(attempt, heated) : []
+    const { fitsNoTurn, foreign, isSlow, isUrgent, limit, local, lostTurns } = this
+    const history = { fitsNoTurn, foreign, isSlow, isUrgent, limit, local, lostTurns }
+    const move = nextMove(this.standing, {
+      ...history,
+      canWinInTurn,
+      isWrongGuess: loss._tag === "WrongGuess",
+      isHot: spots.length > 0,
+      needsTrialRun: !attempt.hasBodyEnded && transaction.number === 1,
+      lostKeys: this.addLostKeys(loss)
+    })
+    if (move === "stay") return Effect.void
+    const isBeaten = place?.spots.some((spot) => lost.some(({ start }) => start === spot.start)) === true
+    if (move === "inLine") return this.waitInLine(spots, engine.trialRunOf(attempt).reads, isBeaten)
+    this.standing = move
+    return Effect.flatMapEager(backsOff ? this.backOff() : Effect.void, () => {
+      if (move === "queued") return this.queueForKeys()
+      // A transaction with priority must not wait for a key whose holder waits for that priority.
+      this.releaseKeys()
+      if (move === "optimistic") return Effect.void
+      this.priority ??= new HeldPriority(engine)
+      if (move === "localPriority") return this.priority.acquireLocal(reads, contested)
       for (const channel of unsure) reads.widen(channel)
-      return this.leaveQueues().acquireShared(reads, contested, this.bodyMillis)
-    }
-    return needsLocal ? this.leaveQueues().acquireLocal(reads, contested) : this.queueForKeys(loss)
+      return this.priority.acquireShared(reads, contested, this.bodyMillis, lostTurns > 0)
+    })
+  }
+
+  /** The default policy. There is no delay while this process alone may write to the store. */
+  private backOff(): Effect.Effect<void> {
+    const { backend, sync } = this.engine
+    const millis = backoffMillis(this.foreign, sync === undefined && backend.hasTurn === undefined)
+    if (millis === 0 || backend.hasTurn?.() === true) return Effect.void
+    return Effect.flatMap(Random.next, (random) => Effect.sleep(millis * (0.5 + random)))
+  }
+
+  // The line ---------------------------------------------------------------------------------------------------------
+
+  /** A loss has only the part of a range that was returned. Its spot is the range that the body has asked for. */
+  private spotsOf(attempt: Attempt, { keys, ranges }: Loss): ReadonlyArray<Range> {
+    const { engine } = this
+    if (engine.sync !== undefined) return []
+    const asked = ranges.length === 0 ? [] : engine.trialRunOf(attempt).reads.ranges
+    const lost = asked.filter((range) => ranges.some(({ end, start }) => range.start <= start && end <= range.end))
+    return [...lost, ...keys.map(({ key }) => rangeOf(key))].filter(({ start }) => engine.line.hotSpots.mayBeHot(start))
+  }
+
+  /**
+   * Whether a second loss makes a spot hot. It takes more if the transaction only reads that key, because a turn also keeps
+   * its readers apart. And on a store that lets one process write at a time, most retries win when their process is next.
+   */
+  private deservesLine(attempt: Attempt, spot: Range): boolean {
+    const { capabilities, hasTurn } = this.engine.backend
+    if (this.escalate === false && capabilities.hasKeyTurns !== true) return false
+    return this.foreign > fewLosses || (hasTurn === undefined && mayChange(attempt, spot))
+  }
+
+  private hotSpotsOf(attempt: Attempt, heated: ReadonlyArray<Range>): ReadonlyArray<Spot> {
+    const { clock, line } = this.engine
+    for (const range of heated) line.hotSpots.heat(range, monotonicMillis(clock))
+    if (line.hotSpots.isEmpty) return []
+    return line.spotsAmong(concat({ keys: [], ranges: heated }, this.engine.trialRunOf(attempt).reads))
+  }
+
+  lineUp(attempt: Attempt, { spots }: LineUp): Effect.Effect<void> {
+    const { engine, place, transaction } = this
+    // A trial run would have shown that the transaction needs more than its first read.
+    if (place !== undefined && transaction.number === 1) engine.line.noteCost(transaction.label, costWindow)
+    this.loseTurn()
+    if (!obeysTurns(engine, transaction)) return Effect.void
+    return this.waitInLine(this.hotSpotsOf(attempt, spots), engine.trialRunOf(attempt).reads)
+  }
+
+  waitInLine(spots: ReadonlyArray<Spot>, reads: Reads, isBeaten = false): Effect.Effect<void> {
+    const { engine, transaction } = this
+    return Effect.callback((resume) => {
+      this.releaseAll()
+      this.standing = "inLine"
+      if (engine.isClosing || engine.isClosed) return resume(Effect.void)
+      const sinceMillis = monotonicMillis(engine.clock)
+      this.place = {
+        transaction,
+        spots,
+        reads,
+        needsCell: isBeaten && this.escalate !== false,
+        changes: (spot) => mayChange(transaction.attempt!, spot),
+        resume: () => {
+          engine.noteTurnWait(transaction, monotonicMillis(engine.clock) - sinceMillis)
+          this.beforeBody()
+          resume(Effect.void)
+        },
+        onExpiry: (hasStalled) => {
+          this.hasOutlastedTurn = !hasStalled && !engine.trialRunOf(transaction.attempt!).isFetching
+        }
+      }
+      engine.line.join(this.place)
+      return Effect.sync(() => this.leaveLine())
+    })
+  }
+
+  /** Later members fail with the oldest one. If they all counted that, a whole backlog would get priority together. */
+  private loseTurn(): void {
+    if (this.place !== undefined && this.place.turn?.oldest === this.place) this.lostTurns++
+    this.leaveLine()
+    this.place = undefined
+  }
+
+  leaveLine(commit?: MemberCommit): void {
+    if (this.place !== undefined) this.engine.line.leave(this.place, commit)
+  }
+
+  /** Called when a priority holds back the commit. The transaction has not lost then, and others need not wait with it. */
+  stepAside(): void {
+    this.releaseKeys()
+    this.leaveLine()
+    this.place = undefined
   }
 
   // Queues -----------------------------------------------------------------------------------------------------------
 
-  /** Queues for all keys on which the transaction has lost. All take their keys in sorted order, so they can't deadlock. */
-  private queueForKeys({ keys, ranges }: Loss): Effect.Effect<void> {
+  private addLostKeys({ keys, ranges }: Loss): number {
     const lost = (this.lostKeys ??= new Set())
-    const before = lost.size
     for (const { key } of keys) lost.add(key)
     for (const { end, start } of ranges) lost.add(start).add(end)
-    if (lost.size > maxQueuedKeys) {
-      this.releaseKeys()
-      return Effect.void
-    }
-    this.transaction.hasQueued = true
+    return lost.size
+  }
+
+  /** Queues for all keys on which the transaction has lost. All take their keys in sorted order, so they can't deadlock. */
+  private queueForKeys(): Effect.Effect<void> {
+    const lost = [...this.lostKeys!].sort()
     for (const key of lost) this.engine.keyQueues.startQueue(key)
-    if (lost.size === before && this.heldKeys.length === before) return Effect.void
+    if (this.local + this.foreign > 1 && lost.every((key) => this.heldKeys.includes(key))) return Effect.void
     this.releaseKeys()
-    return this.takeKeys([...lost].sort(), 0)
+    return this.takeKeys(lost, 0)
   }
 
   private takeKeys(keys: ReadonlyArray<Key>, from: number): Effect.Effect<void> {
@@ -282,54 +368,27 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     else priority.reads.addRange(read.start, read.end)
   }
 
-  private starves(read: Footprint): boolean {
-    const lostMillis = monotonicMillis(this.transaction.clock()) - this.foreignSinceMillis
-    const { backend, groupCommit, sync } = this.engine
-    // If the processes of a store take turns to write, a short transaction will commit in its process's next turn. So
-    // only the time counts there, not the number of conflicts.
-    if (backend.hasTurn !== undefined) return lostMillis >= sharedPriorityMillis
-    const patienceMillis = this.canWait ? sharedPriorityBatches * (groupCommit?.batchMillis ?? 0) : 0
-    if (lostMillis >= Math.max(sharedPriorityMillis, Math.min(patienceMillis, maxSharedPriorityMillis))) return true
-    return sync !== undefined || this.foreign >= manyConflicts || read.coversAll || read.added > manyKeys
-  }
-
-  /**
-   * Whether the transaction can afford to wait longer for priority: it has no retry policy and no timeout that could end it
-   * first, and has not asked for priority by `escalate`.
-   */
-  private get canWait(): boolean {
-    const { transaction } = this
-    if (this.policyStep !== undefined || this.escalate === true) return false
-    return transaction.options.timeout === undefined && transaction.find(NestedLimits.is) === undefined
-  }
-
   /** Makes all other writers of the store wait, in this process and in others. */
   blockAllWriters(): Effect.Effect<void, StoreError> {
     const all = new Footprint()
     all.coverAll()
     this.footprints = { reads: all, contested: all }
-    return this.leaveQueues().acquireShared(all, all, 0)
-  }
-
-  /** A transaction with priority must not wait for a key whose holder waits for that priority. */
-  private leaveQueues(): HeldPriority {
-    this.releaseKeys()
-    this.engine.turnPolicy.turns.leave(this.transaction)
-    this.transaction.hasQueued = true
-    return (this.priority ??= new HeldPriority(this.engine))
+    this.standing = "sharedPriority"
+    return (this.priority = new HeldPriority(this.engine)).acquireShared(all, all, 0, false)
   }
 
   releaseAll(): void {
     this.releaseKeys()
-    this.engine.turnPolicy.turns.leave(this.transaction)
+    this.leaveLine()
     this.priority?.release()
   }
 
   reset(): void {
     this.releaseAll()
-    this.local = this.foreign = this.turns = 0
-    this.hasLostToOtherProcess = false
-    this.policyStep = this.footprints = this.priority = undefined
+    this.standing = "optimistic"
+    this.local = this.foreign = this.lostTurns = 0
+    this.hasOutlastedTurn = false
+    this.policyStep = this.footprints = this.priority = this.place = this.lostSpots = undefined
     this.transaction.find(NestedLimits.is)?.resetPolicies()
   }
 }
@@ -342,25 +401,75 @@ const addAttempt = (reads: Footprint, contested: Footprint, { journal }: Attempt
   contested.addWrites(journal.writes())
 }
 
+const mayChange = ({ journal }: Attempt, { end, start }: Range): boolean =>
+  end !== successor(start) || (journal.find(start)?.kind ?? WriteKind.none) !== WriteKind.none
+
+/** Returns the contender of a transaction that has one. The cast is right, because the engine makes no others. */
+export const contenderIn = ({ contender }: RunningTransaction) => contender as Contender | undefined
+
+/** Whether a transaction lines up for hot data. Any other commits without regard to turns. */
+const obeysTurns = (engine: ContendedEngine, transaction: RunningTransaction): boolean => {
+  // A member may be waiting for this transaction in its body, and the next turn waits for that member.
+  if (engine.isClosing || (engine.line.hasMembers && Context.get(transaction.context, IsOutside))) return false
+  const contender = contenderIn(transaction)
+  return contender === undefined ? !Context.get(transaction.context, IsYielding) : mayLineUp(contender.standing, contender)
+}
+
 /**
- * Takes the first key that a transaction reads, before its snapshot is fixed. Returns what to wait for if others hold the
- * key. A transaction takes only one key this way, so two transactions never wait for each other.
+ * Returns what a transaction must wait for before its first read fixes its snapshot: its turn, or the queue of `key`. It waits
+ * only once this way, so two never wait for each other. An external one never does, because its SQL transaction is open.
  */
-export const takeFirstKey = (
+export const beforeFirstRead = (
   engine: ContendedEngine,
   transaction: RunningTransaction,
-  key: Key
+  key: Key,
+  reads?: Reads
 ): Effect.Effect<void> | undefined => {
-  if (engine.keyQueues.size === 0 || transaction.hasQueued) return undefined
-  transaction.hasQueued = true
-  return engine.keyQueues.has(key) ? engine.keyQueues.take(key, engine.contenderOf(transaction)) : undefined
+  const { keyQueues, line } = engine
+  if (keyQueues.size === 0 && line.hotSpots.isEmpty) return undefined
+  const { number, options } = transaction
+  if ((contenderIn(transaction)?.standing ?? "new") !== "new" || options.external !== undefined) return undefined
+  const first = reads ?? { keys: [key], ranges: [] }
+  const spots = line.hotSpots.isEmpty || !obeysTurns(engine, transaction) ? [] : line.spotsAmong(first)
+  if (spots.length === 0 && !keyQueues.has(key)) return undefined
+  const contender = engine.contenderOf(transaction)
+  contender.standing = spots.length === 0 ? "queued" : "optimistic"
+  if (spots.length === 0) return keyQueues.take(key, contender)
+  const isTrial = number > 1 || options.readOnly === true || line.needsTrialRun(transaction.label)
+  return isTrial ? undefined : contender.waitInLine(spots, first)
+}
+
+/** Returns the ending of an attempt that must line up instead of committing `writes`. That attempt was its *trial run*. */
+export const beforeCommit = (engine: ContendedEngine, attempt: Attempt, writes: ReadonlyArray<Write>): LineUp | undefined => {
+  const { line, sharedPriority } = engine
+  const taken = sharedPriority.takenSpotOf(writes)
+  if (taken === undefined && line.hotSpots.isEmpty) return undefined
+  const { transaction } = attempt
+  const { fetched, reads } = engine.trialRunOf(attempt)
+  const spots = taken === undefined ? line.spotsAmong(reads) : [taken]
+  if (spots.length === 0) return undefined
+  const isMember = contenderIn(transaction)?.turn !== undefined
+  if (transaction.number === 1) {
+    // Outside a turn, one round trip may have fetched the hot data. The turn brings that anyway.
+    const saved = Number(!isMember && (transaction.isOneOperation || line.spotsAmong(fetched).length > 0))
+    line.noteCost(transaction.label, writes.length === 0 ? 1 : Math.max(transaction.roundTrips - saved, 0))
+  }
+  return writes.length > 0 && !isMember && obeysTurns(engine, transaction) ? { _tag: "LineUp", spots } : undefined
+}
+
+/** Returns `CommitRequest.turn`. A blind write can't lose, and a member whose turn is only a cell has waited already. */
+export const turnRuleOf = (engine: ContendedEngine, { journal, transaction }: Attempt): "obeys" | undefined => {
+  if (engine.backend.capabilities.hasKeyTurns !== true || contenderIn(transaction)?.turn?.isInStore === false) return undefined
+  const { hotSpots } = engine.line
+  const isUpdate = journal.entries.some(({ key, kind, read }) => read && kind !== WriteKind.none && hotSpots.mayBeHot(key))
+  return isUpdate && obeysTurns(engine, transaction) ? "obeys" : undefined
 }
 
 /** Whether the commit of an attempt must wait, because a transaction with priority has read what it writes. */
 export const isHeldBack = (engine: ContendedEngine, { journal, transaction }: Attempt): boolean => {
   if (!engine.localPriority.isInUse) return false
-  const { priority } = engine.contenderOf(transaction)
-  const isBlocked = engine.localPriority.blocks(priority?.isHeld === true ? priority : undefined, journal.writes())
+  const { priority, turn } = engine.contenderOf(transaction)
+  const isBlocked = engine.localPriority.blocks(priority?.isHeld === true ? priority : turn, journal.writes())
   if (isBlocked) priority?.stopTimer()
   else priority?.startTimer()
   return isBlocked
@@ -368,5 +477,4 @@ export const isHeldBack = (engine: ContendedEngine, { journal, transaction }: At
 
 /** Whether an earlier attempt has lost to another process since the last wait. */
 export const hasLostToOtherProcess = (tx: TxView): boolean =>
-  // The cast is right, because the engine makes no other contenders.
-  (asAttempt(tx).transaction.contender as Contender | undefined)?.hasLostToOtherProcess === true
+  contenderIn(asAttempt(tx).transaction)?.lostSpots !== undefined

@@ -32,7 +32,7 @@ interface Request {
   grant: (() => void) | undefined
 }
 
-const hasEarlierCell = ({ sharedKey }: Priority, other: Priority | undefined): boolean =>
+const hasEarlierCell = ({ sharedKey }: Priority, other: Pick<Priority, "sharedKey"> | undefined): boolean =>
   sharedKey !== undefined && (other?.sharedKey === undefined || sharedKey < other.sharedKey)
 
 export class LocalPriority {
@@ -58,12 +58,12 @@ export class LocalPriority {
   }
 
   /**
-   * Whether a commit must wait, because a transaction with priority has read what it writes. `own` is the priority of the
-   * transaction that commits.
+   * Whether a commit must wait, because a transaction with priority has read what it writes. `own` is the priority or the
+   * turn of the transaction that commits.
    *
    * The priority of `runLocked` covers all keys, and may last longer than a lease. So a heartbeat never waits.
    */
-  blocks(own: Priority | undefined, writes: ReadonlyArray<Write>): boolean {
+  blocks(own: Pick<Priority, "sharedKey"> | undefined, writes: ReadonlyArray<Write>): boolean {
     if (isHeartbeat(writes)) return false
     let hasAskedEarlier = true
     for (const { grant, priority } of this.requests) {

@@ -4,6 +4,8 @@
  * overlap, the cell that was written first goes first. This affects fairness, never correctness. Behind a server,
  * priority holds only between the processes of one user.
  *
+ * A cell may also stand for a turn of a whole process (`Turn.ts`). Writers of its keys then line up.
+ *
  * Measured in simulated time, with a store that is 1 ms away: a long transaction beside a busy writer in another
  * process commits after 193 ms. Without shared priority, it does not commit within 3 s.
  *
@@ -18,9 +20,10 @@ import * as Exit from "effect/Exit"
 import { closedError } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
-import type { Cell, Entry } from "../../core/commits/Commit.ts"
+import type { Cell, Entry, Range, Write } from "../../core/commits/Commit.ts"
 import { fromValue, priorityPrefixOf, type Footprint } from "../../core/commits/Footprint.ts"
 import { Journal } from "../../core/commits/Journal.ts"
+import { noReads, type Reads } from "../../core/commits/Reads.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { placeholderStamp, stampBytes } from "../../core/keys/KeyCodec.ts"
@@ -49,9 +52,6 @@ export const slowMillisOf = ({ options }: StoreClient): number => options.maxPri
 /** Interval between two reads of the cells while there are any, in milliseconds. */
 const pollMillis = 5
 
-/** How often the engine tries to remove its own cell. A removal conflicts if a last renewal was still in flight. */
-const maxRemovals = 4
-
 export class SharedPriority {
   private readonly engine: Engine
   private readonly localPriority: LocalPriority
@@ -59,6 +59,8 @@ export class SharedPriority {
   private readonly commit: (journal: Journal) => Effect.Effect<Version | undefined, StoreError>
   private readonly cells: { readonly start: Key; readonly end: Key }
   private seen = new Map<Key, SeenCell>()
+  /** The turns that other processes have or want by a cell. */
+  private foreignTurns: ReadonlyArray<Footprint> = []
   /** The store's version when the cells were last read. */
   private lastReadVersion: Version = -1
   private watching = false
@@ -107,12 +109,12 @@ export class SharedPriority {
     if (firstReadMillis === undefined || this.watching) return undefined
     if (monotonicMillis(engine.clock) - Math.max(firstReadMillis, this.refreshedMillis) <= slowMillisOf(engine))
       return undefined
-    return Effect.map(this.readCells, () => void (this.refreshedMillis = monotonicMillis(engine.clock)))
+    return Effect.map(this.readCells(), () => void (this.refreshedMillis = monotonicMillis(engine.clock)))
   }
 
   /** Reads the cells again and again while there are any, and removes those that are overdue. */
   private readonly watch: Effect.Effect<void> = Effect.suspend(() =>
-    Effect.matchEffect(this.readCells, {
+    Effect.matchEffect(this.readCells(), {
       onSuccess: (): Effect.Effect<void> => {
         if (this.seen.size > 0) return Effect.flatMap(Effect.sleep(pollMillis), () => this.watch)
         this.watching = false
@@ -127,8 +129,13 @@ export class SharedPriority {
     })
   )
 
-  private readonly readCells: Effect.Effect<void, StoreError> = Effect.suspend(() =>
-    Effect.flatMap(this.engine.backend.read({ keys: [], ranges: [this.cells] }), (reply) => {
+  /** The same call brings further reads into the cache. */
+  private readCells({ keys, ranges }: Reads = noReads): Effect.Effect<void, StoreError> {
+    const before = this.lastReadVersion
+    return Effect.flatMap(this.engine.backend.read({ keys, ranges: [this.cells, ...ranges] }), (reply) => {
+      // The response to a later call has come first.
+      if (this.lastReadVersion > Math.max(before, reply.version)) return Effect.void
+      this.lastReadVersion = reply.version
       // A transaction that has waited for another process must not begin with what its own process wrote before.
       this.engine.groupCommit?.noticeVersion(reply.version)
       const now = this.engine.clock.monotonicTimeNanosUnsafe()
@@ -136,7 +143,7 @@ export class SharedPriority {
       const overdue = [...this.seen.values()].filter((seen) => Number(now - seen.sinceNanos) / 1e6 > this.leaseOf(seen))
       return Effect.forEach(overdue, (other) => this.remove(other.key, other.cell), { discard: true })
     })
-  )
+  }
 
   /** Each renewal takes a commit. Without time for that, a process on a slow link would lose each priority, and starve. */
   private leaseOf({ commitMillis }: SeenCell): number {
@@ -161,18 +168,32 @@ export class SharedPriority {
 
   private publishFootprints(): void {
     const foreign = [...this.seen.values()].filter(({ client }) => client !== this.engine.clientId)
-    this.localPriority.setForeign(foreign.map(({ footprint, key }) => ({ reads: footprint, sharedKey: key })))
+    const priorities = foreign.filter(({ footprint }) => !footprint.isTurn)
+    this.foreignTurns = foreign.map(({ footprint }) => footprint).filter(({ isTurn }) => isTurn)
+    this.localPriority.setForeign(priorities.map(({ footprint, key }) => ({ reads: footprint, sharedKey: key })))
+  }
+
+  /** Returns a spot that has one of the writes, and on which another process has or wants a turn by a cell. */
+  takenSpotOf(writes: ReadonlyArray<Write>): Range | undefined {
+    if (this.foreignTurns.length === 0) return undefined
+    return this.foreignTurns.find((turn) => turn.rangeWith(writes))?.rangeWith(writes)
+  }
+
+  /** Whether such a turn overlaps a footprint. The cell of the turn before may just have gone, so this looks again. */
+  isWanted(footprint: Footprint): Effect.Effect<boolean, StoreError> {
+    const overlaps = () => this.foreignTurns.some((turn) => turn.overlapsFootprint(footprint))
+    return overlaps() ? Effect.map(this.readCells(), overlaps) : Effect.succeed(false)
   }
 
   /**
    * Writes a priority cell, and waits until no earlier cell has a `contested` key. Returns the cell's key, for `release`.
    * A user who may only read can't write the cell, and gets `undefined` and no priority.
    */
-  acquire(footprint: Footprint, contested: Footprint = footprint): Effect.Effect<Key | undefined, StoreError> {
+  acquire(footprint: Footprint, contested: Footprint = footprint, reads: Reads = noReads): Effect.Effect<Key | undefined, StoreError> {
     const { clientId, groupCommit } = this.engine
     return Effect.matchEffect(this.write(footprint.toValue(clientId, Math.floor(groupCommit?.batchMillis ?? 0))), {
       onSuccess: (key) =>
-        Effect.onError(this.waitForEarlier(key, contested), () => Effect.sync(() => this.release(key))),
+        Effect.onError(this.waitForEarlier(key, contested, reads), () => Effect.sync(() => this.release(key))),
       onFailure: (error) => (error.reason._tag === "Denied" ? Effect.undefined : Effect.fail(error))
     })
   }
@@ -211,15 +232,17 @@ export class SharedPriority {
     })
   }
 
-  private waitForEarlier(key: Key, contested: Footprint): Effect.Effect<Key, StoreError> {
+  /** All others wait until the next in line notices that it is first. So that one begins to look without a pause. */
+  private waitForEarlier(key: Key, contested: Footprint, reads: Reads): Effect.Effect<Key, StoreError> {
+    const countEarlier = () =>
+      [...this.seen.values()].filter((other) => other.key < key && contested.overlapsFootprint(other.footprint)).length
     return Effect.gen({ self: this }, function* () {
-      while (true) {
-        yield* this.readCells
-        const earlier = [...this.seen.values()].some(
-          (other) => other.key < key && contested.overlapsFootprint(other.footprint)
-        )
-        if (!earlier || !this.own.has(key)) return key
-        yield* Effect.sleep(pollMillis)
+      for (let looks = 0; ; looks++) {
+        // Each look keeps the cache up to date, so many reads are worth fetching only once.
+        yield* this.readCells(looks === 0 ? reads : { ...reads, keys: reads.keys.filter((each) => contested.has(each)) })
+        if (countEarlier() === 0 || !this.own.has(key)) return key
+        yield* Effect.sleep(Math.min(Math.floor(looks / pollMillis), pollMillis))
+        while (countEarlier() > 2 && this.watching) yield* Effect.sleep(pollMillis)
       }
     })
   }
@@ -246,21 +269,21 @@ export class SharedPriority {
   release(key: Key): void {
     this.own.delete(key)
     this.beingRemoved.add(key)
-    this.engine.fork(this.removeOwn(key, maxRemovals))
+    this.engine.fork(this.removeOwn(key), true)
   }
 
   /** Removes all own cells before the store closes. Otherwise other processes would wait for `priorityLeaseMillis`. */
   readonly close: Effect.Effect<void> = Effect.suspend(() => {
     const { grace, options } = this.engine
-    const removals = Effect.forEach([...this.own, ...this.beingRemoved], (key) => this.removeOwn(key, maxRemovals))
+    const removals = Effect.forEach([...this.own, ...this.beingRemoved], (key) => this.removeOwn(key))
     return Effect.ignore(grace.waitUnlessDown(Effect.timeoutOption(removals, options.priorityLeaseMillis)))
   })
 
-  private removeOwn(key: Key, left: number): Effect.Effect<void, StoreError> {
-    return Effect.flatMap(this.engine.backend.read({ keys: [key], ranges: [] }), ({ cells: [cell] }) => {
-      if (cell === undefined || left === 0) return Effect.sync(() => void this.beingRemoved.delete(key))
-      return Effect.andThen(this.remove(key, cell), this.removeOwn(key, left - 1))
-    })
+  /** Reads nothing, so it can share the batch of the commits that the cell has protected. */
+  private removeOwn(key: Key): Effect.Effect<void> {
+    const journal = new Journal()
+    journal.delete(key)
+    return Effect.map(Effect.ignore(this.commit(journal)), () => void this.beingRemoved.delete(key))
   }
 
   private remove(key: Key, cell: Cell): Effect.Effect<void> {

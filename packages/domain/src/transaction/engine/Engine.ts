@@ -26,11 +26,11 @@ import { type EngineOptions, StoreClient } from "../client/StoreClient.ts"
 import { AsyncCommitter, type InterruptedCommit } from "../commits/commitAsync.ts"
 import { GroupCommit } from "../commits/GroupCommit.ts"
 import type { PendingCommit } from "../commits/PendingCommit.ts"
-import { Contender } from "../contention/Contender.ts"
+import { Contender, type TrialRun } from "../contention/Contender.ts"
 import { KeyQueues } from "../contention/KeyQueues.ts"
+import { Line } from "../contention/Line.ts"
 import { LocalPriority } from "../contention/LocalPriority.ts"
 import { SharedPriority } from "../contention/SharedPriority.ts"
-import { type TrialRun, TurnPolicy } from "../contention/TurnPolicy.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
 import type { Loss } from "../kernel/Ending.ts"
 import type { Committer, EngineParts } from "../kernel/EngineParts.ts"
@@ -52,7 +52,7 @@ export class Engine extends StoreClient implements EngineParts {
   /** Number of transactions so far. */
   private transactionCount = 0
   readonly keyQueues: KeyQueues
-  readonly turnPolicy: TurnPolicy = new TurnPolicy(this)
+  readonly line: Line = new Line(this)
   readonly localPriority: LocalPriority
   readonly sharedPriority: SharedPriority
   readonly waiters: Waiters = new Waiters()
@@ -215,7 +215,7 @@ export class Engine extends StoreClient implements EngineParts {
   /** Wakes all transactions that wait, so that they find the store closed. */
   private endWaits(): void {
     this.keyQueues.close()
-    this.turnPolicy.turns.dismissWaiters()
+    this.line.dismissWaiters()
     this.localPriority.close()
     this.waiters.wakeAll()
     Deferred.doneUnsafe(this.closed, Effect.fail(this.closedError()))
@@ -268,7 +268,7 @@ export const make = (backend: Backend["Service"], options: EngineOptions): Effec
     if (stopWatching !== undefined) yield* Effect.addFinalizer(() => Effect.sync(stopWatching))
     if (engine.groupCommit !== undefined) engine.fork(engine.groupCommit.run)
     yield* Effect.addFinalizer(() => engine.sharedPriority.close)
-    yield* Effect.addFinalizer(() => engine.turnPolicy.turns.close)
+    yield* Effect.addFinalizer(() => engine.line.close)
     return engine
   })
 

@@ -1,6 +1,7 @@
 /** Why an attempt has ended without a result. `RunLoop.ts` says what follows each ending. */
 import type * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
+import type { Range } from "../../core/commits/Commit.ts"
 import type { Conflict } from "./TransactOptions.ts"
 
 /** Some of an attempt's reads. */
@@ -26,6 +27,13 @@ export interface Restart {
   readonly first?: Effect.Effect<void, StoreError, any> | undefined
 }
 
+/** The attempt has used hot data outside its turn, so its commit would probably lose, or make others lose. */
+export interface LineUp {
+  readonly _tag: "LineUp"
+  /** That data. A key is a range of one. */
+  readonly spots: ReadonlyArray<Range>
+}
+
 /** The body has asked to wait until one of its reads changes (`Tx.retry`). */
 interface Wait {
   readonly _tag: "Wait"
@@ -37,7 +45,7 @@ interface Refused {
   readonly defect: Error
 }
 
-export type Ending = Loss | Restart | Wait | Refused
+export type Ending = Loss | LineUp | Restart | Wait | Refused
 
 /** The endings that hold whatever the body goes on to do. A wait is none: `Tx.orElse` or a race may find another way. */
 export type Abort = Exclude<Ending, Wait>

@@ -13,7 +13,7 @@ import type { Limits } from "../../core/commits/Limits.ts"
 import type { Reads } from "../../core/commits/Reads.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Attempt } from "./Attempt.ts"
-import type { Loss } from "./Ending.ts"
+import type { LineUp, Loss } from "./Ending.ts"
 import type { RunningTransaction } from "./RunningTransaction.ts"
 import type { Snapshot } from "./Snapshot.ts"
 import type { WorkBudget } from "./WorkBudget.ts"
@@ -83,8 +83,6 @@ export interface Committer {
 export interface Contender {
   /** Whether commits that would change the transaction's reads wait for it. */
   readonly isPrioritized: boolean
-  /** How often it has had a turn on hot keys since its last wait for a change. */
-  readonly turns: number
   /** Called around each run of the body, to measure it. */
   beforeBody(): void
   afterBody(): void
@@ -93,6 +91,8 @@ export interface Contender {
    * or get priority. Fails if the Schedule has ended. For a transaction that has not written, it may set `keepsSnapshot` instead.
    */
   afterLoss(attempt: Attempt, loss: Loss): Effect.Effect<void, unknown>
+  /** Waits for the transaction's turn. */
+  lineUp(attempt: Attempt, ending: LineUp): Effect.Effect<void>
   /** Extends a priority to a key or a range, before a commit can change it while it is being fetched. */
   willRead(read: Key | Range): void
   /** Lets the transactions go on that queue for the same keys. */

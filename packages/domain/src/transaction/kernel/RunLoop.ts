@@ -21,14 +21,15 @@
  * Unless it is interrupted or its store fails, an attempt that gives no result has one *ending*:
  *
  *     ending      because                                  and then
- *     Conflict    another commit has changed a read        the caller's Schedule decides; repeated ones earn priority
+ *     Conflict    another commit has changed a read        the caller's Schedule decides; then the line, and at last priority
  *     WrongGuess  a read from a cache was outdated         runs again, and asks the store first
+ *     LineUp      it has used hot data outside its turn    waits in line, and runs again in a turn of its process
  *     Restart     what Weft has relied on no longer holds  runs again, after the ending's `first`
  *     Wait        the body has called `Tx.retry`           runs again when one of its reads changes
  *     Refused     the body has broken a rule               dies
  *
- * `WrongGuess` and `Restart` are *free*: they are not the caller's doing, so transactions that don't overlap never ask
- * their Schedule. A process can't tell when another one has changed a cached value, so the first such loss passes as a
+ * `WrongGuess`, `LineUp` and `Restart` are *free*: they are not the caller's doing, so they never ask the caller's
+ * Schedule. A process can't tell when another one has changed a cached value, so the first such loss passes as a
  * wrong guess. The next attempt takes its snapshot from the store, so each later loss is a real conflict. Restarts end at
  * `maxRestarts`, with an error that is not transient. A wait resets both counts.
  *
@@ -157,6 +158,8 @@ export class RunLoop<A, E, R> {
       case "WrongGuess":
         this.restarts = 0
         return this.beginAfter(ending, transaction.engine.contenderOf(transaction).afterLoss(attempt, ending))
+      case "LineUp":
+        return this.beginAfter(ending, transaction.engine.contenderOf(transaction).lineUp(attempt, ending))
       case "Restart":
         if (++this.restarts > maxRestarts) return Exit.fail(tooManyRestarts(attempt.label, ending.reason, maxRestarts))
         // The cast is right, because this fiber has the services of the caller.

@@ -32,8 +32,6 @@ export class RunningTransaction {
   participants = nobody
   /** Most transactions never compete with another, and so get none. */
   contender: Contender | undefined = undefined
-  /** Whether the transaction has queued for a key, or must not. Otherwise it queues for the first key that it reads. */
-  hasQueued = false
   /** Whether an attempt has written, or the caller's options imply writes. Until then, the transaction is a *reader*. */
   declare isWriter: boolean
   /** Whether a reader's attempt holds its version from its first read on. No commit can then make that attempt lose. */

@@ -7,7 +7,7 @@ import { isSame } from "../../core/commits/sameReads.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { typeId } from "../../core/typeId.ts"
-import { type ContendedEngine, takeFirstKey } from "../contention/Contender.ts"
+import { beforeFirstRead, type ContendedEngine } from "../contention/Contender.ts"
 import { holdsFromStart, isLongReader, isReaderWithPolicy, maxShortReads } from "../contention/readers.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
 import { conflictOn, type Loss } from "../kernel/Ending.ts"
@@ -81,7 +81,8 @@ export class SyncReader implements Reader {
   private takeSnapshot(attempt: SyncAttempt, first: Key): void {
     const { transaction } = attempt
     if (holdsFromStart(transaction)) return this.hold(attempt, this.sync.version, monotonicMillis(this.engine.clock))
-    const queued = takeFirstKey(this.engine, transaction, first)
+    // A single operation reads and commits in one step, so it needs no queue.
+    const queued = transaction.directOperation === undefined ? beforeFirstRead(this.engine, transaction, first) : undefined
     if (queued !== undefined) attempt.suspend(queued)
     attempt.snapshot.moveToStored(this.sync.version, -1)
   }

@@ -22,9 +22,8 @@ import type { GroupCommit } from "../commits/GroupCommit.ts"
 import { dependencyOf, overwrittenBy, type PendingCommit } from "../commits/PendingCommit.ts"
 import type { SpeculativeReads } from "../commits/SpeculativeReads.ts"
 import { openObstacleOf } from "../commits/UnacknowledgedWrites.ts"
-import { type ContendedEngine, takeFirstKey } from "../contention/Contender.ts"
+import { beforeFirstRead, type ContendedEngine, contenderIn, type TrialRun } from "../contention/Contender.ts"
 import { holdsFromStart } from "../contention/readers.ts"
-import type { TrialRun } from "../contention/TurnPolicy.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
 import type { Abort, Loss } from "../kernel/Ending.ts"
 import type { Reader } from "../kernel/EngineParts.ts"
@@ -75,8 +74,8 @@ export class AsyncReader implements Reader {
   }
 
   private distrustsCacheAfter({ journal, transaction }: Attempt, ending: Abort): boolean {
-    if (this.engine.turnPolicy.turns.has(transaction)) return false
-    if (ending._tag === "Restart" || ending._tag === "Refused") return true
+    if (contenderIn(transaction)?.turn !== undefined && ending._tag !== "Restart") return false
+    if (ending._tag !== "Conflict" && ending._tag !== "WrongGuess") return true
     // A reader would need a round trip to check the cache anyway.
     if (journal.hasWrites && this.hasValuesAfter(ending)) return false
     // The last attempt lost to another process, so the read cache probably has outdated values of the same keys. A store on
@@ -94,13 +93,11 @@ export class AsyncReader implements Reader {
   }
 
   trialRunOf(attempt: AsyncAttempt): TrialRun {
-    const { bodyMillis = 0, fetchedIfAny } = attempt.snapshot
-    return { reads: expectedAfter(attempt), fetched: fetchedIfAny?.all ?? noReads, bodyMillis }
+    const { fetch, fetchedIfAny } = attempt.snapshot
+    return { reads: expectedAfter(attempt), fetched: fetchedIfAny?.all ?? noReads, isFetching: fetch !== undefined }
   }
 
   closeSnapshot(snapshot: AsyncSnapshot): void {
-    if (snapshot.firstReadMillis !== undefined)
-      snapshot.bodyMillis ??= monotonicMillis(this.engine.clock) - snapshot.firstReadMillis
     if (snapshot.past === undefined) return
     snapshot.past.close()
     snapshot.past = undefined
@@ -143,7 +140,7 @@ export class AsyncReader implements Reader {
     const { fetch } = snapshot
     if (fetch?.isSent === true) attempt.suspend(fetch.ended)
     if (snapshot.state === "empty") {
-      const queued = this.waitBeforeFirstRead(attempt, key, reads)
+      const queued = beforeFirstRead(this.engine, attempt.transaction, key, reads)
       if (queued !== undefined) attempt.suspend(queued)
       snapshot.firstReadMillis ??= monotonicMillis(this.engine.clock)
       return
@@ -154,15 +151,6 @@ export class AsyncReader implements Reader {
     if (snapshot.version > this.speculativeReads.version) this.groupCommit.noticeVersion(snapshot.version)
     const { version } = this.speculativeReads
     if (version > snapshot.version && this.readCache?.version() === version) this.moveToNewest(attempt)
-  }
-
-  /** `reads` are all that the operation is about to read, if that is more than `key`. */
-  private waitBeforeFirstRead({ transaction }: AsyncAttempt, key: Key, reads: Reads | undefined) {
-    const { turnPolicy } = this.engine
-    const turn = turnPolicy.turns.hotKeys.isEmpty
-      ? undefined
-      : turnPolicy.beforeFirstRead(transaction, reads ?? { keys: [key], ranges: [] })
-    return turn ?? takeFirstKey(this.engine, transaction, key)
   }
 
   // Keys -------------------------------------------------------------------------------------------------------------
@@ -266,7 +254,7 @@ export class AsyncReader implements Reader {
 
   range(attempt: AsyncAttempt, range: Range): ReadonlyArray<Entry> {
     const past = this.holds.readerOf(attempt)
-    if (past === undefined) this.beginRead(attempt, range.reverse === true ? range.end : range.start)
+    if (past === undefined) this.beginRead(attempt, range.reverse === true ? range.end : range.start, { keys: [], ranges: [range] })
     const asked = (attempt.snapshot.rangesAsked ??= [])
     if (asked.length < maxExpectedRanges) asked.push(range)
     if (past !== undefined) return past.range(range)
@@ -515,7 +503,7 @@ export class AsyncReader implements Reader {
     const { unacknowledged } = this.speculativeReads
     if (keys.some((key) => (unacknowledged.get(key) ?? unacknowledged.deletesRangeWith(key)) !== undefined))
       return next()
-    const queued = this.waitBeforeFirstRead(attempt, first, reads)
+    const queued = beforeFirstRead(this.engine, attempt.transaction, first, reads)
     if (queued !== undefined) return Effect.flatMap(queued, next)
     const version = this.cacheVersion(attempt)
     const isCached =

@@ -32,8 +32,6 @@ export class AsyncSnapshot extends Snapshot {
   hasAssumptions = false
   /** The monotonic time before the first read, in milliseconds. The snapshot is no older. */
   firstReadMillis: number | undefined = undefined
-  /** The time from the first read to the end of the body, in milliseconds. */
-  bodyMillis: number | undefined = undefined
   /** The monotonic time before the latest request of the `Fetcher`, in milliseconds. */
   requestMillis: number | undefined = undefined
   /** The same for the read or commit that the snapshot has last moved to. It has all that was committed before then. */

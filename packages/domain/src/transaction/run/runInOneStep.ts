@@ -36,7 +36,6 @@ export const runInOneStep = <A>(
   if (engine.isAnyPrioritized() || fencesOf(fiber.context, engine).length > 0) return undefined
   noteStoreUser(fiber)
   const transaction = new RunningTransaction(engine, guard, fiber, options, spec)
-  transaction.hasQueued = true
   const attempt = transaction.beginAttempt()
   try {
     const value = spec.run(attempt)

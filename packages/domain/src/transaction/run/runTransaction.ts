@@ -122,8 +122,6 @@ const transactOn = (
   const transaction = new RunningTransaction(engine, guard, fiber, options, operation)
   if (progress !== undefined) progress.transaction = transaction
   if (engine.sync === undefined && fiber.getRef(IsPatient)) transaction.patience = "wanted"
-  // An external transaction does not queue for keys. It would keep its SQL transaction open while it waits.
-  if (options.external !== undefined) transaction.hasQueued = true
   addParticipants(engine, transaction)
   // The first attempt starts lazily, inside `onExitPrimitive`. If it started earlier, an interruption in between would
   // skip the cleanup, and leave the attempt open.

@@ -1,0 +1,99 @@
+/**
+ * The keys and ranges for which the writers of this process line up. Pure.
+ *
+ * A *spot* is a range, or a key as a range of one. Its start is its name, which stays while its entries come and go.
+ */
+import type { Range } from "../../core/commits/Commit.ts"
+import type { Reads } from "../../core/commits/Reads.ts"
+import { maxTurnKeys, turnLeaseMillis } from "../../core/commits/Turns.ts"
+import type { Version } from "../../core/commits/Version.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import { isSystemKey } from "../../core/SystemKeys.ts"
+import { fewLosses } from "./nextMove.ts"
+
+/** After a turn, its spots stay hot for so many times as long as it took. A rarer writer would mostly win without one. */
+const hotTurns = 16
+
+export class Spot {
+  readonly start: Key
+  end: Key
+  /** The transactions in line for it. It stays hot for them, or later ones of their own process would beat them. */
+  users = 0
+  untilMillis = 0
+  /** The store's version after its last turn in this process. */
+  version: Version = -1
+  private needlessTurns = 0
+
+  constructor({ end, start }: Range) {
+    this.start = start
+    this.end = end
+  }
+
+  isHot(nowMillis: number): boolean {
+    return this.users > 0 || nowMillis < this.untilMillis
+  }
+
+  /** `wasNeeded`: both this process and another one have changed the spot since the turn before. */
+  noteTurn(wasNeeded: boolean, askedMillis: number, nowMillis: number): void {
+    this.needlessTurns = wasNeeded ? 0 : this.needlessTurns + 1
+    this.untilMillis = this.needlessTurns < fewLosses ? nowMillis + hotTurns * (nowMillis - askedMillis) : 0
+  }
+}
+
+export class HotSpots {
+  private readonly spots = new Map<Key, Spot>()
+  /** The prefixes of collections whose takers have their own way to share work, as those of queues and jobs do. */
+  readonly exempt = new Set<Key>()
+  private sweptMillis = 0
+
+  get isEmpty(): boolean {
+    return this.spots.size === 0
+  }
+
+  /** Weft's own cells are never hot, so no turn delays a heartbeat or a lock. */
+  mayBeHot(name: Key): boolean {
+    return !isSystemKey(name) && !this.exempt.has(name.slice(0, name.indexOf("\0") + 1))
+  }
+
+  heat(range: Range, nowMillis: number): Spot {
+    const spot = this.spots.get(range.start) ?? new Spot(range)
+    if (range.end > spot.end) spot.end = range.end
+    spot.untilMillis = nowMillis + turnLeaseMillis
+    this.spots.set(spot.start, spot)
+    return spot
+  }
+
+  /** Returns the hot spots among some reads, as many as fit into a turn. */
+  among({ keys, ranges }: Reads, nowMillis: number): ReadonlyArray<Spot> {
+    if (nowMillis - this.sweptMillis > turnLeaseMillis) this.sweep(nowMillis)
+    const found = new Set<Spot>()
+    for (const name of [...ranges.map(({ start }) => start), ...keys]) {
+      const spot = this.spots.get(name)
+      if (spot?.isHot(nowMillis) === true && found.size < maxTurnKeys) found.add(spot)
+    }
+    return [...found]
+  }
+
+  private sweep(nowMillis: number): void {
+    this.sweptMillis = nowMillis
+    for (const spot of this.spots.values()) if (!spot.isHot(nowMillis)) this.spots.delete(spot.start)
+  }
+}
+
+/**
+ * Returns the spots of up to `max` new turns. `wanted` has those of each waiter, the oldest first. Waiters that are linked by
+ * common spots share a turn, and unrelated ones only if turns are short. No waiter passes an older one that wants a `busy` spot.
+ */
+export const groupsOf = <A>(wanted: Iterable<ReadonlyArray<A>>, busy: Iterable<A>, max: number): Array<Set<A>> => {
+  const blocked = new Set(busy)
+  let groups: Array<Set<A>> = []
+  for (const spots of max > 0 ? wanted : []) {
+    const linked = groups.filter((group) => spots.some((spot) => group.has(spot)))
+    if (linked.length === 1 && spots.every((spot) => linked[0]!.has(spot))) continue
+    if (linked.length === 0 && groups.length === max) linked.push(groups.at(-1)!)
+    const joined = new Set([...linked.flatMap((group) => [...group]), ...spots])
+    if (joined.size > maxTurnKeys || spots.some((spot) => blocked.has(spot))) for (const spot of spots) blocked.add(spot)
+    else groups = [...groups.filter((group) => !linked.includes(group)), joined]
+  }
+  return groups
+}

@@ -1,0 +1,115 @@
+/**
+ * The line in which the writers of this process wait for data that other processes want, too. It is served oldest first, in
+ * turns (`Turn.ts`), and nobody leaves it for having waited. A long line costs less for each transaction than a short one, so
+ * a backlog drains. This affects speed and fairness, never correctness. docs/internals/TURNS.md has the whole picture.
+ */
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import { monotonicMillis } from "../../backend/time/StoreClock.ts"
+import type { Reads } from "../../core/commits/Reads.ts"
+import { maxClientTurns, turnLeaseMillis } from "../../core/commits/Turns.ts"
+import { groupsOf, HotSpots, type Spot } from "./HotSpots.ts"
+import { maxMembers, type MemberCommit, type Place, Turn, type TurnEngine } from "./Turn.ts"
+
+/** The cost of a label is an average over about so many transactions. */
+export const costWindow = 16
+const maxLabels = 1024
+
+export class Line {
+  readonly hotSpots = new HotSpots()
+  private readonly engine: TurnEngine
+  private readonly waiters = new Set<Place>()
+  /** The turns that the process has or has asked for. No two have a spot in common. */
+  private readonly turns = new Map<Turn, Fiber.Fiber<unknown>>()
+  private isPlanning = false
+  /** By label: the round trips by which a transaction would delay its turn if it made no trial run. */
+  private readonly costs = new Map<string, number>()
+
+  constructor(engine: TurnEngine) {
+    this.engine = engine
+  }
+
+  get hasMembers(): boolean {
+    return this.turns.size > 0 && [...this.turns.keys()].some(({ members }) => members.size > 0)
+  }
+
+  spotsAmong(reads: Reads): ReadonlyArray<Spot> {
+    return this.hotSpots.among(reads, monotonicMillis(this.engine.clock))
+  }
+
+  needsTrialRun(label: string | undefined): boolean {
+    return label === undefined || Math.round(this.costs.get(label) ?? 1) > 0
+  }
+
+  noteCost(label: string | undefined, cost: number): void {
+    if (label === undefined) return
+    if (this.costs.size >= maxLabels) this.costs.clear()
+    const before = this.costs.get(label) ?? cost
+    this.costs.set(label, before + (cost - before) / costWindow)
+  }
+
+  /** The caller must call `leave`, also after an interruption. */
+  join(place: Place): void {
+    this.waiters.add(place)
+    for (const spot of place.spots) spot.users++
+    // The end of a turn plans the next ones anyway.
+    if (![...this.turns.keys()].some(({ spots }) => spots.has(place.spots[0]!))) this.planSoon()
+  }
+
+  /** Called when a member has queued its commit, before that is sent. Or without one, when a place is needed no longer. */
+  leave(place: Place, commit?: MemberCommit): void {
+    if (!this.waiters.delete(place)) return place.turn?.leave(place, commit)
+    for (const spot of place.spots) spot.users--
+    this.planSoon()
+  }
+
+  /** The callers that one response has woken should share a turn. So this waits until a task brings no further one. */
+  private planSoon(): void {
+    if (this.isPlanning) return
+    this.isPlanning = true
+    const whileGrowing = (before: number): Effect.Effect<void> =>
+      Effect.flatMap(Effect.yieldNow, () => {
+        const { size } = this.waiters
+        return size > before && size < maxMembers ? whileGrowing(size) : Effect.sync(() => this.plan())
+      })
+    this.engine.fork(whileGrowing(this.waiters.size), true)
+  }
+
+  private plan(): void {
+    const { engine, turns, waiters } = this
+    this.isPlanning = false
+    // A transaction that comes back after a loss is older than those that have come meanwhile.
+    const sorted = [...waiters].sort((a, b) => a.transaction.startNumber - b.transaction.startNumber)
+    waiters.clear()
+    for (const place of sorted) waiters.add(place)
+    const wanted = sorted.map(({ spots }) => spots)
+    const busy = [...turns.keys()].flatMap(({ spots }) => [...spots])
+    for (const spots of groupsOf(wanted, busy, maxClientTurns - turns.size)) {
+      const used = new Set([...turns.keys()].map(({ slot }) => slot))
+      let slot = 0
+      while (used.has(slot)) slot++
+      const turn = new Turn(engine, waiters, spots, slot)
+      const ended = Effect.map(turn.run(() => this.dismissWaiters()), () => {
+        turns.delete(turn)
+        this.planSoon()
+      })
+      turns.set(turn, engine.forkWith(engine.context, ended))
+    }
+  }
+
+  /** Lets all waiters go on without a turn. If the store has failed or is closed, they learn that from their own calls. */
+  dismissWaiters(): void {
+    const all = [...this.waiters]
+    for (const place of all) this.leave(place)
+    for (const spot of all.flatMap(({ spots }) => spots)) spot.untilMillis = 0
+    for (const { resume } of all) resume()
+  }
+
+  /** Waits until the process has ended its turns. Otherwise other processes would wait for the end of their leases. */
+  readonly close: Effect.Effect<void> = Effect.suspend(() => {
+    this.dismissWaiters()
+    if (this.turns.size === 0) return Effect.void
+    const ended = Effect.timeoutOption(Fiber.awaitAll([...this.turns.values()]), turnLeaseMillis)
+    return Effect.ignore(this.engine.grace.waitUnlessDown(ended))
+  })
+}

@@ -1,0 +1,87 @@
+/** Decides what a transaction does after a loss. Pure. Only losses move it to a costlier mechanism, and never a wait. */
+import { maxTurnKeys } from "../../core/commits/Turns.ts"
+
+/** How the current attempt of a transaction competes. */
+export type Standing =
+  /** It has not competed yet, so it may still wait before its first read. */
+  | "new"
+  /** It holds nothing. On hot data, the attempt is a trial run. */
+  | "optimistic"
+  /** It has queued for keys within its process (`KeyQueues.ts`). */
+  | "queued"
+  /** It waits for a turn, or has begun in one (`Line.ts`). */
+  | "inLine"
+  | "localPriority"
+  | "sharedPriority"
+
+/** The standing of the next attempt. `stay` keeps all that the transaction holds. */
+export type Move = Exclude<Standing, "new"> | "stay"
+
+/** What a transaction has gone through since its last wait for a change. */
+export interface History {
+  /** The costliest mechanism that its caller allows. */
+  readonly limit: "optimistic" | "inLine" | "localPriority" | "sharedPriority"
+  /** Its conflicts with transactions of this process, and with others. */
+  readonly local: number
+  readonly foreign: number
+  /** The turns in which it came first, and did not commit. */
+  readonly lostTurns: number
+  /** Whether its body has outlasted a turn. */
+  readonly fitsNoTurn: boolean
+  /** Whether it can't count on luck: it is large or slow, its Schedule may end, or its caller asks for priority. */
+  readonly isUrgent: boolean
+}
+
+export interface Facts extends History {
+  readonly isWrongGuess: boolean
+  /** Whether it is a writer that has read hot data. */
+  readonly isHot: boolean
+  /** Whether its first body was cut short, so that a turn could not bring all its reads. */
+  readonly needsTrialRun: boolean
+  /** Whether it is a member of a turn in which another attempt can win. */
+  readonly canWinInTurn: boolean
+  /** Whether only a few of its attempts fit into `maxPriorityMillis`. */
+  readonly isSlow: boolean
+  /** The number of keys on which it has lost. */
+  readonly lostKeys: number
+}
+
+/** So many losses are no longer bad luck. The second value applies to a transaction that can't count on luck. */
+export const fewLosses = 3
+const urgentLosses = 2
+
+/** Any transaction that the line does not serve gets priority after so many conflicts with other processes. */
+const manyLosses = 12
+
+const maxBackoffMillis = 32
+
+/** Whether the line serves a transaction. One that may get no priority has nothing better to leave it for. */
+export const mayLineUp = (standing: Standing, { fitsNoTurn, isUrgent, limit, lostTurns }: History): boolean => {
+  if (limit === "optimistic" || standing === "sharedPriority" || fitsNoTurn) return false
+  return limit === "inLine" || lostTurns < (isUrgent ? 1 : fewLosses)
+}
+
+export const nextMove = (standing: Standing, facts: Facts): Move => {
+  const { foreign, limit, local } = facts
+  if (facts.canWinInTurn) return "stay"
+  const isServed = mayLineUp(standing, facts)
+  if (isServed && facts.isHot) return facts.needsTrialRun ? "optimistic" : "inLine"
+  if (limit === "optimistic" || limit === "inLine") return "optimistic"
+  const hasPriority = standing === "localPriority" || standing === "sharedPriority"
+  const hasManyKeys = facts.lostKeys > maxTurnKeys
+  const withoutPriority = hasManyKeys ? "optimistic" : "queued"
+  // All writers of a process have the same outdated cache. Without a queue, they would fetch together and then conflict.
+  if (facts.isWrongGuess && (isServed || hasPriority)) return hasPriority ? "stay" : withoutPriority
+  const needsLocal = hasPriority || local >= (hasManyKeys ? urgentLosses : fewLosses)
+  // A slow transaction must not lose one of its few attempts with priority to another process.
+  const needsShared =
+    !isServed || foreign >= (facts.isUrgent ? urgentLosses : manyLosses) || (needsLocal && facts.isSlow)
+  if (needsShared && limit === "sharedPriority") return "sharedPriority"
+  return needsLocal ? "localPriority" : withoutPriority
+}
+
+/** The mean delay after conflicts with other processes. On a remote store, the round trips delay the first retries enough. */
+export const backoffMillis = (conflicts: number, isRemote: boolean): number => {
+  const counted = conflicts - (isRemote ? fewLosses : 0)
+  return counted <= 0 ? 0 : Math.min(2 ** (counted - 1), maxBackoffMillis)
+}
