@@ -8,7 +8,7 @@ import type * as Fiber from "effect/Fiber"
 import * as FiberSet from "effect/FiberSet"
 import type * as Scope from "effect/Scope"
 import type { CommitRequest, ReadReply, ReadRequest, Reply, TurnRequest } from "../core/commits/Commit.ts"
-import { maxTurnWaitMillis, turnLeaseMillis, TurnQueue, turnUseOf } from "../core/commits/Turns.ts"
+import { maxTurnWaitMillis, maxUserTurns, turnLeaseMillis, TurnQueue, turnUseOf } from "../core/commits/Turns.ts"
 import type { Backend } from "./Backend.ts"
 import type { StoreError } from "./StoreError.ts"
 
@@ -17,6 +17,7 @@ type Fork = (effect: Effect.Effect<void>) => Fiber.Fiber<void>
 
 interface Waiter {
   readonly client: string
+  readonly user: string | undefined
   /** Whether the turn has come. */
   readonly answer: Deferred.Deferred<boolean>
   /** Ends the wait, or later the turn. */
@@ -27,6 +28,8 @@ class Turns {
   readonly #store: Store
   readonly #fork: Fork
   readonly #queue = new TurnQueue<Waiter>()
+  /** How many turns each user holds or waits for. A caller names its clients, so their number is no bound. */
+  readonly #counts = new Map<string | undefined, number>()
 
   constructor(store: Store, fork: Fork) {
     this.#store = store
@@ -60,21 +63,26 @@ class Turns {
     })
   }
 
-  #take({ client, keys }: TurnRequest): Effect.Effect<boolean> {
+  #take({ client, keys, user }: TurnRequest): Effect.Effect<boolean> {
     return Effect.suspend(() => {
       const earlier = this.#queue.waiterOf(client)
       if (earlier !== undefined) this.#end(earlier)
-      if (keys.length === 0) return Effect.succeed(false)
-      const waiter: Waiter = { client, answer: Deferred.makeUnsafe(), timer: undefined }
-      this.#queue.join(client, keys, waiter)
-      this.#advance()
-      if (waiter.timer === undefined) this.#endAfter(waiter, maxTurnWaitMillis)
+      if (keys.length === 0 || this.#counts.get(user) === maxUserTurns) return Effect.succeed(false)
+      const waiter: Waiter = { client, user, answer: Deferred.makeUnsafe(), timer: undefined }
+      this.#count(waiter, 1)
+      if (this.#queue.join(client, keys, waiter)) this.#begin([waiter])
+      else this.#endAfter(waiter, maxTurnWaitMillis)
       return Effect.onInterrupt(Deferred.await(waiter.answer), () => this.#ending(waiter))
     })
   }
 
-  #advance(): void {
-    const begun = this.#queue.advance()
+  #count({ user }: Waiter, change: 1 | -1): void {
+    const count = (this.#counts.get(user) ?? 0) + change
+    if (count === 0) this.#counts.delete(user)
+    else this.#counts.set(user, count)
+  }
+
+  #begin(begun: ReadonlyArray<Waiter>): void {
     for (const waiter of begun) this.#endAfter(waiter, turnLeaseMillis)
     for (const { answer } of begun) Deferred.doneUnsafe(answer, Effect.succeed(true))
   }
@@ -90,9 +98,10 @@ class Turns {
 
   #end(waiter: Waiter): void {
     if (this.#queue.waiterOf(waiter.client) !== waiter) return
-    this.#queue.leave(waiter.client)
+    const begun = this.#queue.leave(waiter.client)
+    this.#count(waiter, -1)
     waiter.timer?.interruptUnsafe()
-    this.#advance()
+    this.#begin(begun)
     Deferred.doneUnsafe(waiter.answer, Effect.succeed(false))
   }
 }

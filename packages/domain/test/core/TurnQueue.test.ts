@@ -1,17 +1,17 @@
 /** The rules of the queue for turns on keys, as tables of cases. */
-import { expect, it } from "vitest"
+import { expect, it, vi } from "vitest"
 import type { CommitRequest, Write } from "../../src/core/commits/Commit.ts"
 import { TurnQueue, turnUseOf } from "../../src/core/commits/Turns.ts"
 import { Value } from "../../src/core/values/Value.ts"
+import { chooseSeed, Prng } from "../../testing/Prng.ts"
 
 /** "A:xy" lets client A ask for the keys x and y, and "A" lets it leave. `begun` has the turns that each step begins. */
 const play = (steps: string) => {
   const queue = new TurnQueue<string>()
   const begun = steps.split(" ").map((step) => {
     const [client, keys] = step.split(":") as [string, string?]
-    if (keys === undefined) queue.leave(client)
-    else queue.join(client, keys.split(""), client)
-    return queue.advance().join("") || "-"
+    if (keys === undefined) return queue.leave(client).toSorted().join("") || "-"
+    return queue.join(client, keys.split(""), client) ? client : "-"
   })
   return { queue, begun: begun.join(" ") }
 }
@@ -27,12 +27,47 @@ it.for([
   ["the end of one turn can begin several", "A:xy B:x C:y A", "A - - BC"],
   ["keys in opposite orders cause no deadlock", "A:xy B:yx C:xy A B", "A - - B C"],
   ["a client that returns is the last", "A:x B:x C:x A A:x B C", "A - - B - C A"],
+  ["a client that names a key twice does not wait for itself", "A:xx B:xx A", "A - B"],
   ["a client without a ticket changes nothing", "A:x B:x C", "A - -"]
 ] as const)("%s", ([, steps, begun]) => expect(play(steps).begun).toBe(begun))
 
 it("a client has a ticket until it leaves", () => {
   const { queue } = play("A:x B:x C:x A")
   expect([queue.size, ...["A", "B", "C"].map((client) => queue.waiterOf(client))]).toEqual([2, undefined, "B", "C"])
+})
+
+const seed = chooseSeed()
+
+it(`exactly the clients have turns before which none wants their keys (replay: WEFT_SEED=${seed})`, () => {
+  const [queue, random] = [new TurnQueue<string>(), new Prng(seed)]
+  const wanted = new Map<string, ReadonlyArray<string>>()
+  const holders = new Set<string>()
+  for (let step = 0; step < 3000; step++) {
+    const client = `${random.below(12)}`
+    if (wanted.delete(client)) {
+      holders.delete(client)
+      for (const next of queue.leave(client)) holders.add(next)
+    } else {
+      const keys = Array.from({ length: 1 + random.below(3) }, () => `${random.below(6)}`)
+      wanted.set(client, keys)
+      if (queue.join(client, keys, client)) holders.add(client)
+    }
+    const firstFor = (key: string) => [...wanted].find(([, keys]) => keys.includes(key))![0]
+    const first = [...wanted].filter(([name, keys]) => keys.every((key) => firstFor(key) === name))
+    expect(holders).toEqual(new Set(first.map(([name]) => name)))
+  }
+})
+
+it("four times as many clients cost four times as many lookups", () => {
+  const lookupsOf = (count: number) => {
+    const clients = Array.from({ length: count }, (_, i) => `${i}`)
+    const spies = [vi.spyOn(Map.prototype, "get"), vi.spyOn(Set.prototype, "has")]
+    play([...clients.map((client) => `${client}:xy`), ...clients].join(" "))
+    const lookups = spies.reduce((sum, { mock }) => sum + mock.calls.length, 0)
+    vi.restoreAllMocks()
+    return lookups
+  }
+  expect(lookupsOf(200)).toBeLessThan(5 * lookupsOf(50))
 })
 
 const value = new Value(new Uint8Array(3))

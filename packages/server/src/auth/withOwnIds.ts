@@ -21,7 +21,7 @@ export const withOwnIds = (backend: Backend["Service"], user: string): ServedSto
       : change
   return {
     capabilities: backend.capabilities,
-    read: (request) => backend.read(request.turn ? { ...request, turn: toStored(request.turn) } : request),
+    read: (request) => backend.read(request.turn ? { ...request, turn: { ...toStored(request.turn), user } } : request),
     commit: (requests) => backend.commit(requests.map((each) => ({ ...each, id: each.id && toStored(each.id) }))),
     changes: (request) => Stream.map(backend.changes(request), toGiven),
     recentKeys: recentKeysOf(backend),

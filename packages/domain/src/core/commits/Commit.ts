@@ -47,6 +47,8 @@ export interface TurnRequest {
   /** As in the ids of the client's commits. */
   readonly client: string
   readonly keys: ReadonlyArray<Key>
+  /** The user for whom the turn counts (`maxUserTurns`). Only a server sets this, and not for an administrator. */
+  readonly user?: string | undefined
 }
 
 export interface ReadReply {

@@ -14,6 +14,9 @@ export const maxTurnWaitMillis = 5_000
 /** Most keys of one turn. */
 export const maxTurnKeys = 64
 
+/** Most turns that one user of a server holds or waits for. A further read is answered at once, without a turn. */
+export const maxUserTurns = 4096
+
 /** Returns the client whose requests in a batch obey turns, and whether the batch ends its turn. */
 export const turnUseOf = (requests: ReadonlyArray<CommitRequest>) => {
   const last = requests.findLast(({ id, turn }) => turn !== undefined && id !== undefined)
@@ -21,50 +24,80 @@ export const turnUseOf = (requests: ReadonlyArray<CommitRequest>) => {
 }
 
 interface Ticket<A> {
-  readonly keys: ReadonlyArray<Key>
+  readonly client: string
   readonly waiter: A
-  hasTurn: boolean
+  readonly links: Array<Link<A>>
+  /** On how many of its keys another ticket comes first. */
+  blockedKeys: number
 }
 
-/** A client gets its turn when no client before it has or wants one of its keys. It gets all at once, so none can deadlock. */
+/** A ticket in the doubly linked list of those that have or want one key. */
+interface Link<A> {
+  readonly key: Key
+  readonly ticket: Ticket<A>
+  previous: Link<A> | undefined
+  next: Link<A> | undefined
+}
+
+/**
+ * A client gets its turn when no client before it has or wants one of its keys. It gets all at once, so none can deadlock.
+ * A client costs a few steps for each of its keys, however many others wait.
+ */
 export class TurnQueue<A> {
-  /** By client, in the order of their arrival. */
   private readonly tickets = new Map<string, Ticket<A>>()
+  private readonly lastLinks = new Map<Key, Link<A>>()
   private readonly holders = new Map<Key, string>()
 
   get size(): number {
     return this.tickets.size
   }
 
-  /** Puts a client that has no ticket at the end of the queue. */
-  join(client: string, keys: ReadonlyArray<Key>, waiter: A): void {
-    this.tickets.set(client, { keys, waiter, hasTurn: false })
+  /** Puts a client that has no ticket at the end of the queue. Returns whether its turn begins at once. */
+  join(client: string, keys: ReadonlyArray<Key>, waiter: A): boolean {
+    const ticket: Ticket<A> = { client, waiter, links: [], blockedKeys: 0 }
+    this.tickets.set(client, ticket)
+    for (const key of new Set(keys)) {
+      const link: Link<A> = { key, ticket, previous: this.lastLinks.get(key), next: undefined }
+      ticket.links.push(link)
+      this.lastLinks.set(key, link)
+      if (link.previous === undefined) continue
+      link.previous.next = link
+      ticket.blockedKeys++
+    }
+    if (ticket.blockedKeys === 0) this.begin(ticket)
+    return ticket.blockedKeys === 0
   }
 
   waiterOf(client: string): A | undefined {
     return this.tickets.get(client)?.waiter
   }
 
-  /** Ends the turn or the wait of a client. */
-  leave(client: string): void {
+  /** Ends the turn or the wait of a client. Returns the waiters whose turns begin now. */
+  leave(client: string): ReadonlyArray<A> {
     const ticket = this.tickets.get(client)
-    if (ticket?.hasTurn === true) for (const key of ticket.keys) this.holders.delete(key)
+    if (ticket === undefined) return []
     this.tickets.delete(client)
+    const begun: Array<Ticket<A>> = []
+    for (const link of ticket.links) {
+      const { key, next, previous } = link
+      this.unlink(link)
+      if (previous !== undefined) continue
+      this.holders.delete(key)
+      if (next !== undefined && --next.ticket.blockedKeys === 0) begun.push(next.ticket)
+    }
+    for (const each of begun) this.begin(each)
+    return begun.map(({ waiter }) => waiter)
   }
 
-  /** Begins all turns that can begin, and returns their waiters. */
-  advance(): ReadonlyArray<A> {
-    const wanted = new Set<Key>()
-    const begun: Array<A> = []
-    for (const [client, ticket] of this.tickets) {
-      if (!ticket.hasTurn && !ticket.keys.some((key) => wanted.has(key))) {
-        ticket.hasTurn = true
-        for (const key of ticket.keys) this.holders.set(key, client)
-        begun.push(ticket.waiter)
-      }
-      for (const key of ticket.keys) wanted.add(key)
-    }
-    return begun
+  private unlink({ key, next, previous }: Link<A>): void {
+    if (previous !== undefined) previous.next = next
+    if (next !== undefined) next.previous = previous
+    else if (previous !== undefined) this.lastLinks.set(key, previous)
+    else this.lastLinks.delete(key)
+  }
+
+  private begin({ client, links }: Ticket<A>): void {
+    for (const { key } of links) this.holders.set(key, client)
   }
 
   /** Returns the first key that a request must not write, because another client has its turn. */

@@ -50,7 +50,7 @@ if ${argument.history} == ${meta.history} then
 end
 `
 
-/** Begins all turns that can begin, as `TurnQueue.advance` does, and saves the queue. */
+/** Begins all turns that can begin, by the rule of `TurnQueue`, and saves the queue. */
 const advanceLua = String.raw`
 if hasNewTickets then
   local wanted, left = {}, {}
