@@ -219,6 +219,7 @@ export const make = Effect.fnUntraced(function* (given: Options) {
       hasInbox: true,
       // Behind a pooler, calls that wait could take all its connections, and leave none for the commit that they wait for.
       hasKeyTurns: server.session()?.isDirect === true && options.maxConnections > 1,
+      maxTurns: Math.max(Server.maxWaitsOf(options), 1),
       warning: server.session()?.isDurable === false ? `The server ${withoutFsync}` : undefined,
       rules,
       limits,

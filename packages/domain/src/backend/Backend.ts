@@ -60,6 +60,8 @@ export interface Capabilities {
   readonly hasInbox?: boolean | undefined
   /** Whether clients can take turns on keys (`ReadRequest.turn`). Such a store must have a `readCache`. */
   readonly hasKeyTurns?: boolean | undefined
+  /** For how many turns a client can wait at once, if that is fewer than `maxClientTurns` (16). At least 1. */
+  readonly maxTurns?: number | undefined
   /** What is unsafe in the settings of the store's server, in whole sentences. It is listed among the problems. */
   readonly warning?: string | undefined
   /** How long a failover may take, in milliseconds, if that was set. Sessions derive their default lease from it. */

@@ -22,6 +22,7 @@ import type {
   Reply,
   Write
 } from "../core/commits/Commit.ts"
+import { rangeName } from "../core/commits/Reads.ts"
 import type { Version } from "../core/commits/Version.ts"
 import { appendKey, resolveTakes } from "../core/commits/Writes.ts"
 import * as InboxCells from "../core/InboxCells.ts"
@@ -34,7 +35,6 @@ import { fromCounter, toCounter, Value } from "../core/values/Value.ts"
 import type * as Backend from "./Backend.ts"
 import { CacheInterest } from "./CacheInterest.ts"
 import type { CacheRequest, CacheUpdate } from "./cacheUpdates.ts"
-import { rangeName } from "./rangeName.ts"
 
 /** Maximum number of cached ranges. */
 const maxRanges = 32

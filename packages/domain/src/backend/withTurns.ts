@@ -17,6 +17,7 @@ type Fork = (effect: Effect.Effect<void>) => Fiber.Fiber<void>
 
 interface Waiter {
   readonly client: string
+  readonly slot: number | undefined
   readonly user: string | undefined
   /** Whether the turn has come. */
   readonly answer: Deferred.Deferred<boolean>
@@ -53,24 +54,24 @@ class Turns {
       const sent = requests.map((request, i): CommitRequest =>
         taken[i] === undefined ? { ...request, turn: undefined } : { ...request, turn: undefined, seal: true }
       )
-      const ending = use.endsTurn ? this.#queue.waiterOf(use.client) : undefined
+      const ending = use.endedSlots.flatMap((slot) => this.#queue.waiterOf(use.client, slot) ?? [])
       const replies = Effect.map(this.#store.commit(sent), (all) =>
         all.map((reply, i) =>
           taken[i] !== undefined && reply._tag === "Conflict" ? { ...reply, takenKey: taken[i] } : reply
         )
       )
-      return ending === undefined ? replies : Effect.ensuring(replies, this.#ending(ending))
+      return ending.reduce((rest, waiter) => Effect.ensuring(rest, this.#ending(waiter)), replies)
     })
   }
 
-  #take({ client, keys, user }: TurnRequest): Effect.Effect<boolean> {
+  #take({ client, keys, slot, user }: TurnRequest): Effect.Effect<boolean> {
     return Effect.suspend(() => {
-      const earlier = this.#queue.waiterOf(client)
+      const earlier = this.#queue.waiterOf(client, slot)
       if (earlier !== undefined) this.#end(earlier)
       if (keys.length === 0 || this.#counts.get(user) === maxUserTurns) return Effect.succeed(false)
-      const waiter: Waiter = { client, user, answer: Deferred.makeUnsafe(), timer: undefined }
+      const waiter: Waiter = { client, slot, user, answer: Deferred.makeUnsafe(), timer: undefined }
       this.#count(waiter, 1)
-      if (this.#queue.join(client, keys, waiter)) this.#begin([waiter])
+      if (this.#queue.join(client, keys, waiter, slot)) this.#begin([waiter])
       else this.#endAfter(waiter, maxTurnWaitMillis)
       return Effect.onInterrupt(Deferred.await(waiter.answer), () => this.#ending(waiter))
     })
@@ -97,8 +98,8 @@ class Turns {
   }
 
   #end(waiter: Waiter): void {
-    if (this.#queue.waiterOf(waiter.client) !== waiter) return
-    const begun = this.#queue.leave(waiter.client)
+    if (this.#queue.waiterOf(waiter.client, waiter.slot) !== waiter) return
+    const begun = this.#queue.leave(waiter.client, waiter.slot)
     this.#count(waiter, -1)
     waiter.timer?.interruptUnsafe()
     this.#begin(begun)

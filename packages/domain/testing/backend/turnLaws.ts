@@ -3,7 +3,7 @@ import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import type { StoreError } from "../../src/backend/StoreError.ts"
 import type { Reply } from "../../src/core/commits/Commit.ts"
-import { turnLeaseMillis } from "../../src/core/commits/Turns.ts"
+import { maxClientTurns, turnLeaseMillis } from "../../src/core/commits/Turns.ts"
 import type { Key } from "../../src/core/keys/Key.ts"
 import {
   add,
@@ -135,6 +135,27 @@ export const turnLaws: ReadonlyArray<Law> = [
           discard: true
         })
       )
+  },
+  {
+    name: "a client has a turn in each slot, and a batch or a read ends only those that it names",
+    skip,
+    run: ({ store }) =>
+      Effect.gen(function* () {
+        const slots = [0, 1, 2, maxClientTurns - 1]
+        const isTaken = yield* withinLease(store, ([ada, bob], key) =>
+          Effect.gen(function* () {
+            const ask = (slot: number, ...keys: ReadonlyArray<Key>) =>
+              store.read({ keys: [], ranges: [], turn: { client: ada.name, slot, keys } })
+            const write = (slot: number) => ({ writes: [set(key(`${slot}`), "1")], turnSlot: slot })
+            for (const slot of slots) yield* ask(slot, key(`${slot}`))
+            yield* ada.commit({ ...write(1), turn: "ends" }, { ...write(maxClientTurns - 1), turn: "ends" })
+            yield* ask(2)
+            const replies = yield* bob.commit(...slots.map((slot) => ({ ...write(slot), turn: "obeys" as const })))
+            return replies.map(({ _tag }) => _tag === "Conflict")
+          })
+        )
+        assert.deepEqual(isTaken, [true, false, false, false])
+      })
   },
   {
     name: "a turn that its client never ends lasts for its lease",

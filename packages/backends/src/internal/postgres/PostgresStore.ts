@@ -14,7 +14,7 @@ import {
 import type * as Commit from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
 import { makeEntry } from "@weft/domain/core/commits/shortLived"
-import { turnUseOf } from "@weft/domain/core/commits/Turns"
+import { turnName, turnUseOf } from "@weft/domain/core/commits/Turns"
 import { epochOf, type Version } from "@weft/domain/core/commits/Version"
 import { type Channel, channelsOf } from "@weft/domain/core/keys/Channels"
 import { closedError, commitUnknown } from "@weft/domain/internal/errors"
@@ -297,11 +297,11 @@ export class PostgresStore {
     const batch = changes ?? encodeBatch(requests, refused, this.fronts.of, large)
     const asked = this.cache.ask()
     const use = turnUseOf(requests)
-    const turnParams = use === undefined ? noTurn : [bytesOf(use.client), use.endsTurn]
+    const turnParams = use === undefined ? noTurn : [bytesOf(use.client), arrayText(use.endedSlots)]
     return {
       params: [...this.seenParams, ...cacheParams(asked), ...turnParams, this.settings, ...large.params, ...batch],
       accept: (row) => {
-        if (use?.endsTurn === true) this.holders.delete(use.client)
+        use?.endedSlots.forEach((slot) => this.holders.delete(turnName(use.client, slot)))
         const replies = decodeReplies(row, requests, refused, limits)
         this.learn(requests, replies, row, asked)
         return replies
@@ -420,22 +420,23 @@ export class PostgresStore {
 
   /** Reads without the turn if too many calls wait already. An ordinary read also follows if the store must be opened. */
   private readInTurn<A extends Commit.ReadReply>(
-    { client, keys }: Commit.TurnRequest,
+    { client, keys, slot = 0 }: Commit.TurnRequest,
     params: ReadonlyArray<unknown>,
     decode: (rows: ReadonlyArray<CellsRow>) => A
   ): Effect.Effect<A, StoreError> {
     return Effect.gen({ self: this }, function* () {
       const { server } = this.options
-      if (this.holders.delete(client)) {
-        const end = server.query(`select ${this.schema}.end_turn($1, $2)::text`, [this.namespace, bytesOf(client)])
+      if (this.holders.delete(turnName(client, slot))) {
+        const end = server.query(`select ${this.schema}.end_turn($1, $2, $3)::text`, [this.namespace, bytesOf(client), arrayText([slot])])
         yield* Effect.mapError(end, this.toError)
       }
       if (keys.length === 0) return yield* this.call("read_cells", params, decode)
-      this.holders.add(client)
+      this.holders.add(turnName(client, slot))
       const statement = this.statement("read_in_turn", [
         ...this.seenParams,
         ...params,
         bytesOf(client),
+        String(slot),
         keys.map(bytesOf)
       ])
       const response = yield* Effect.mapError(server.wait<CellsRow>(...statement), this.toError)

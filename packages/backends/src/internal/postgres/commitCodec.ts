@@ -36,7 +36,7 @@ export const commitParameters: Columns = Object.entries({
   cached_channels: "bytea[]",
   value_channels: "bytea[]",
   turn_client: "bytea",
-  ends_turn: "boolean",
+  ended_slots: "bigint[]",
   settings: "bigint[]",
   large_references: "bytea[]",
   large_values: "bytea[]"

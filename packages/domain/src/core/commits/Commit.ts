@@ -40,12 +40,14 @@ export interface ReadRequest {
 }
 
 /**
- * Asks for the turn on some keys (`Turns.ts`). A client has one turn at most, so the request first ends an earlier one. Without
- * keys, it does only that.
+ * Asks for the turn on some keys (`Turns.ts`). A client has one turn at most in each slot, so the request first ends an
+ * earlier one. Without keys, it does only that.
  */
 export interface TurnRequest {
   /** As in the ids of the client's commits. */
   readonly client: string
+  /** Tells the turns of one client apart: from 0, the default, to below `maxClientTurns`. They must have no key in common. */
+  readonly slot?: number | undefined
   readonly keys: ReadonlyArray<Key>
   /** The user for whom the turn counts (`maxUserTurns`). Only a server sets this, and not for an administrator. */
   readonly user?: string | undefined
@@ -232,6 +234,8 @@ export interface CommitRequest {
    * key on which another client has the turn. `ends`: the client's own turn also ends, when readers can see this batch.
    */
   readonly turn?: "obeys" | "ends" | undefined
+  /** The slot of the turn that ends. Default 0. */
+  readonly turnSlot?: number | undefined
 }
 
 /** A weaker durability than the store's usual one. */

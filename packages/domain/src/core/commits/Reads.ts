@@ -30,3 +30,17 @@ export const readPartOf = ({ end, limit, reverse, start }: Range, found: Readonl
   const last = found[found.length - 1]!.key
   return reverse === true ? { start: last, end } : { start, end: `${last}\0` }
 }
+
+/** Returns a string that is the same for two ranges exactly if they ask for the same entries in the same way. */
+export const rangeName = ({ end, limit, reverse, start }: Range): string =>
+  `${reverse === true ? "-" : "+"}${limit ?? ""}:${start.length}:${start}${end}`
+
+/** Returns each key and range once, and none that is in `known`. */
+export const distinct = ({ keys, ranges }: Reads, known: Reads = noReads): Reads => {
+  const keySet = new Set(keys)
+  for (const key of known.keys) keySet.delete(key)
+  if (ranges.length === 0) return { keys: [...keySet], ranges }
+  const byName = new Map(ranges.map((range) => [rangeName(range), range]))
+  for (const range of known.ranges) byName.delete(rangeName(range))
+  return { keys: [...keySet], ranges: [...byName.values()] }
+}

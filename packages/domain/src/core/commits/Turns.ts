@@ -14,13 +14,21 @@ export const maxTurnWaitMillis = 5_000
 /** Most keys of one turn. */
 export const maxTurnKeys = 64
 
+/** Most turns that one client holds or waits for, each in a *slot* of its own. */
+export const maxClientTurns = 16
+
+/** Names the turn in one slot of a client. */
+export const turnName = (client: string, slot = 0): string => `${slot} ${client}`
+
 /** Most turns that one user of a server holds or waits for. A further read is answered at once, without a turn. */
 export const maxUserTurns = 4096
 
-/** Returns the client whose requests in a batch obey turns, and whether the batch ends its turn. */
+/** Returns the client whose requests in a batch obey turns, and the slots whose turns the batch ends. */
 export const turnUseOf = (requests: ReadonlyArray<CommitRequest>) => {
   const last = requests.findLast(({ id, turn }) => turn !== undefined && id !== undefined)
-  return last && { client: last.id!.client, endsTurn: requests.some(({ turn }) => turn === "ends") }
+  if (last === undefined) return undefined
+  const endedSlots = requests.filter(({ turn }) => turn === "ends").map(({ turnSlot = 0 }) => turnSlot)
+  return { client: last.id!.client, endedSlots }
 }
 
 interface Ticket<A> {
@@ -52,10 +60,10 @@ export class TurnQueue<A> {
     return this.tickets.size
   }
 
-  /** Puts a client that has no ticket at the end of the queue. Returns whether its turn begins at once. */
-  join(client: string, keys: ReadonlyArray<Key>, waiter: A): boolean {
+  /** Puts a client that has no ticket in that slot at the end of the queue. Returns whether its turn begins at once. */
+  join(client: string, keys: ReadonlyArray<Key>, waiter: A, slot?: number): boolean {
     const ticket: Ticket<A> = { client, waiter, links: [], blockedKeys: 0 }
-    this.tickets.set(client, ticket)
+    this.tickets.set(turnName(client, slot), ticket)
     for (const key of new Set(keys)) {
       const link: Link<A> = { key, ticket, previous: this.lastLinks.get(key), next: undefined }
       ticket.links.push(link)
@@ -68,15 +76,15 @@ export class TurnQueue<A> {
     return ticket.blockedKeys === 0
   }
 
-  waiterOf(client: string): A | undefined {
-    return this.tickets.get(client)?.waiter
+  waiterOf(client: string, slot?: number): A | undefined {
+    return this.tickets.get(turnName(client, slot))?.waiter
   }
 
   /** Ends the turn or the wait of a client. Returns the waiters whose turns begin now. */
-  leave(client: string): ReadonlyArray<A> {
-    const ticket = this.tickets.get(client)
+  leave(client: string, slot?: number): ReadonlyArray<A> {
+    const ticket = this.tickets.get(turnName(client, slot))
     if (ticket === undefined) return []
-    this.tickets.delete(client)
+    this.tickets.delete(turnName(client, slot))
     const begun: Array<Ticket<A>> = []
     for (const link of ticket.links) {
       const { key, next, previous } = link

@@ -38,7 +38,7 @@ export interface Lineage {
 /** The outcome of a commit, as its transaction receives it. */
 export type Resolution =
   | Committed
-  | { readonly _tag: "Stale"; readonly stale: Abort; readonly takenKey?: Key }
+  | { readonly _tag: "Stale"; readonly stale: Abort }
   | { readonly _tag: "Failed"; readonly error: StoreError }
 
 type Observer = (resolution: Resolution) => void

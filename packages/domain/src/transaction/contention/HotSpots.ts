@@ -5,13 +5,14 @@
  */
 import type { Range } from "../../core/commits/Commit.ts"
 import type { Reads } from "../../core/commits/Reads.ts"
-import { maxTurnKeys, turnLeaseMillis } from "../../core/commits/Turns.ts"
+import { maxTurnKeys, maxTurnWaitMillis, turnLeaseMillis } from "../../core/commits/Turns.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { isSystemKey } from "../../core/SystemKeys.ts"
 import { fewLosses } from "./nextMove.ts"
+import { sliceMillis } from "./Turn.ts"
 
-/** After a turn, its spots stay hot for so many times as long as it took. A rarer writer would mostly win without one. */
+/** A turn keeps its spots hot for so many times as long as it took. A rarer writer would mostly win without one. */
 const hotTurns = 16
 
 export class Spot {
@@ -36,7 +37,10 @@ export class Spot {
   /** `wasNeeded`: both this process and another one have changed the spot since the turn before. */
   noteTurn(wasNeeded: boolean, askedMillis: number, nowMillis: number): void {
     this.needlessTurns = wasNeeded ? 0 : this.needlessTurns + 1
-    this.untilMillis = this.needlessTurns < fewLosses ? nowMillis + hotTurns * (nowMillis - askedMillis) : 0
+    let left = Math.max(this.untilMillis - nowMillis, 0)
+    if (wasNeeded) left += hotTurns * (nowMillis - askedMillis)
+    else if (this.needlessTurns >= fewLosses) left /= this.needlessTurns
+    this.untilMillis = nowMillis + Math.min(left, maxTurnWaitMillis)
   }
 }
 
@@ -58,7 +62,7 @@ export class HotSpots {
   heat(range: Range, nowMillis: number): Spot {
     const spot = this.spots.get(range.start) ?? new Spot(range)
     if (range.end > spot.end) spot.end = range.end
-    spot.untilMillis = nowMillis + turnLeaseMillis
+    spot.untilMillis = Math.max(spot.untilMillis, nowMillis + sliceMillis)
     this.spots.set(spot.start, spot)
     return spot
   }

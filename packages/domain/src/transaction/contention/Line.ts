@@ -3,8 +3,8 @@
  * turns (`Turn.ts`), and nobody leaves it for having waited. A long line costs less for each transaction than a short one, so
  * a backlog drains. This affects speed and fairness, never correctness. docs/internals/TURNS.md has the whole picture.
  */
+import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
-import * as Fiber from "effect/Fiber"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { Reads } from "../../core/commits/Reads.ts"
 import { maxClientTurns, turnLeaseMillis } from "../../core/commits/Turns.ts"
@@ -19,8 +19,8 @@ export class Line {
   readonly hotSpots = new HotSpots()
   private readonly engine: TurnEngine
   private readonly waiters = new Set<Place>()
-  /** The turns that the process has or has asked for. No two have a spot in common. */
-  private readonly turns = new Map<Turn, Fiber.Fiber<unknown>>()
+  /** The turns that the process has or has asked for, with their ends. No two have a spot in common. */
+  private readonly turns = new Map<Turn, Deferred.Deferred<void>>()
   private isPlanning = false
   /** By label: the round trips by which a transaction would delay its turn if it made no trial run. */
   private readonly costs = new Map<string, number>()
@@ -84,21 +84,25 @@ export class Line {
     for (const place of sorted) waiters.add(place)
     const wanted = sorted.map(({ spots }) => spots)
     const busy = [...turns.keys()].flatMap(({ spots }) => [...spots])
-    for (const spots of groupsOf(wanted, busy, maxClientTurns - turns.size)) {
+    const max = Math.min(engine.backend.capabilities.maxTurns ?? Infinity, maxClientTurns)
+    for (const spots of groupsOf(wanted, busy, max - turns.size)) {
       const used = new Set([...turns.keys()].map(({ slot }) => slot))
       let slot = 0
       while (used.has(slot)) slot++
       const turn = new Turn(engine, waiters, spots, slot)
-      const ended = Effect.map(turn.run(() => this.dismissWaiters()), () => {
+      const ended = Deferred.makeUnsafe<void>()
+      const end = Effect.sync(() => {
         turns.delete(turn)
-        this.planSoon()
+        if (waiters.size > 0) this.planSoon()
+        Deferred.doneUnsafe(ended, Effect.void)
       })
-      turns.set(turn, engine.forkWith(engine.context, ended))
+      turns.set(turn, ended)
+      engine.fork(Effect.andThen(turn.run(this.dismissWaiters), end), true)
     }
   }
 
   /** Lets all waiters go on without a turn. If the store has failed or is closed, they learn that from their own calls. */
-  dismissWaiters(): void {
+  readonly dismissWaiters = (): void => {
     const all = [...this.waiters]
     for (const place of all) this.leave(place)
     for (const spot of all.flatMap(({ spots }) => spots)) spot.untilMillis = 0
@@ -109,7 +113,7 @@ export class Line {
   readonly close: Effect.Effect<void> = Effect.suspend(() => {
     this.dismissWaiters()
     if (this.turns.size === 0) return Effect.void
-    const ended = Effect.timeoutOption(Fiber.awaitAll([...this.turns.values()]), turnLeaseMillis)
+    const ended = Effect.timeoutOption(Effect.forEach([...this.turns.values()], Deferred.await), turnLeaseMillis)
     return Effect.ignore(this.engine.grace.waitUnlessDown(ended))
   })
 }

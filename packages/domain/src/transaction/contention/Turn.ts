@@ -19,7 +19,7 @@ import type { PrioritizingEngine } from "./HeldPriority.ts"
 import type { Spot } from "./HotSpots.ts"
 
 /** No member begins later than this after the start of its turn, in milliseconds. The others keep their places. */
-const sliceMillis = turnLeaseMillis / 10
+export const sliceMillis = turnLeaseMillis / 10
 
 /** A turn has time for a body of this length, in milliseconds. The rest of its lease is for the commit. */
 export const maxBodyMillis = turnLeaseMillis * 0.65

@@ -15,6 +15,7 @@ import type { AskedId, Outcome } from "../../core/commits/Commit.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { DueWork } from "../../due/DueWork.ts"
 import { checkInterruptions } from "../../interop/fibers.ts"
 import { StreamStarts } from "../../live/StreamStarts.ts"
@@ -47,6 +48,9 @@ import { OnWait } from "../waiting/OnWait.ts"
 import { Waiters } from "../waiting/Waiters.ts"
 import { refusalOfWait, waitForChange } from "../waiting/waitForChange.ts"
 import { QueuedWait, WaitQueues } from "../waiting/WaitQueues.ts"
+
+/** The takers of these collections share their work by claims, which a line would only delay. */
+const kindsWithoutLine = ["DQueue", "DPriorityQueue", "DJobs", "TupleSpace"]
 
 export class Engine extends StoreClient implements EngineParts {
   /** Number of transactions so far. */
@@ -193,6 +197,7 @@ export class Engine extends StoreClient implements EngineParts {
   markOpened(opening: { readonly name: string; readonly kind: string; openedIn: object | undefined }): void {
     if (this.sync !== undefined) this.noticeEpoch(this.sync.version)
     this.opened.add(opening)
+    if (kindsWithoutLine.includes(opening.kind)) this.line.hotSpots.exempt.add(encodePart(opening.name))
     // The engine of `Tx.explain` ends soon. It must not take the fast path away from the program's own.
     if (this.explainedKinds === undefined) opening.openedIn = this.opened
     else this.explainedKinds.set(opening.name, opening.kind)

@@ -9,12 +9,11 @@
  */
 import * as Effect from "effect/Effect"
 import type { ReadCache } from "../../backend/Backend.ts"
-import { rangeName } from "../../backend/rangeName.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { Cell, Entry, Range } from "../../core/commits/Commit.ts"
 import type { JournalEntry } from "../../core/commits/Journal.ts"
-import { noReads, rangeOf, readPartOf, type Reads } from "../../core/commits/Reads.ts"
+import { noReads, rangeName, rangeOf, readPartOf, type Reads } from "../../core/commits/Reads.ts"
 import { epochOf, type Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { typeId } from "../../core/typeId.ts"

@@ -1,7 +1,6 @@
 /** What an attempt has fetched from the store, and what it expects to read but doesn't have. */
-import { rangeName } from "../../backend/rangeName.ts"
 import type { Cell, Entry, Range, ReadReply } from "../../core/commits/Commit.ts"
-import { concat, noReads, readPartOf, type Reads } from "../../core/commits/Reads.ts"
+import { concat, noReads, rangeName, readPartOf, type Reads } from "../../core/commits/Reads.ts"
 import { type Channel, channelsOfReads } from "../../core/keys/Channels.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { ReadPoint } from "../kernel/Snapshot.ts"
@@ -105,12 +104,3 @@ export class Fetched {
   }
 }
 
-/** Returns each key and range once, and none that is in `known`. */
-export const distinct = ({ keys, ranges }: Reads, known: Reads = noReads): Reads => {
-  const keySet = new Set(keys)
-  for (const key of known.keys) keySet.delete(key)
-  if (ranges.length === 0) return { keys: [...keySet], ranges }
-  const byName = new Map(ranges.map((range) => [rangeName(range), range]))
-  for (const range of known.ranges) byName.delete(rangeName(range))
-  return { keys: [...keySet], ranges: [...byName.values()] }
-}

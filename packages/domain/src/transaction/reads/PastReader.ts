@@ -3,11 +3,10 @@
  * queues for keys nor reads pending commits. If it writes after all, its commit is validated as any other.
  */
 import * as Effect from "effect/Effect"
-import { rangeName } from "../../backend/rangeName.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { Cell, Entry, Range, ReadReply } from "../../core/commits/Commit.ts"
-import { concat, noReads, readPartOf, type Reads, sizeOf } from "../../core/commits/Reads.ts"
+import { concat, distinct, noReads, rangeName, readPartOf, type Reads, sizeOf } from "../../core/commits/Reads.ts"
 import { epochOf } from "../../core/commits/Version.ts"
 import { channelOf } from "../../core/keys/Channels.ts"
 import type { Key } from "../../core/keys/Key.ts"
@@ -18,7 +17,6 @@ import { endAfterLoss, type EngineWithPast, followsLoss } from "../past/afterLos
 import type { HeldVersion, Source } from "../past/HeldVersion.ts"
 import { lostInEpoch } from "../past/snapshotErrors.ts"
 import type { AsyncAttempt, HeldReads } from "./AsyncSnapshot.ts"
-import { distinct } from "./Fetched.ts"
 
 /** An attempt without a read set forgets what it has fetched when that has more bytes than this. */
 const maxKeptBytes = 2 * 1024 * 1024

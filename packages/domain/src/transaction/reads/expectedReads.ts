@@ -4,9 +4,8 @@
  * is read.
  */
 import type { Journal } from "../../core/commits/Journal.ts"
-import { concat, noReads, type Reads } from "../../core/commits/Reads.ts"
+import { concat, distinct, noReads, type Reads } from "../../core/commits/Reads.ts"
 import type { AsyncAttempt } from "./AsyncSnapshot.ts"
-import { distinct } from "./Fetched.ts"
 
 /** The most that a retry fetches ahead: keys, ranges, and bytes of values as the last attempt saw them. */
 const maxExpectedKeys = 4096

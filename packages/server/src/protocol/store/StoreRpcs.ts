@@ -51,7 +51,7 @@ const Read = wire<ReadRequest>(
       })
     ),
     at: Schema.optional(Version),
-    turn: Schema.optional(Schema.Struct({ client: Schema.String, keys: Schema.Array(Key) }))
+    turn: Schema.optional(Schema.Struct({ client: Schema.String, slot: Schema.optional(Schema.Number), keys: Schema.Array(Key) }))
   })
 )
 
@@ -115,7 +115,8 @@ const CommitRequestWire = wire<OnWire<CommitRequest>>(
     writes: Schema.Array(AnyWrite),
     seal: Schema.optional(Schema.Literal(true)),
     durability: Schema.optional(Schema.Literal("relaxed")),
-    turn: Schema.optional(Schema.Literals(["obeys", "ends"]))
+    turn: Schema.optional(Schema.Literals(["obeys", "ends"])),
+    turnSlot: Schema.optional(Schema.Number)
   })
 )
 

@@ -11,7 +11,7 @@ import type {
   Write
 } from "@weft/domain/core/commits/Commit"
 import { maxClientIdBytes } from "@weft/domain/core/commits/Limits"
-import { maxTurnKeys } from "@weft/domain/core/commits/Turns"
+import { maxClientTurns, maxTurnKeys } from "@weft/domain/core/commits/Turns"
 
 /** Whether each character stands for one byte. */
 const isBytes = (text: string): boolean => {
@@ -46,8 +46,10 @@ const isWrite = (write: Write): boolean => {
   }
 }
 
-const isTurn = ({ client, keys }: TurnRequest): boolean =>
-  client.length <= maxClientIdBytes && isBytes(client) && keys.length <= maxTurnKeys && keys.every(isBytes)
+const isSlot = (slot = 0): boolean => isWhole(slot) && slot >= 0 && slot < maxClientTurns
+
+const isTurn = ({ client, keys, slot }: TurnRequest): boolean =>
+ isSlot(slot) &&  client.length <= maxClientIdBytes && isBytes(client) && keys.length <= maxTurnKeys && keys.every(isBytes)
 
 export const isRead = ({ at = 0, keys, ranges, turn }: ReadRequest): boolean =>
   isWhole(at) &&
@@ -62,9 +64,10 @@ export const isVersion = (version: number): boolean => isWhole(version) && versi
 
 export const isId = ({ client }: CommitId): boolean => isBytes(client)
 
-export const isCommit = ({ atMillis, base, id, ranges, reads, resolvedBelow, writes }: CommitRequest): boolean =>
+export const isCommit = ({ atMillis, base, id, ranges, reads, resolvedBelow, turnSlot, writes }: CommitRequest): boolean =>
   (id === undefined || isId(id)) &&
   Number.isFinite(atMillis) &&
+  isSlot(turnSlot) &&
   isWhole(base) &&
   isWhole(resolvedBelow) &&
   reads.every(({ key, version }) => isBytes(key) && isWhole(version)) &&

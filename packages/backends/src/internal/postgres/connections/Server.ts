@@ -62,6 +62,9 @@ export interface Server {
   readonly reconnect: () => void
 }
 
+/** How many calls of `wait` can run at once. */
+export const maxWaitsOf = (options: { readonly maxConnections: number }): number => Math.floor(options.maxConnections / 2)
+
 /** A server does not wait for the clock of a test. */
 export const withRealClock = Effect.provideService(Clock.Clock, Clock.Clock.defaultValue())
 
@@ -229,7 +232,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
       return retried<Row>(attempt, patienceMillis, options.endpoint)
     })
   const quietCalls = new QuietCalls()
-  const waits = Semaphore.makeUnsafe(Math.floor(options.maxConnections / 2))
+  const waits = Semaphore.makeUnsafe(maxWaitsOf(options))
   const server: Server = {
     query: (sql, params = [], isOpening = newest === undefined) =>
       retrying(() => quietCalls.inTurn(pool.use((connection) => sendOn(connection, sql, params))), isOpening),

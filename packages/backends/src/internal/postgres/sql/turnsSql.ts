@@ -20,8 +20,9 @@ create unlogged table ${schema}.turns (
   name text collate "C" not null, -- of the store
   until timestamptz not null,
   client bytea not null,
+  slot bigint not null,
   keys bytea[] not null,
-  primary key (name, until, client)
+  primary key (name, until, client, slot)
 ) with (vacuum_truncate = false);
 `
 
@@ -34,18 +35,19 @@ export const othersTurns = (schema: string, time = "statement_timestamp()"): str
   `${schema}.turns t where ${isValidAt(time)} and t.client <> turn_client`
 
 export const endTurn = (schema: string): string =>
-  `delete from ${schema}.turns t where ${isValidAt("statement_timestamp()")} and t.client = turn_client;`
+  `delete from ${schema}.turns t where ${isValidAt("statement_timestamp()")} and t.client = turn_client and t.slot = any (ended_slots);`
 
 const names = (columns: typeof readParameters): string => columns.map(([name]) => name).join(", ")
 
 const turnParameters = [
   ["turn_client", "bytea"],
+  ["turn_slot", "bigint"],
   ["turn_keys", "bytea[]"]
 ] as const
 
 export const turnsSql = (schema: string): string => `
 -- Ends the turn of a client. Others must see that before the client waits for its next one.
-create or replace function ${schema}.end_turn(namespace text, turn_client bytea) returns void
+create or replace function ${schema}.end_turn(namespace text, turn_client bytea, ended_slots bigint[]) returns void
 language plpgsql ${readSettings} as $$
 begin
   ${endTurn(schema)}
@@ -77,7 +79,7 @@ begin
     perform pg_sleep(date_part('epoch', checked - first_since) / 16 + 0.0001);
   end loop;
   if has_turn then
-    insert into ${schema}.turns values (namespace, checked + ${lease}, turn_client, turn_keys);
+    insert into ${schema}.turns values (namespace, checked + ${lease}, turn_client, turn_slot, turn_keys);
     if random() * ${callsPerSweep} < 1 then
       delete from ${schema}.turns t where t.name = namespace and t.until < checked - ${lease};
     end if;

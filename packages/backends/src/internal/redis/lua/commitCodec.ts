@@ -65,7 +65,7 @@ export const writeBatch = (
   to.boolean(needs.hasRanges).boolean(needs.hasTakes)
   const use = turnUseOf(batch)
   if (use === undefined) to.boolean(false)
-  else to.text(use.client).boolean(use.endsTurn)
+  else to.text(use.client).number(use.endedSlots.reduce((bits, slot) => bits | (1 << slot), 0))
 }
 
 /** What the script needs for the requests that were encoded so far. */

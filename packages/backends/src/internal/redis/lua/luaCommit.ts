@@ -6,7 +6,7 @@
  * - `BATCH`: the requests, as one flat list
  * - `NAMED`: the keys that they read or write. A request has only their numbers, and one command loads all their cells
  * - `hasRanges`, `hasTakes`: whether the batch needs the functions for these
- * - `turnClient`, `endsTurn`: the client whose requests obey turns, or `false`, and whether its own turn ends
+ * - `turnClient`, `endedSlots`: the client whose requests obey turns, or `false`, and a bit for each of its turns that ends
  *
  * Response: status, time, server, history, version, kept, version watermark, replies, the two versions between which
  * the client's read cache has missed commits, and the values that it wants. The keys of these commits follow, and those of this
@@ -304,7 +304,7 @@ end
 const payloadLua = String.raw`
 ${nextList("BATCH", "batchOffset", "lastOfBatch")}
 ${nextList("NAMED", "namedOffset", "lastNamed")}
-local hasRanges, hasTakes, turnClient, endsTurn = unpack(VALUES, nextValue, nextValue + 3)
+local hasRanges, hasTakes, turnClient, endedSlots = unpack(VALUES, nextValue, nextValue + 3)
 local firstName = type(BATCH[batchOffset + 1]) == 'string' and BATCH[batchOffset + 1] or ''
 `
 

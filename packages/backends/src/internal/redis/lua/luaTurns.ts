@@ -27,13 +27,13 @@ if ${meta.tickets} > 0 then
 end
 `
 
-/** Removes the ticket of `turnClient`. */
+/** Removes the tickets of `turnClient` whose slots have a bit in `endedSlots`. */
 const leaveLua = String.raw`
-for j, t in ipairs(tickets) do
-  if ${ticket.client} == turnClient then
+for j = #tickets, 1, -1 do
+  local t = tickets[j]
+  if ${ticket.client} == turnClient and math.floor(endedSlots / 2 ^ ${ticket.slot}) % 2 == 1 then
     table.remove(tickets, j)
     hasNewTickets = true
-    break
   end
 end
 `
@@ -89,14 +89,14 @@ end
 /** For the commit script, after it has written the batch. A full server would refuse the first write of a script here. */
 export const endTurnLua = String.raw`
 if tickets and ${meta.uses} > usesBefore then
-  if endsTurn then ${leaveLua} end
+  if endedSlots > 0 then ${leaveLua} end
   ${advanceLua}
 end
 `
 
 /**
  * Arguments: those of `luaRead.ts`. Then the client, the number of its ticket, and whether that is new. A new one goes on with
- * the command that publishes, the client's channel, and a list of keys.
+ * the command that publishes, the client's channel, the slot, and a list of keys.
  *
  * Response: status, time, server, history, version, kept, and the state of the ticket: "waits", "holds" or "gone".
  */
@@ -105,15 +105,16 @@ do
   ${nextList("ranges", "rangesOffset", "lastOfRanges")}
   ${nextList("keys", "keysOffset", "lastKey")}
 end
-local turnClient, number, isNew, publish, channel = unpack(VALUES, nextValue, nextValue + 4)
+local turnClient, number, isNew, publish, channel, slot = unpack(VALUES, nextValue, nextValue + 5)
 local tickets, hasNewTickets
 ${loadLua}
 if isNew then
+  local endedSlots = 2 ^ slot
   ${leaveLua}
-  nextValue = nextValue + 5
+  nextValue = nextValue + 6
   ${nextList("keys", "keysOffset", "lastKey")}
   if lastKey > keysOffset then
-    local t = { turnClient, number, { unpack(keys, keysOffset + 1, lastKey) }, now + ${maxTurnWaitMillis}, ARGV[1], publish, channel }
+    local t = { turnClient, number, { unpack(keys, keysOffset + 1, lastKey) }, now + ${maxTurnWaitMillis}, ARGV[1], publish, channel, slot }
     tickets[#tickets + 1], hasNewTickets = t, true
   end
 end

@@ -58,7 +58,7 @@ export const client = fieldsOf(
  */
 export const ticket = fieldsOf(
   (i) => `t[${i + 1}]`,
-  ["client", "number", "keys", "endMillis", "argument", "publish", "channel"]
+  ["client", "number", "keys", "endMillis", "argument", "publish", "channel", "slot"]
 )
 
 /** Number of elements of a request before its reads. */
