@@ -34,7 +34,7 @@ const main = Effect.gen(function* () {
   const { engine } = yield* Store
   let [commits, order] = [0, "count" as Order]
   const signalInTurn = Effect.withFiber((fiber) => {
-    if (order === "count" || order === "end" || !engine.turnPolicy.turns.has(attemptOf(fiber)!.transaction))
+    if (order === "count" || order === "end" || engine.contenderOf(attemptOf(fiber)!.transaction).turn === undefined)
       return Effect.void
     const signal = order
     order = "count"

@@ -6,7 +6,7 @@ import { invalidInput } from "../../src/backend/errors.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
 import { turnLeaseMillis } from "../../src/core/commits/Turns.ts"
-import { DCounter, DMap, DRef, RetryPolicy, type Store, Tx } from "../../src/index.ts"
+import { DCounter, DMap, DRef, RetryPolicy, Store, Tx } from "../../src/index.ts"
 import { chooseSeed, Prng } from "../../testing/Prng.ts"
 import { Sim } from "../../testing/Sim.ts"
 import { farStore, type Link } from "./verify/support/farStore.ts"
@@ -216,7 +216,7 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
   test("writers that a priority holds back take turns again afterwards, and have no conflict", function* () {
     const { open, processes } = yield* start(3, oneKey, 4)
     const { engine, run } = yield* open()
-    const slow = yield* Effect.forkChild(run(Tx.transact(Effect.andThen(oneKey(), Effect.sleep(400)))))
+    const slow = yield* Effect.forkChild(run(Store.runLocked(Effect.delay(oneKey(), 400))))
     const conflicts = () => sum(processes.map(({ stats }) => stats.foreignConflicts + stats.localConflicts))
     while (!engine.localPriority.isInUse) yield* Effect.sleep(1)
     const before = conflicts()
@@ -257,11 +257,10 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
       processes.forEach(({ results }, i) => expect(results.length - before[i]!).toBeGreaterThan(10))
     })
 
-  test("a process that can't take turns commits beside those that do", function* () {
+  test("a process that gets no turns from the store commits beside those that do", function* () {
     const { open } = yield* start(4, oneKey)
-    const { run, stats } = yield* open({ hasCache: false })
+    const { run } = yield* open({ hasCache: false })
     for (let i = 0; i < 3; i++) expect(yield* millisOf(Effect.delay(run(oneKey()), 50))).toBeLessThan(1_000)
-    expect(stats.turns).toBe(0)
   })
 
   test("a holder that hangs delays the others by a lease, and no change is lost or doubled", function* () {

@@ -27,9 +27,9 @@ import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import type { Conflict } from "../kernel/TransactOptions.ts"
 import type { TxView } from "../kernel/TxView.ts"
 import { HeldPriority } from "./HeldPriority.ts"
-import type { Spot } from "./HotSpots.ts"
+import { averageWindow, type Spot } from "./HotSpots.ts"
 import type { KeyQueues, QueuedTransaction } from "./KeyQueues.ts"
-import { costWindow, type Line } from "./Line.ts"
+import type { Line } from "./Line.ts"
 import { NestedLimits, type PolicyState } from "./NestedLimits.ts"
 import { backoffMillis, fewLosses, type History, mayLineUp, nextMove, type Standing } from "./nextMove.ts"
 import { askPolicies } from "./policies.ts"
@@ -217,7 +217,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
       ...history,
       canWinInTurn,
       isWrongGuess: loss._tag === "WrongGuess",
-      isHot: spots.length > 0,
+      isHot: spots.some((spot) => spot.isWorthTurns || heated.length > 0),
       needsTrialRun: !attempt.hasBodyEnded && transaction.number === 1,
       lostKeys: this.addLostKeys(loss)
     })
@@ -276,7 +276,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   lineUp(attempt: Attempt, { spots }: LineUp): Effect.Effect<void> {
     const { engine, place, transaction } = this
     // A trial run would have shown that the transaction needs more than its first read.
-    if (place !== undefined && transaction.number === 1) engine.line.noteCost(transaction.label, costWindow)
+    if (place !== undefined && transaction.number === 1) engine.line.noteCost(transaction.label, averageWindow)
     this.loseTurn()
     if (!obeysTurns(engine, transaction)) return Effect.void
     return this.waitInLine(this.hotSpotsOf(attempt, spots), engine.trialRunOf(attempt).reads)
@@ -294,7 +294,6 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
         spots,
         reads,
         needsCell: isBeaten && this.escalate !== false,
-        changes: (spot) => mayChange(transaction.attempt!, spot),
         resume: () => {
           engine.noteTurnWait(transaction, monotonicMillis(engine.clock) - sinceMillis)
           this.beforeBody()
@@ -401,6 +400,8 @@ const addAttempt = (reads: Footprint, contested: Footprint, { journal }: Attempt
   contested.addWrites(journal.writes())
 }
 
+const isWorthTurns = (spot: Spot): boolean => spot.isWorthTurns
+
 const mayChange = ({ journal }: Attempt, { end, start }: Range): boolean =>
   end !== successor(start) || (journal.find(start)?.kind ?? WriteKind.none) !== WriteKind.none
 
@@ -436,7 +437,7 @@ export const beforeFirstRead = (
   contender.standing = spots.length === 0 ? "queued" : "optimistic"
   if (spots.length === 0) return keyQueues.take(key, contender)
   const isTrial = number > 1 || options.readOnly === true || line.needsTrialRun(transaction.label)
-  return isTrial ? undefined : contender.waitInLine(spots, first)
+  return isTrial || !spots.some(isWorthTurns) ? undefined : contender.waitInLine(spots, first)
 }
 
 /** Returns the ending of an attempt that must line up instead of committing `writes`. That attempt was its *trial run*. */
@@ -446,15 +447,18 @@ export const beforeCommit = (engine: ContendedEngine, attempt: Attempt, writes: 
   if (taken === undefined && line.hotSpots.isEmpty) return undefined
   const { transaction } = attempt
   const { fetched, reads } = engine.trialRunOf(attempt)
-  const spots = taken === undefined ? line.spotsAmong(reads) : [taken]
-  if (spots.length === 0) return undefined
+  const spots = line.spotsAmong(reads)
+  if (taken === undefined && spots.length === 0) return undefined
   const isMember = contenderIn(transaction)?.turn !== undefined
   if (transaction.number === 1) {
+    if (writes.length > 0) for (const spot of spots) spot.noteWriter(mayChange(attempt, spot))
     // Outside a turn, one round trip may have fetched the hot data. The turn brings that anyway.
     const saved = Number(!isMember && (transaction.isOneOperation || line.spotsAmong(fetched).length > 0))
     line.noteCost(transaction.label, writes.length === 0 ? 1 : Math.max(transaction.roundTrips - saved, 0))
   }
-  return writes.length > 0 && !isMember && obeysTurns(engine, transaction) ? { _tag: "LineUp", spots } : undefined
+  if (writes.length === 0 || isMember || !obeysTurns(engine, transaction)) return undefined
+  if (taken !== undefined) return { _tag: "LineUp", spots: [taken] }
+  return spots.some(isWorthTurns) ? { _tag: "LineUp", spots } : undefined
 }
 
 /** Returns `CommitRequest.turn`. A blind write can't lose, and a member whose turn is only a cell has waited already. */

@@ -15,6 +15,12 @@ import { sliceMillis } from "./Turn.ts"
 /** A turn keeps its spots hot for so many times as long as it took. A rarer writer would mostly win without one. */
 const hotTurns = 16
 
+/** Averages are over about so many transactions. */
+export const averageWindow = 16
+
+/** A turn also keeps apart writers that only read a key. That pays only if at least this share of them change it. */
+const minWriteShare = 0.25
+
 export class Spot {
   readonly start: Key
   end: Key
@@ -24,6 +30,8 @@ export class Spot {
   /** The store's version after its last turn in this process. */
   version: Version = -1
   private needlessTurns = 0
+  private writers = 1
+  private writeShare = 1
 
   constructor({ end, start }: Range) {
     this.start = start
@@ -34,7 +42,16 @@ export class Spot {
     return this.users > 0 || nowMillis < this.untilMillis
   }
 
-  /** `wasNeeded`: both this process and another one have changed the spot since the turn before. */
+  /** Whether writers line up for it without a try. */
+  get isWorthTurns(): boolean {
+    return this.writeShare >= minWriteShare
+  }
+
+  noteWriter(hasChangedIt: boolean): void {
+    this.writeShare += (Number(hasChangedIt) - this.writeShare) / Math.min(++this.writers, averageWindow)
+  }
+
+  /** `wasNeeded`: another process has changed the spot since the turn before. */
   noteTurn(wasNeeded: boolean, askedMillis: number, nowMillis: number): void {
     this.needlessTurns = wasNeeded ? 0 : this.needlessTurns + 1
     let left = Math.max(this.untilMillis - nowMillis, 0)

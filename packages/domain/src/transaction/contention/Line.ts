@@ -8,11 +8,9 @@ import * as Effect from "effect/Effect"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { Reads } from "../../core/commits/Reads.ts"
 import { maxClientTurns, turnLeaseMillis } from "../../core/commits/Turns.ts"
-import { groupsOf, HotSpots, type Spot } from "./HotSpots.ts"
+import { averageWindow, groupsOf, HotSpots, type Spot } from "./HotSpots.ts"
 import { maxMembers, type MemberCommit, type Place, Turn, type TurnEngine } from "./Turn.ts"
 
-/** The cost of a label is an average over about so many transactions. */
-export const costWindow = 16
 const maxLabels = 1024
 
 export class Line {
@@ -45,7 +43,7 @@ export class Line {
     if (label === undefined) return
     if (this.costs.size >= maxLabels) this.costs.clear()
     const before = this.costs.get(label) ?? cost
-    this.costs.set(label, before + (cost - before) / costWindow)
+    this.costs.set(label, before + (cost - before) / averageWindow)
   }
 
   /** The caller must call `leave`, also after an interruption. */

@@ -32,9 +32,8 @@ const maxReads = 4096
 export interface Place {
   readonly transaction: RunningTransaction
   readonly spots: ReadonlyArray<Spot>
-  /** What it will probably read, and the spots that it will probably change. */
+  /** What it will probably read. */
   readonly reads: Reads
-  readonly changes: (spot: Spot) => boolean
   /** Whether a writer that the store's turns don't stop has beaten it. */
   readonly needsCell: boolean
   readonly resume: () => void
@@ -68,7 +67,6 @@ export class Turn {
   private readonly engine: TurnEngine
   private readonly waiters: Set<Place>
   private readonly commits: Array<MemberCommit> = []
-  private readonly changed = new Set<Spot>()
   private readonly served = Deferred.makeUnsafe<void>()
   private startMillis = 0
   private isStarting = false
@@ -144,7 +142,7 @@ export class Turn {
         place.onExpiry(now > this.startMillis + turnLeaseMillis)
         this.leave(place)
       }
-      for (const spot of this.spots) spot.noteTurn(contested.includes(spot) && this.changed.has(spot), askedMillis, now)
+      for (const spot of this.spots) spot.noteTurn(contested.includes(spot), askedMillis, now)
     })
   }
 
@@ -159,10 +157,7 @@ export class Turn {
   leave(place: Place, commit?: MemberCommit): void {
     if (!this.members.delete(place)) return
     if (commit !== undefined) this.commits.push(commit)
-    for (const spot of place.spots) {
-      spot.users--
-      if (place.changes(spot)) this.changed.add(spot)
-    }
+    for (const spot of place.spots) spot.users--
     this.startMembers()
   }
 
