@@ -23,6 +23,8 @@ export interface Link {
   /** What else happens to the calls of the process. */
   readonly faults?: Faults
   readonly options?: StoreOptions
+  /** Changes the store as the process sees it. */
+  readonly wrap?: (backend: Backend["Service"]) => Backend["Service"]
 }
 
 /** About the size of a message without the names of its fields. */
@@ -68,7 +70,13 @@ const turnsOf = (server: Backend["Service"]) => {
 
 /** Makes a store. The result opens a process. */
 export const farStore = (server = MemoryBackend.make(), turns = turnsOf(server)) =>
-  Effect.fnUntraced(function* ({ faults, hasCache = false, millis = () => 1, options }: Link = {}) {
+  Effect.fnUntraced(function* ({
+    faults,
+    hasCache = false,
+    millis = () => 1,
+    options,
+    wrap = (same) => same
+  }: Link = {}) {
     const served = yield* turns
     const travel = Effect.suspend(() => Effect.sleep(millis()))
     const route = { there: travel, back: travel }
@@ -109,7 +117,7 @@ export const farStore = (server = MemoryBackend.make(), turns = turnsOf(server))
         return replies
       })
     })
-    const backend = hasCache ? cached : plain
+    const backend = wrap(hasCache ? cached : plain)
     const faulty = faults && Context.get(yield* Layer.build(faults.layer(Layer.succeed(Backend, backend))), Backend)
     return { ...(yield* FarStore.openProcess({ ...backend, ...faulty }, options)), counts }
   })

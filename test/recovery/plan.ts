@@ -1,0 +1,82 @@
+/** What happens in one history, and by when its times must be normal again. Pure. All times are in milliseconds. */
+import { Array } from "effect"
+import { turnLeaseMillis } from "@weft/domain/core/commits/Turns"
+import { Prng } from "@weft/domain/testing/Prng"
+import { type Row, table } from "./table.ts"
+
+export const roundTripMillis = 2
+
+/** The time of most bodies, and that of each 50th. */
+const bodies = {
+  fast: { usual: 0, rare: 0 },
+  short: { usual: 2, rare: 2 },
+  slow: { usual: 20, rare: 20 },
+  "rarely slow": { usual: 0, rare: 100 }
+}
+const rareEvery = 50
+
+const disturbances = ["burst", "pause", "dead holder"] as const
+
+export interface Plan {
+  readonly seed: number
+  readonly row: keyof typeof table
+  readonly disturbance: (typeof disturbances)[number]
+  readonly processes: number
+  readonly hasTurns: boolean
+  readonly body: keyof typeof bodies
+  /** Slow bodies compete for another key meanwhile. */
+  readonly hasSlowNeighbours: boolean
+}
+
+const rows = Object.keys(table) as ReadonlyArray<Plan["row"]>
+
+/** Seeds in a row have each pair of a row and a disturbance, because the two counts share no factor. */
+export const planOf = (seed: number): Plan => {
+  const random = new Prng(seed)
+  const row = rows[seed % rows.length]!
+  const { consume, served }: Row = table[row]
+  return {
+    seed,
+    row,
+    disturbance: disturbances[seed % disturbances.length]!,
+    processes: random.pick((consume ?? served) ? [2, 3, 4] : [2, 3, 4, 8, 16, 64]),
+    hasTurns: random.chance(0.6),
+    body: random.pick(["fast", "short", "slow", "rarely slow"]),
+    hasSlowNeighbours: random.chance(0.25)
+  }
+}
+
+/**
+ * The mean time between two requests at the rate that Weft must bear. That rate is not measured, because a slower Weft
+ * would then get an easier test. A row lock bears a request for each body and round trip.
+ */
+const serviceMillisOf = ({ body, hasTurns, processes, row }: Plan): number => {
+  const { rare, usual } = bodies[body]
+  const sharesCommits = hasTurns && body === "fast" && processes <= 8
+  const roundTrips = Math.max(table[row].roundTrips, sharesCommits ? 0.5 : 1.5) + (hasTurns ? 0 : 1)
+  return roundTrips * roundTripMillis + usual + (rare - usual) / rareEvery
+}
+
+export const timesOf = (plan: Plan) => {
+  const { rare, usual } = bodies[plan.body]
+  const gap = 2 * serviceMillisOf(plan)
+  const disturbedAt = 300
+  // Each disturbance leaves the requests of this time as a backlog. At half of the rate, these need as long again.
+  const backlog = 1.5 * turnLeaseMillis
+  const recoveredAt = disturbedAt + (plan.disturbance === "burst" ? 0 : backlog) + backlog + 500
+  // A request may come just after each other process, and after a few slow bodies.
+  const normal = 100 + 3 * roundTripMillis * plan.processes + 8 * usual + 3 * rare
+  return { backlog, disturbedAt, gap, normal, recoveredAt, endAt: recoveredAt + Math.max(500, 40 * gap) }
+}
+
+/** Requests arrive at random, whether or not the earlier ones have ended. */
+export const arrivalsOf = (plan: Plan, random: Prng) => {
+  const { backlog, disturbedAt, endAt, gap } = timesOf(plan)
+  const { rare, usual } = bodies[plan.body]
+  const steady = Array.makeBy(endAt / gap, () => endAt * random.unit())
+  // A process holds something only if requests meet, so a few come together before its death.
+  const extra = { burst: backlog / gap, pause: 1, "dead holder": 12 }[plan.disturbance]
+  return [...steady, ...Array.makeBy(extra, () => disturbedAt + 20 * random.unit())]
+    .toSorted((a, b) => a - b)
+    .map((at, id) => ({ at, id, bodyMillis: (id + 1) % rareEvery === 0 ? rare : usual }))
+}

@@ -1,0 +1,104 @@
+/** A row for each way in which requests meet on hot data. Each request gets a number that no other one may get. */
+import { Array, Effect, Option, Schema } from "effect"
+import { DJobs, DMap, DQueue, Tx } from "@weft/domain"
+import { Collections, ServerFunction } from "@weft/server"
+
+export type Step<A = unknown> = Effect.Effect<A, unknown, any>
+
+const { Int } = Schema
+const Request = Schema.Struct({ id: Int, bodyMillis: Int })
+type Request = typeof Request.Type
+
+export interface Row {
+  /** Runs first, with the number of all requests. */
+  readonly prepare?: (count: number) => Step
+  /** Returns the request's number, unless the row has consumers. */
+  readonly call: (request: Request) => Step
+  /** Runs in each process. A request then lasts until a consumer has reported its number. */
+  readonly consume?: (report: (id: number, number: number) => void) => Step
+  /** Each process is a server of this record, and its typed client makes the calls. */
+  readonly served?: {}
+  /** Round trips for which each request needs the hot data, beside its body. 0: it can run on the writes of the one before. */
+  readonly roundTrips: number
+}
+
+const sold = DMap.make("sold", { key: Int, value: Int })
+const wallets = DMap.make("wallets", { key: Int, value: Int })
+const events = DMap.make("events", { key: Int, value: Int })
+const seats = DMap.indexed("seats", {
+  key: Int,
+  value: Schema.Struct({ isFree: Schema.Boolean }),
+  indexes: { free: { fields: ["isFree"] } }
+})
+const jobs = DJobs.make("jobs", { value: Request })
+const queue = DQueue.make("queue", { value: Request })
+
+const orZero = Option.getOrElse(() => 0)
+const think = (millis: number) => (millis > 0 ? Effect.sleep(millis) : Effect.void)
+
+const count = Effect.fnUntraced(function* (article: number, bodyMillis: number) {
+  const before = orZero(yield* sold.get(article))
+  yield* think(bodyMillis)
+  yield* sold.set(article, before + 1)
+  return before
+})
+
+/** The buyer's wallet is in no cache. */
+const buy = Tx.fn("buy")(function* ({ bodyMillis, id }: Request) {
+  yield* wallets.set(id, orZero(yield* wallets.get(id)) - 1)
+  return yield* count(0, bodyMillis)
+})
+
+const shop = { buy: ServerFunction.make("buy", { payload: Request.fields, success: Int, run: buy }) }
+const remoteShop = Collections.remote(shop)
+
+/** Handlers in each process. */
+export const concurrency = 4
+
+const handlerOf = (report: (id: number, number: number) => void) => (request: Request) =>
+  Effect.map(buy(request), (number) => report(request.id, number))
+
+/** Changes a hot key that no row uses. */
+export const slowElsewhere = Tx.fn("elsewhere")(function* () {
+  yield* count(-1, 100)
+})
+
+export const table = {
+  "one key": { roundTrips: 0, call: buy },
+  "two of three keys, without a name": {
+    roundTrips: 0,
+    call: ({ bodyMillis, id }) =>
+      Tx.transact(Effect.zipWith(count(id % 3, 0), count((id + 1) % 3, bodyMillis), (before) => 3 * before + (id % 3)))
+  },
+  "the first free seat": {
+    roundTrips: 1.5,
+    prepare: (requests) => seats.setMany(Array.makeBy(requests, (seat) => [seat, { isFree: true }])),
+    call: Tx.fn("seat")(function* ({ bodyMillis }: Request) {
+      const [seat] = yield* seats.by.free.keys({ equals: true, limit: 1 })
+      yield* think(bodyMillis)
+      yield* seats.set(seat!, { isFree: false })
+      return seat
+    })
+  },
+  "the last entry plus one": {
+    roundTrips: 1.5,
+    call: Tx.fn("append")(function* ({ bodyMillis, id }: Request) {
+      const [last = 0] = yield* events.keys({ reverse: true, limit: 1 })
+      yield* think(bodyMillis)
+      yield* events.set(last + 1, id)
+      return last
+    })
+  },
+  "handlers of jobs": {
+    roundTrips: 3,
+    call: (request) => jobs.add(request),
+    consume: (report) => jobs.worker(handlerOf(report), { concurrency })
+  },
+  "handlers of a queue": {
+    roundTrips: 3,
+    call: (request) => queue.offer(request),
+    consume: (report) =>
+      Effect.replicateEffect(Effect.forever(queue.process(handlerOf(report))), concurrency, { concurrency })
+  },
+  "a server function": { roundTrips: 1.5, served: shop, call: (request) => remoteShop.buy(request) }
+} satisfies Record<string, Row>
