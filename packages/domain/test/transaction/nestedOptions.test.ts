@@ -2,7 +2,7 @@
 import { Cause, Duration, Effect, Option, Schedule, Schema } from "effect"
 import { describe, expect, it } from "vitest"
 import { DQueue, DRef, RetryPolicy, Store, Tx } from "../../src/index.ts"
-import type { Contender } from "../../src/transaction/contention/Contender.ts"
+import { contenderIn } from "../../src/transaction/contention/Contender.ts"
 import { attemptOf } from "../../src/transaction/run/runTransaction.ts"
 import { type Elsewhere, places, runOn } from "./twoStores.ts"
 
@@ -85,11 +85,10 @@ describe.each(places)("options %s", (place) => {
 
   it("`escalate: false` holds for the whole transaction", () =>
     runOn(place, function* (elsewhere) {
-      const stopsOthers = Effect.withFiber((fiber) =>
-        Effect.succeed(
-          (attemptOf(fiber)!.transaction.contender as Contender | undefined)?.priority?.sharedKey !== undefined
-        )
-      )
+      const stopsOthers = Effect.withFiber((fiber) => {
+        const { priority, turn } = contenderIn(attemptOf(fiber)!.transaction) ?? {}
+        return Effect.succeed((priority ?? turn)?.sharedKey !== undefined)
+      })
       for (const escalate of [false, true]) {
         const slow = Effect.delay(losing(elsewhere, 2).body, "200 millis")
         expect(yield* Tx.transact(Tx.transactWith(Effect.andThen(slow, stopsOthers), { escalate }))).toBe(escalate)

@@ -1,6 +1,6 @@
 /** Processes take turns on hot keys of a store that is 1 ms away. `WEFT_SEED=n` replays a run. */
 import { Array, Clock, Effect, Exit, Fiber, Option, Schedule, Schema, Scope } from "effect"
-import { describe, expect, it } from "vitest"
+import { describe, expect, it, vi } from "vitest"
 import { maxSentValueBytes } from "../../src/backend/cacheUpdates.ts"
 import { invalidInput } from "../../src/backend/errors.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
@@ -86,6 +86,8 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
   const [ref, counter] = [DRef.make("ref", { value: Schema.Int, initial: 0 }), DCounter.make("counter")]
   const hotKeys: Record<string, () => Work> = {
     "one entry": oneKey,
+    "two entries in concurrent fibers": () =>
+      Tx.transactWith(Effect.all([oneKey(), add(stock, 0)], { concurrency: 2 }), { label: "both" }),
     "a ref": () => ref.update((n) => n + 1),
     "a counter that they read": () => Tx.transactWith(Effect.andThen(counter.get, counter.add(1)), { label: "count" })
   }
@@ -188,6 +190,33 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
     const explanation = yield* run(Tx.explain(Effect.all([oneKey(), add(stock, 0)])))
     expect(explanation.turns).toEqual(["numbers: 0"])
     expect(`${explanation}`).toContain("waits for its turn on numbers: 0")
+  })
+
+  test("the line is served oldest first, and a time limit ends a wait in it", function* () {
+    const { processes } = yield* start(2, oneKey)
+    const sell = (timeout: number) =>
+      processes[0]!.run(Tx.transactWith(Effect.tap(oneKey(), Effect.sleep(30)), { timeout }))
+    const timeouts = Array.makeBy(12, (i) => (i === 8 ? 100 : 60_000))
+    const exits = yield* Effect.forEach(timeouts, (each) => Effect.exit(sell(each)), { concurrency: "unbounded" })
+    const counts = exits.filter(Exit.isSuccess).map(({ value }) => value)
+    expect(exits.map(Exit.isSuccess)).toEqual(timeouts.map((each) => each > 100))
+    expect(counts).toEqual(counts.toSorted((a, b) => a - b))
+  })
+
+  test("a writer that is beaten in each turn gets priority", function* () {
+    const { processes } = yield* start(2, (_, process) => Effect.delay(process === 0 ? numbers.set(0, 0) : oneKey(), 5))
+    const { run } = processes[0]!
+    const slow = Tx.transactWith(Effect.andThen(oneKey(), Effect.sleep(40)), { timeout: turnLeaseMillis })
+    for (let i = 0; i < 3; i++) yield* run(slow)
+  })
+
+  test("a turn whose batch does not arrive ends before its lease", function* () {
+    const { measure, processes } = yield* start(3, oneKey)
+    const { engine } = processes[0]!
+    const commit = vi.spyOn(engine.backend, "commit").mockReturnValueOnce(Effect.fail(invalidInput("A test refuses")))
+    yield* Effect.sleep(50)
+    expect(commit.mock.calls[0]![0]).toMatchObject([{ turn: "ends" }])
+    expect((yield* measure(100)).commits).toBeGreaterThan(30)
   })
 
   test("a Schedule's delay is kept, and holds no turn", function* () {

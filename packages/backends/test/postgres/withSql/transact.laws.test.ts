@@ -173,7 +173,7 @@ onPostgres("PostgresTx", (on) => {
     { maxConnections: 1 }
   )
 
-  test("a slow body holds up nobody, however often it has lost, and its interruption leaves nothing", function* (t) {
+  test("a slow body holds up others only for a turn, however often it has lost, and its interruption leaves nothing", function* (t) {
     const isSlow = yield* Deferred.make<void>()
     const body = Effect.gen(function* () {
       yield* Effect.andThen(names.get("hot"), t.write("slow"))
@@ -192,14 +192,13 @@ onPostgres("PostgresTx", (on) => {
   })
 
   test(
-    "with escalate it gets its turn, and one that has to wait for it holds no connection",
+    "with escalate it gets priority, and one that has to wait for it holds no connection",
     function* (t) {
       const [hasPriority, hasRun] = [yield* Deferred.make<void>(), yield* Deferred.make<void>()]
       const mayEnd = yield* Deferred.make<void>()
       const starving = Effect.gen(function* () {
-        const { number } = yield* Tx.attempt
-        yield* Effect.andThen(names.get("hot"), t.write(`attempt ${number}`))
-        if (number < 3) return yield* Effect.andThen(elsewhere(t.place, names.set("hot", 0)), Effect.sleep(110))
+        yield* Effect.andThen(names.get("hot"), t.write("first"))
+        if (!(yield* Store).engine.localPriority.isInUse) return yield* elsewhere(t.place, names.set("hot", 0))
         yield* Effect.andThen(Deferred.succeed(hasPriority, undefined), Deferred.await(mayEnd))
       })
       const patient = storeLayer(t.place, { maxPriorityMillis: 3_600_000, priorityLeaseMillis: 3_600_000 })
@@ -214,7 +213,7 @@ onPostgres("PostgresTx", (on) => {
         yield* Deferred.succeed(mayEnd, undefined)
         yield* Fiber.joinAll([first, second])
       }).pipe(Effect.provide(patient, { local: true }))
-      assert.deepStrictEqual(yield* t.written, both("attempt 3", "hot"))
+      assert.deepStrictEqual(yield* t.written, both("first", "hot"))
     },
     { maxConnections: 2 }
   )

@@ -64,8 +64,8 @@ const withCheck = (request: CommitRequest, check: ReadCheck): CommitRequest => {
     if (isFence(reads[i]!)) return request
   }
   reads[length] = check
-  const { atMillis, base, durability, id, isRelayed, ranges, resolvedBelow, seal, turn, writes } = request
-  const checked = { id, resolvedBelow, base, atMillis, reads, ranges, writes, durability, isRelayed, seal, turn }
+  const { atMillis, base, durability, id, isRelayed, ranges, resolvedBelow, seal, turn, turnSlot, writes } = request
+  const checked = { id, resolvedBelow, base, atMillis, reads, ranges, writes, durability, isRelayed, seal, turn, turnSlot }
   return checked satisfies Record<keyof CommitRequest, unknown>
 }
 

@@ -6,6 +6,7 @@
  * delay, the transaction holds nothing.
  */
 import * as Context from "effect/Context"
+import * as Deferred from "effect/Deferred"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Random from "effect/Random"
@@ -65,6 +66,8 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   readonly heldKeys: Array<Key> = []
   private place: Place | undefined = undefined
   priority: HeldPriority | undefined = undefined
+  /** Set while it waits in line. */
+  wait: Effect.Effect<void> | undefined = undefined
   local = 0
   foreign = 0
   lostTurns = 0
@@ -213,6 +216,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     const spots = this.isWriter && obeysTurns(engine, transaction) ? this.hotSpotsOf(attempt, heated) : []
     const { fitsNoTurn, foreign, isSlow, isUrgent, limit, local, lostTurns } = this
     const history = { fitsNoTurn, foreign, isSlow, isUrgent, limit, local, lostTurns }
+    const keysBefore = this.lostKeys?.size
     const move = nextMove(this.standing, {
       ...history,
       canWinInTurn,
@@ -226,7 +230,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     if (move === "inLine") return this.waitInLine(spots, engine.trialRunOf(attempt).reads, isBeaten)
     this.standing = move
     return Effect.flatMapEager(backsOff ? this.backOff() : Effect.void, () => {
-      if (move === "queued") return this.queueForKeys()
+      if (move === "queued") return this.queueForKeys(keysBefore)
       // A transaction with priority must not wait for a key whose holder waits for that priority.
       this.releaseKeys()
       if (move === "optimistic") return Effect.void
@@ -277,40 +281,34 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     const { engine, place, transaction } = this
     // A trial run would have shown that the transaction needs more than its first read.
     if (place !== undefined && transaction.number === 1) engine.line.noteCost(transaction.label, averageWindow)
-    this.loseTurn()
+    else this.loseTurn()
     if (!obeysTurns(engine, transaction)) return Effect.void
     return this.waitInLine(this.hotSpotsOf(attempt, spots), engine.trialRunOf(attempt).reads)
   }
 
   waitInLine(spots: ReadonlyArray<Spot>, reads: Reads, isBeaten = false): Effect.Effect<void> {
     const { engine, transaction } = this
-    return Effect.callback((resume) => {
-      this.releaseAll()
-      this.standing = "inLine"
-      if (engine.isClosing || engine.isClosed) return resume(Effect.void)
-      const sinceMillis = monotonicMillis(engine.clock)
-      this.place = {
-        transaction,
-        spots,
-        reads,
-        needsCell: isBeaten && this.escalate !== false,
-        resume: () => {
-          engine.noteTurnWait(transaction, monotonicMillis(engine.clock) - sinceMillis)
-          this.beforeBody()
-          resume(Effect.void)
-        },
-        onExpiry: (hasStalled) => {
-          this.hasOutlastedTurn = !hasStalled && !engine.trialRunOf(transaction.attempt!).isFetching
-        }
-      }
-      engine.line.join(this.place)
-      return Effect.sync(() => this.leaveLine())
-    })
+    this.releaseAll()
+    this.standing = "inLine"
+    if (engine.isClosing || engine.isClosed) return Effect.void
+    const [sinceMillis, resumed] = [monotonicMillis(engine.clock), Deferred.makeUnsafe<void>()]
+    const resume = () => {
+      engine.noteTurnWait(transaction, monotonicMillis(engine.clock) - sinceMillis)
+      this.beforeBody()
+      this.wait = undefined
+      Deferred.doneUnsafe(resumed, Effect.void)
+    }
+    const onExpiry = (hasStalled: boolean) => {
+      this.hasOutlastedTurn = !hasStalled && !engine.trialRunOf(transaction.attempt!).isFetching
+    }
+    this.place = { transaction, spots, reads, needsCell: isBeaten && this.escalate !== false, resume, onExpiry }
+    engine.line.join(this.place)
+    return (this.wait = Deferred.await(resumed))
   }
 
   /** Later members fail with the oldest one. If they all counted that, a whole backlog would get priority together. */
   private loseTurn(): void {
-    if (this.place !== undefined && this.place.turn?.oldest === this.place) this.lostTurns++
+    if (this.place?.wasOldest === true) this.lostTurns++
     this.leaveLine()
     this.place = undefined
   }
@@ -336,10 +334,10 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   }
 
   /** Queues for all keys on which the transaction has lost. All take their keys in sorted order, so they can't deadlock. */
-  private queueForKeys(): Effect.Effect<void> {
+  private queueForKeys(keysBefore: number | undefined): Effect.Effect<void> {
     const lost = [...this.lostKeys!].sort()
     for (const key of lost) this.engine.keyQueues.startQueue(key)
-    if (this.local + this.foreign > 1 && lost.every((key) => this.heldKeys.includes(key))) return Effect.void
+    if (lost.length === keysBefore && this.heldKeys.length === keysBefore) return Effect.void
     this.releaseKeys()
     return this.takeKeys(lost, 0)
   }
@@ -429,7 +427,9 @@ export const beforeFirstRead = (
   const { keyQueues, line } = engine
   if (keyQueues.size === 0 && line.hotSpots.isEmpty) return undefined
   const { number, options } = transaction
-  if ((contenderIn(transaction)?.standing ?? "new") !== "new" || options.external !== undefined) return undefined
+  const { standing = "new", wait } = contenderIn(transaction) ?? {}
+  // If one fiber of a body waits in line, the read of another one would fix an outdated snapshot.
+  if (standing !== "new" || options.external !== undefined) return number === 1 ? wait : undefined
   const first = reads ?? { keys: [key], ranges: [] }
   const spots = line.hotSpots.isEmpty || !obeysTurns(engine, transaction) ? [] : line.spotsAmong(first)
   if (spots.length === 0 && !keyQueues.has(key)) return undefined

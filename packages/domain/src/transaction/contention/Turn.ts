@@ -39,7 +39,9 @@ export interface Place {
   readonly resume: () => void
   /** Called if the turn ends before the body. `hasStalled`: the whole process has not run for a while. */
   readonly onExpiry: (hasStalled: boolean) => void
+  /** Its turn, once that has started it, and whether it was the oldest for which a turn was asked. */
   turn?: Turn
+  wasOldest?: true
 }
 
 export interface MemberCommit {
@@ -57,10 +59,9 @@ export interface TurnEngine extends PrioritizingEngine {
 export class Turn {
   readonly spots: ReadonlySet<Spot>
   readonly slot: number
-  /** The waiters that it may still start, the members whose bodies run, and the first of all. */
-  admitted = new Set<Place>()
+  /** The waiters that it may still start, and the members whose bodies run. */
+  private admitted = new Set<Place>()
   readonly members = new Set<Place>()
-  oldest: Place | undefined = undefined
   sharedKey: Key | undefined = undefined
   /** Whether the store may have given the turn. A read may fail after that. */
   isInStore = false
@@ -100,6 +101,7 @@ export class Turn {
     return Effect.gen({ self: this }, function* () {
       const { backend, groupCommit, sharedPriority } = this.engine
       const places = this.coveredWaiters()
+      if (places[0] !== undefined) places[0].wasOldest = true
       const reads = backend.readCache === undefined ? noReads : readsOf(places)
       const footprint = Footprint.ofTurn(this.spots)
       if (backend.capabilities.hasKeyTurns === true) {
@@ -169,7 +171,6 @@ export class Turn {
       this.admitted.delete(place)
       if (!this.waiters.delete(place)) continue
       this.members.add(place)
-      this.oldest ??= place
       place.turn = this
       place.resume()
     }

@@ -87,8 +87,8 @@ export interface Contender {
   beforeBody(): void
   afterBody(): void
   /**
-   * Waits until the next attempt should begin. Only after a `Conflict` does it ask the caller's Schedule, count the loss,
-   * or get priority. Fails if the Schedule has ended. For a transaction that has not written, it may set `keepsSnapshot` instead.
+   * Waits until the next attempt should begin. Only after a `Conflict` does it ask the caller's Schedule, and count the
+   * loss. Fails if the Schedule has ended. For a transaction that has not written, it may set `keepsSnapshot` instead.
    */
   afterLoss(attempt: Attempt, loss: Loss): Effect.Effect<void, unknown>
   /** Waits for the transaction's turn. */

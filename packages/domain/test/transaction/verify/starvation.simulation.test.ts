@@ -138,14 +138,9 @@ describe("a body of 50 ms, on a key that another process writes all the time", (
       )
     )
 
-  it("gets priority after 100 ms if the store is near", async () => {
-    expect(await attemptsWith(1, {})).toBeLessThanOrEqual(5)
-  })
-
-  it("gets it later if the store is far, unless a limit could end it first", async () => {
-    expect(await attemptsWith(10, {})).toBeGreaterThan(5)
-    expect(await attemptsWith(10, { retry: Schedule.recurs(20) })).toBeLessThanOrEqual(4)
-    expect(await attemptsWith(10, { timeout: "1 minute" })).toBeLessThanOrEqual(4)
+  it.for([1, 10])("commits after a few attempts if the store is %i ms away", async (millis) => {
+    for (const options of [{}, { retry: Schedule.recurs(20) }, { timeout: 60_000 }])
+      expect(await attemptsWith(millis, options)).toBeLessThanOrEqual(4)
   })
 })
 

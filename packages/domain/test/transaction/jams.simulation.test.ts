@@ -1,0 +1,74 @@
+/** Requests for hot data arrive at random, whether or not the earlier ones have ended. `test/recovery` has the general law. */
+import { Array, Effect, Option, Schema } from "effect"
+import { describe, expect, it } from "vitest"
+import { DMap, type Store, Tx } from "../../src/index.ts"
+import { chooseSeed, Prng } from "../../testing/Prng.ts"
+import { Sim } from "../../testing/Sim.ts"
+import { farStore } from "./verify/support/farStore.ts"
+
+const seed = chooseSeed()
+const numbers = DMap.make("numbers", { key: Schema.Int, value: Schema.Int })
+const seats = DMap.indexed("seats", {
+  key: Schema.Int,
+  value: Schema.Struct({ isFree: Schema.Boolean }),
+  indexes: { free: { fields: ["isFree"] } }
+})
+
+const add = (key: number) => Effect.flatMap(numbers.get(key), (n) => numbers.set(key, Option.getOrElse(n, () => 0) + 1))
+
+interface Plan {
+  readonly work: (id: number) => Effect.Effect<unknown, unknown, Store>
+  readonly perSecond: number
+  readonly millis: number
+  /** After 500 ms, so many further requests come together, and the store answers nobody for so long. */
+  readonly burst?: number
+  readonly pauseMillis?: number
+}
+
+/** Eight processes serve a plan. Returns the requests of its last 500 ms. One that stays open takes for ever. */
+const lastRequestsOf = ({ burst = 0, millis, pauseMillis = 0, perSecond, work }: Plan) => {
+  const [sim, random] = [new Sim({ seed, taskMillis: 0.0001, idleTurns: 1 }), new Prng(seed)]
+  const times = Array.makeBy(burst + (perSecond * millis) / 1000, (i) => (i < burst ? 500 : random.below(millis)))
+  const requests = times.toSorted((a, b) => a - b).map((at, id) => ({ at, id, millis: Infinity }))
+  let start = Infinity
+  const now = () => sim.elapsedMillis - start
+  const link = { hasCache: true, millis: () => 1 + (now() > 500 ? Math.max(500 + pauseMillis - now(), 0) : 0) }
+  const program = Effect.gen(function* () {
+    const processes = yield* Effect.replicateEffect(farStore()(link), 8)
+    yield* processes[0]!.run(seats.setMany(requests.map(({ id }) => [id, { isFree: true }])))
+    start = sim.elapsedMillis
+    for (const request of requests) {
+      yield* Effect.sleep(Math.max(request.at - now(), 0))
+      const served = processes[random.below(8)]!.run(work(request.id))
+      yield* Effect.forkScoped(Effect.map(served, () => (request.millis = now() - request.at)))
+    }
+    yield* Effect.sleep(1_000)
+    expect(requests.filter((each) => each.millis === Infinity)).toEqual([])
+    return requests.filter(({ at }) => at > millis - 500)
+  })
+  return sim.run(Effect.scoped(program))
+}
+
+const longestOf = (requests: ReadonlyArray<{ readonly millis: number }>) => Math.max(...requests.map(({ millis }) => millis))
+
+describe(`hot data (replay: WEFT_SEED=${seed})`, () => {
+  it("a key is as fast as ever soon after a pause of the store", async () => {
+    const work = (buyer: number) => Tx.transactWith(Effect.andThen(add(buyer), add(-1)), { label: "buy" })
+    expect(longestOf(await lastRequestsOf({ work, perSecond: 400, millis: 3_500, pauseMillis: 2_000 }))).toBeLessThan(100)
+  })
+
+  it("the sale of the first free seat recovers from a burst", async () => {
+    const work = Tx.fn("buy")(function* () {
+      const [seat] = yield* seats.by.free.keys({ equals: true, limit: 1 })
+      yield* seats.set(seat!, { isFree: false })
+    })
+    expect(longestOf(await lastRequestsOf({ work, perSecond: 120, millis: 3_500, burst: 200 }))).toBeLessThan(250)
+  })
+
+  it("slow bodies on one key don't delay another key", async () => {
+    const isSlow = (id: number) => id % 32 === 0
+    const work = (id: number) => Tx.transact(isSlow(id) ? Effect.andThen(add(1), Effect.sleep(100)) : add(0))
+    const requests = await lastRequestsOf({ work, perSecond: 300, millis: 2_000 })
+    expect(longestOf(requests.filter(({ id }) => !isSlow(id)))).toBeLessThan(80)
+  })
+})
