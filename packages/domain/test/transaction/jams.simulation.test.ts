@@ -49,12 +49,15 @@ const lastRequestsOf = ({ burst = 0, millis, pauseMillis = 0, perSecond, work }:
   return sim.run(Effect.scoped(program))
 }
 
-const longestOf = (requests: ReadonlyArray<{ readonly millis: number }>) => Math.max(...requests.map(({ millis }) => millis))
+const longestOf = (requests: ReadonlyArray<{ readonly millis: number }>) =>
+  Math.max(...requests.map(({ millis }) => millis))
 
 describe(`hot data (replay: WEFT_SEED=${seed})`, () => {
   it("a key is as fast as ever soon after a pause of the store", async () => {
     const work = (buyer: number) => Tx.transactWith(Effect.andThen(add(buyer), add(-1)), { label: "buy" })
-    expect(longestOf(await lastRequestsOf({ work, perSecond: 400, millis: 3_500, pauseMillis: 2_000 }))).toBeLessThan(100)
+    expect(longestOf(await lastRequestsOf({ work, perSecond: 400, millis: 3_500, pauseMillis: 2_000 }))).toBeLessThan(
+      100
+    )
   })
 
   it("the sale of the first free seat recovers from a burst", async () => {

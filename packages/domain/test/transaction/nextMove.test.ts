@@ -3,7 +3,13 @@ import { expect, it } from "vitest"
 import { rangeOf } from "../../src/core/commits/Reads.ts"
 import { maxTurnKeys } from "../../src/core/commits/Turns.ts"
 import { groupsOf, HotSpots } from "../../src/transaction/contention/HotSpots.ts"
-import { backoffMillis, type Facts, type Move, nextMove, type Standing } from "../../src/transaction/contention/nextMove.ts"
+import {
+  backoffMillis,
+  type Facts,
+  type Move,
+  nextMove,
+  type Standing
+} from "../../src/transaction/contention/nextMove.ts"
 
 const plain: Facts = {
   limit: "sharedPriority",
@@ -66,7 +72,11 @@ it.for([
   ["no turn is free", "a", "", 0, ""]
 ] as const)("%s", ([, waiters, busy, max, groups]) => {
   const wanted = waiters.split(" ").map((spots) => spots.split(""))
-  expect(groupsOf(wanted, busy, max).map((group) => [...group].join("")).join(" ")).toBe(groups)
+  expect(
+    groupsOf(wanted, busy, max)
+      .map((group) => [...group].join(""))
+      .join(" ")
+  ).toBe(groups)
 })
 
 it("a turn has at most maxTurnKeys spots", () => {
@@ -87,5 +97,7 @@ it.for([
   const spots = new HotSpots()
   const spot = Object.assign(spots.heat(rangeOf("a"), 0), { users })
   turns.split("").forEach((sign, i) => spot.noteTurn(sign === "+", 10 * i, 10 * i + 10))
-  expect(spots.among({ keys: ["a", "b"], ranges: [] }, 10 * turns.length + laterMillis)).toEqual(isStillHot ? [spot] : [])
+  expect(spots.among({ keys: ["a", "b"], ranges: [] }, 10 * turns.length + laterMillis)).toEqual(
+    isStillHot ? [spot] : []
+  )
 })

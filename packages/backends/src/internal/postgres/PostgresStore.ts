@@ -427,7 +427,11 @@ export class PostgresStore {
     return Effect.gen({ self: this }, function* () {
       const { server } = this.options
       if (this.holders.delete(turnName(client, slot))) {
-        const end = server.query(`select ${this.schema}.end_turn($1, $2, $3)::text`, [this.namespace, bytesOf(client), arrayText([slot])])
+        const end = server.query(`select ${this.schema}.end_turn($1, $2, $3)::text`, [
+          this.namespace,
+          bytesOf(client),
+          arrayText([slot])
+        ])
         yield* Effect.mapError(end, this.toError)
       }
       if (keys.length === 0) return yield* this.call("read_cells", params, decode)

@@ -67,14 +67,21 @@ export class Turns {
   }
 
   /** Joins the queue. Answers the read only if its ticket has ended, or if its push does not come. */
-  private queue(request: ReadRequest, { client, keys, slot = 0 }: TurnRequest, asked: CacheRequest, number: number): Response {
+  private queue(
+    request: ReadRequest,
+    { client, keys, slot = 0 }: TurnRequest,
+    asked: CacheRequest,
+    number: number
+  ): Response {
     const { connection, server, toError } = this.options
     const call = (write: (to: Writer) => void) =>
       server.call({ script, write, asked }, ({ rest }) => rest.text(), toError)
     const join = call((to) => {
       writeRead(to, request)
       to.text(client).number(number).boolean(true)
-      to.text(connection.isCluster ? "SPUBLISH" : "PUBLISH").text(connection.channelOf(this.name)).number(slot)
+      to.text(connection.isCluster ? "SPUBLISH" : "PUBLISH")
+        .text(connection.channelOf(this.name))
+        .number(slot)
       beginList(to, keys.length)
       for (const key of keys) to.text(key)
     })

@@ -58,6 +58,44 @@ const testOn =
 const both = (...expected: Array<string>) => [expected, expected]
 
 const basics = (test: ReturnType<typeof testOn>): void => {
+  const sell = names.update("hot", (n) => n + 1)
+  /** Two other processes sell without a pause. Returns a wait for some more of their sales. */
+  const startSellers = Effect.fnUntraced(function* ({ place }: Table) {
+    yield* names.set("hot", 0)
+    const seller = Effect.provide(Effect.forever(sell), storeLayer(place), { local: true })
+    yield* Effect.replicateEffect(Effect.forkScoped(seller), 2)
+    const sold = Effect.map(names.get("hot"), Option.getOrThrow)
+    return Effect.flatMap(sold, (before) => Effect.repeat(Effect.delay(sold, 10), { until: (n) => n > before + 20 }))
+  })
+
+  test("a short body lines up with busy writers, and does not starve", function* (t) {
+    yield* yield* startSellers(t)
+    const order = PostgresTx.transact(Effect.andThen(sell, t.insert("order")), { retry: Schedule.recurs(15) })
+    yield* Effect.replicateEffect(order, 8, { concurrency: 4 })
+    assert.lengthOf(yield* t.rows, 8)
+    assert.isAbove((yield* Store).engine.stats.turns, 0)
+  })
+
+  test("a member that waits for a row lock loses its turn, and commits when the row is free", function* (t) {
+    const moreSales = yield* startSellers(t)
+    const { engine } = yield* Store
+    const [isLocked, isMember, mayEnd] = [yield* Deferred.make<void>(), yield* Deferred.make<void>(), yield* Deferred.make<void>()]
+    const update = t.sql`update ${t.table} set name = name || '+'`
+    yield* t.insert("row")
+    const locking = Effect.all([update, Deferred.succeed(isLocked, undefined), Deferred.await(mayEnd)])
+    yield* Effect.andThen(Effect.forkChild(t.sql.withTransaction(locking)), Deferred.await(isLocked))
+    const body = Effect.gen(function* () {
+      yield* sell
+      // Until its first turn, each attempt loses.
+      if (engine.stats.turns === 0) return yield* Effect.asVoid(elsewhere(t.place, sell))
+      return yield* Effect.asVoid(Effect.andThen(Deferred.succeed(isMember, undefined), update))
+    })
+    const order = yield* Effect.forkChild(PostgresTx.transact(body))
+    yield* Effect.all([Deferred.await(isMember), moreSales, Deferred.succeed(mayEnd, undefined)])
+    yield* Effect.andThen(Fiber.join(order), moreSales)
+    assert.deepStrictEqual(yield* t.rows, ["row++"])
+  })
+
   test("commits both sides or neither, and then runs what waits for the commit", function* (t) {
     const after: Array<unknown> = []
     const body = (name: string) =>

@@ -50,7 +50,9 @@ export class Footprint {
 
   /** Returns a range in which one of the writes changes a single key. */
   rangeWith(writes: ReadonlyArray<Write>): Span | undefined {
-    return this.ranges.find(({ end, start }) => writes.some((each) => "key" in each && start <= each.key && each.key < end))
+    return this.ranges.find(({ end, start }) =>
+      writes.some((each) => "key" in each && start <= each.key && each.key < end)
+    )
   }
 
   addKey(key: Key): void {
@@ -144,7 +146,9 @@ export class Footprint {
     const stored = this.coversAll
       ? { client, commitMillis }
       : { client, commitMillis, keys: [...this.keys], ranges: this.ranges.map(({ end, start }) => [start, end]) }
-    return new Value(encodeString(JSON.stringify(this.isTurn ? { ...stored, isTurn: true } : stored), 0, codecBytes.json))
+    return new Value(
+      encodeString(JSON.stringify(this.isTurn ? { ...stored, isTurn: true } : stored), 0, codecBytes.json)
+    )
   }
 }
 

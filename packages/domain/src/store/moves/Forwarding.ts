@@ -65,7 +65,20 @@ const withCheck = (request: CommitRequest, check: ReadCheck): CommitRequest => {
   }
   reads[length] = check
   const { atMillis, base, durability, id, isRelayed, ranges, resolvedBelow, seal, turn, turnSlot, writes } = request
-  const checked = { id, resolvedBelow, base, atMillis, reads, ranges, writes, durability, isRelayed, seal, turn, turnSlot }
+  const checked = {
+    id,
+    resolvedBelow,
+    base,
+    atMillis,
+    reads,
+    ranges,
+    writes,
+    durability,
+    isRelayed,
+    seal,
+    turn,
+    turnSlot
+  }
   return checked satisfies Record<keyof CommitRequest, unknown>
 }
 

@@ -587,7 +587,8 @@ export class GroupCommit {
         if (reply.error.reason._tag === "CommitUnknown") this.unknownOutcomes.add(pending.sequence)
         return reply
       case "Conflict":
-        if (reply.takenKey !== undefined) return { _tag: "Stale", stale: { _tag: "LineUp", spots: [rangeOf(reply.takenKey)] } }
+        if (reply.takenKey !== undefined)
+          return { _tag: "Stale", stale: { _tag: "LineUp", spots: [rangeOf(reply.takenKey)] } }
         return {
           _tag: "Stale",
           stale: conflictOn(reply, reply.dependsOn !== undefined || this.isLocalSince(pending.base, reply.version, 0))

@@ -58,7 +58,7 @@ export interface ContendedEngine extends TurnEngine {
   noteTurnWait(transaction: RunningTransaction, millis: number): void
 }
 
-export class Contender implements Kernel.Contender, QueuedTransaction, PolicyState, History {
+export class Contender implements Kernel.Contender, QueuedTransaction, PolicyState {
   private readonly engine: ContendedEngine
   private readonly transaction: RunningTransaction
   standing: Standing = "new"
@@ -68,9 +68,9 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   priority: HeldPriority | undefined = undefined
   /** Set while it waits in line. */
   wait: Effect.Effect<void> | undefined = undefined
-  local = 0
-  foreign = 0
-  lostTurns = 0
+  private local = 0
+  private foreign = 0
+  private lostTurns = 0
   private hasOutlastedTurn = false
   /** The keys that the transaction queues for: each key on which it has lost, and the bounds of each such range. */
   private lostKeys: Set<Key> | undefined = undefined
@@ -80,7 +80,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   private startMillis: number | undefined = undefined
   /** When the last body began, and how long it took. A wait for its commit says nothing about the next attempt. */
   private bodyStartMillis: number | undefined = undefined
-  private bodyMillis = 0
+  bodyMillis = 0
   /** The option `escalate`. If the transaction and its nested ones disagree, `false` holds. */
   private escalate: boolean | undefined
   policyStep: PolicyState["policyStep"] = undefined
@@ -112,20 +112,19 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   }
 
   /** The body of an external transaction may wait for locks of its own. A turn's lease bounds what that costs others. */
-  get limit(): History["limit"] {
+  private get limit(): History["limit"] {
     const { context, options } = this.transaction
     if (Context.get(context, IsYielding)) return "optimistic"
     if (options.external !== undefined && this.escalate !== true) return "inLine"
     return this.escalate === false ? "localPriority" : "sharedPriority"
   }
 
-  get fitsNoTurn(): boolean {
-    return this.hasOutlastedTurn && this.bodyMillis >= maxBodyMillis
-  }
-
-  get isUrgent(): boolean {
-    if (this.policyStep !== undefined || this.escalate === true || this.engine.sync !== undefined) return true
-    return this.isSlow || readsMoreThan(this.transaction.attempt!.journal, maxTurnKeys)
+  get history(): History {
+    const { engine, foreign, limit, local, lostTurns } = this
+    const isImpatient = this.policyStep !== undefined || this.escalate === true || engine.sync !== undefined
+    const isUrgent = isImpatient || this.isSlow || readsMoreThan(this.transaction.attempt!.journal, maxTurnKeys)
+    const fitsNoTurn = this.hasOutlastedTurn && this.bodyMillis >= maxBodyMillis
+    return { fitsNoTurn, foreign, isUrgent, limit, local, lostTurns }
   }
 
   private get isSlow(): boolean {
@@ -145,6 +144,18 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     if (this.bodyStartMillis === undefined) return
     this.bodyMillis = monotonicMillis(this.transaction.clock()) - this.bodyStartMillis
     this.bodyStartMillis = undefined
+  }
+
+  willRead(read: Key | Range): void {
+    const { place, priority, turn } = this
+    const name = typeof read === "string" ? read : read.start
+    const held = turn !== undefined && place!.spots.some(({ start }) => start === name) ? turn.hold(place!) : undefined
+    if (held !== undefined) this.transaction.attempt!.suspend(Effect.map(held, () => this.beforeBody()))
+    if (priority?.isHeld !== true) return
+    // The timer is stopped if this attempt follows a commit that had to wait.
+    priority.startTimer()
+    if (typeof read === "string") priority.reads.addKey(read)
+    else priority.reads.addRange(read.start, read.end)
   }
 
   afterLoss(attempt: Attempt, loss: Loss): Effect.Effect<void, unknown> {
@@ -214,11 +225,10 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     if (!canWinInTurn) this.loseTurn()
     const heated = [...(place?.spots ?? []), ...repeated.filter((spot) => this.deservesLine(attempt, spot))]
     const spots = this.isWriter && obeysTurns(engine, transaction) ? this.hotSpotsOf(attempt, heated) : []
-    const { fitsNoTurn, foreign, isSlow, isUrgent, limit, local, lostTurns } = this
-    const history = { fitsNoTurn, foreign, isSlow, isUrgent, limit, local, lostTurns }
     const keysBefore = this.lostKeys?.size
     const move = nextMove(this.standing, {
-      ...history,
+      ...this.history,
+      isSlow: this.isSlow,
       canWinInTurn,
       isWrongGuess: loss._tag === "WrongGuess",
       isHot: spots.some((spot) => spot.isWorthTurns || heated.length > 0),
@@ -237,7 +247,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
       this.priority ??= new HeldPriority(engine)
       if (move === "localPriority") return this.priority.acquireLocal(reads, contested)
       for (const channel of unsure) reads.widen(channel)
-      return this.priority.acquireShared(reads, contested, this.bodyMillis, lostTurns > 0)
+      return this.priority.acquireShared(reads, contested, this.bodyMillis, this.lostTurns > 0)
     })
   }
 
@@ -261,13 +271,13 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   }
 
   /**
-   * Whether a second loss makes a spot hot. It takes more if the transaction only reads that key, because a turn also keeps
+   * Whether a second loss makes a spot hot. It takes more if the transaction only reads it, because a turn also keeps
    * its readers apart. And on a store that lets one process write at a time, most retries win when their process is next.
    */
   private deservesLine(attempt: Attempt, spot: Range): boolean {
     const { capabilities, hasTurn } = this.engine.backend
     if (this.escalate === false && capabilities.hasKeyTurns !== true) return false
-    return this.foreign > fewLosses || (hasTurn === undefined && mayChange(attempt, spot))
+    return this.foreign > fewLosses || (hasTurn === undefined && (!attempt.hasBodyEnded || changes(attempt, spot)))
   }
 
   private hotSpotsOf(attempt: Attempt, heated: ReadonlyArray<Range>): ReadonlyArray<Spot> {
@@ -288,6 +298,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
 
   waitInLine(spots: ReadonlyArray<Spot>, reads: Reads, isBeaten = false): Effect.Effect<void> {
     const { engine, transaction } = this
+    const attempt = transaction.attempt!
     this.releaseAll()
     this.standing = "inLine"
     if (engine.isClosing || engine.isClosed) return Effect.void
@@ -298,10 +309,11 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
       this.wait = undefined
       Deferred.doneUnsafe(resumed, Effect.void)
     }
-    const onExpiry = (hasStalled: boolean) => {
-      this.hasOutlastedTurn = !hasStalled && !engine.trialRunOf(transaction.attempt!).isFetching
+    const onExpiry = (isExcused: boolean) => {
+      this.hasOutlastedTurn = !isExcused && !engine.trialRunOf(transaction.attempt!).isFetching
     }
-    this.place = { transaction, spots, reads, needsCell: isBeaten && this.escalate !== false, resume, onExpiry }
+    const changed = attempt.active ? undefined : spots.filter((spot) => !attempt.hasBodyEnded || changes(attempt, spot))
+    this.place = { transaction, spots, changed, reads, needsCell: isBeaten && this.escalate !== false, resume, onExpiry }
     engine.line.join(this.place)
     return (this.wait = Deferred.await(resumed))
   }
@@ -356,15 +368,6 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
 
   // Priority ---------------------------------------------------------------------------------------------------------
 
-  willRead(read: Key | Range): void {
-    const { priority } = this
-    if (priority?.isHeld !== true) return
-    // The timer is stopped if this attempt follows a commit that had to wait.
-    priority.startTimer()
-    if (typeof read === "string") priority.reads.addKey(read)
-    else priority.reads.addRange(read.start, read.end)
-  }
-
   /** Makes all other writers of the store wait, in this process and in others. */
   blockAllWriters(): Effect.Effect<void, StoreError> {
     const all = new Footprint()
@@ -398,10 +401,10 @@ const addAttempt = (reads: Footprint, contested: Footprint, { journal }: Attempt
   contested.addWrites(journal.writes())
 }
 
-const isWorthTurns = (spot: Spot): boolean => spot.isWorthTurns
-
-const mayChange = ({ journal }: Attempt, { end, start }: Range): boolean =>
-  end !== successor(start) || (journal.find(start)?.kind ?? WriteKind.none) !== WriteKind.none
+const changes = ({ journal }: Attempt, { end, start }: Range): boolean =>
+  end === successor(start)
+    ? (journal.find(start)?.kind ?? WriteKind.none) !== WriteKind.none
+    : Footprint.ofTurn([{ start, end }]).overlapsWrites(journal.writes())
 
 /** Returns the contender of a transaction that has one. The cast is right, because the engine makes no others. */
 export const contenderIn = ({ contender }: RunningTransaction) => contender as Contender | undefined
@@ -411,7 +414,9 @@ const obeysTurns = (engine: ContendedEngine, transaction: RunningTransaction): b
   // A member may be waiting for this transaction in its body, and the next turn waits for that member.
   if (engine.isClosing || (engine.line.hasMembers && Context.get(transaction.context, IsOutside))) return false
   const contender = contenderIn(transaction)
-  return contender === undefined ? !Context.get(transaction.context, IsYielding) : mayLineUp(contender.standing, contender)
+  return contender === undefined
+    ? !Context.get(transaction.context, IsYielding)
+    : mayLineUp(contender.standing, contender.history)
 }
 
 /**
@@ -436,12 +441,17 @@ export const beforeFirstRead = (
   const contender = engine.contenderOf(transaction)
   contender.standing = spots.length === 0 ? "queued" : "optimistic"
   if (spots.length === 0) return keyQueues.take(key, contender)
+  contender.beforeBody()
   const isTrial = number > 1 || options.readOnly === true || line.needsTrialRun(transaction.label)
-  return isTrial || !spots.some(isWorthTurns) ? undefined : contender.waitInLine(spots, first)
+  return isTrial || !spots.some(({ isWorthTurns }) => isWorthTurns) ? undefined : contender.waitInLine(spots, first)
 }
 
 /** Returns the ending of an attempt that must line up instead of committing `writes`. That attempt was its *trial run*. */
-export const beforeCommit = (engine: ContendedEngine, attempt: Attempt, writes: ReadonlyArray<Write>): LineUp | undefined => {
+export const beforeCommit = (
+  engine: ContendedEngine,
+  attempt: Attempt,
+  writes: ReadonlyArray<Write>
+): LineUp | undefined => {
   const { line, sharedPriority } = engine
   const taken = sharedPriority.takenSpotOf(writes)
   if (taken === undefined && line.hotSpots.isEmpty) return undefined
@@ -449,23 +459,29 @@ export const beforeCommit = (engine: ContendedEngine, attempt: Attempt, writes: 
   const { fetched, reads } = engine.trialRunOf(attempt)
   const spots = line.spotsAmong(reads)
   if (taken === undefined && spots.length === 0) return undefined
-  const isMember = contenderIn(transaction)?.turn !== undefined
+  const { bodyMillis = 0, turn } = contenderIn(transaction) ?? {}
+  const isMember = turn !== undefined
   if (transaction.number === 1) {
-    if (writes.length > 0) for (const spot of spots) spot.noteWriter(mayChange(attempt, spot))
+    if (writes.length > 0) for (const spot of spots) spot.noteWriter(changes(attempt, spot))
     // Outside a turn, one round trip may have fetched the hot data. The turn brings that anyway.
     const saved = Number(!isMember && (transaction.isOneOperation || line.spotsAmong(fetched).length > 0))
-    line.noteCost(transaction.label, writes.length === 0 ? 1 : Math.max(transaction.roundTrips - saved, 0))
+    const waits = Math.floor(bodyMillis / Math.max(2 * engine.groupCommit!.batchMillis, engine.options.keyHoldMillis))
+    line.noteCost(transaction.label, Math.max(transaction.roundTrips - saved, waits, Number(writes.length === 0)))
   }
   if (writes.length === 0 || isMember || !obeysTurns(engine, transaction)) return undefined
   if (taken !== undefined) return { _tag: "LineUp", spots: [taken] }
-  return spots.some(isWorthTurns) ? { _tag: "LineUp", spots } : undefined
+  const mustWait = spots.some((spot) => spot.isWorthTurns || (spot.users > 0 && changes(attempt, spot)))
+  return mustWait ? { _tag: "LineUp", spots } : undefined
 }
 
 /** Returns `CommitRequest.turn`. A blind write can't lose, and a member whose turn is only a cell has waited already. */
 export const turnRuleOf = (engine: ContendedEngine, { journal, transaction }: Attempt): "obeys" | undefined => {
-  if (engine.backend.capabilities.hasKeyTurns !== true || contenderIn(transaction)?.turn?.isInStore === false) return undefined
+  if (engine.backend.capabilities.hasKeyTurns !== true || contenderIn(transaction)?.turn?.isInStore === false)
+    return undefined
   const { hotSpots } = engine.line
-  const isUpdate = journal.entries.some(({ key, kind, read }) => read && kind !== WriteKind.none && hotSpots.mayBeHot(key))
+  const isUpdate = journal.entries.some(
+    ({ key, kind, read }) => read && kind !== WriteKind.none && hotSpots.mayBeHot(key)
+  )
   return isUpdate && obeysTurns(engine, transaction) ? "obeys" : undefined
 }
 

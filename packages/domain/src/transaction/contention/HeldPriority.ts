@@ -45,7 +45,12 @@ export class HeldPriority implements Priority {
    * attempt is slow, or this has happened before, the transaction first waits for these commits. They have come within the
    * time of an attempt so far.
    */
-  acquireShared(reads: Footprint, contested: Footprint, bodyMillis: number, hadTurn: boolean): Effect.Effect<void, StoreError> {
+  acquireShared(
+    reads: Footprint,
+    contested: Footprint,
+    bodyMillis: number,
+    hadTurn: boolean
+  ): Effect.Effect<void, StoreError> {
     const { localPriority, sharedPriority } = this.engine
     const isKnown = this.releaseCell()
     const slowMillis = slowMillisOf(this.engine)

@@ -113,7 +113,8 @@ export const groupsOf = <A>(wanted: Iterable<ReadonlyArray<A>>, busy: Iterable<A
     if (linked.length === 1 && spots.every((spot) => linked[0]!.has(spot))) continue
     if (linked.length === 0 && groups.length === max) linked.push(groups.at(-1)!)
     const joined = new Set([...linked.flatMap((group) => [...group]), ...spots])
-    if (joined.size > maxTurnKeys || spots.some((spot) => blocked.has(spot))) for (const spot of spots) blocked.add(spot)
+    if (joined.size > maxTurnKeys || spots.some((spot) => blocked.has(spot)))
+      for (const spot of spots) blocked.add(spot)
     else groups = [...groups.filter((group) => !linked.includes(group)), joined]
   }
   return groups

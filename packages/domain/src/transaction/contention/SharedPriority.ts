@@ -189,7 +189,11 @@ export class SharedPriority {
    * Writes a priority cell, and waits until no earlier cell has a `contested` key. Returns the cell's key, for `release`.
    * A user who may only read can't write the cell, and gets `undefined` and no priority.
    */
-  acquire(footprint: Footprint, contested: Footprint = footprint, reads: Reads = noReads): Effect.Effect<Key | undefined, StoreError> {
+  acquire(
+    footprint: Footprint,
+    contested: Footprint = footprint,
+    reads: Reads = noReads
+  ): Effect.Effect<Key | undefined, StoreError> {
     const { clientId, groupCommit } = this.engine
     return Effect.matchEffect(this.write(footprint.toValue(clientId, Math.floor(groupCommit?.batchMillis ?? 0))), {
       onSuccess: (key) =>
@@ -239,7 +243,9 @@ export class SharedPriority {
     return Effect.gen({ self: this }, function* () {
       for (let looks = 0; ; looks++) {
         // Each look keeps the cache up to date, so many reads are worth fetching only once.
-        yield* this.readCells(looks === 0 ? reads : { ...reads, keys: reads.keys.filter((each) => contested.has(each)) })
+        yield* this.readCells(
+          looks === 0 ? reads : { ...reads, keys: reads.keys.filter((each) => contested.has(each)) }
+        )
         if (countEarlier() === 0 || !this.own.has(key)) return key
         yield* Effect.sleep(Math.min(Math.floor(looks / pollMillis), pollMillis))
         while (countEarlier() > 2 && this.watching) yield* Effect.sleep(pollMillis)

@@ -1,7 +1,9 @@
 /**
  * One turn of this process on some hot spots. It comes from the store, or else from one cell of `SharedPriority`. The call
- * that gets it also brings what its *members* will read. Those that share a spot run one after the other, each on the writes
- * of the one before, and their last batch ends the turn.
+ * that gets it also brings what its *members* will read. Their last batch ends the turn.
+ *
+ * A member *holds* all its spots from its first read of one until its commit is queued, and shares those that it only reads. So
+ * members that would conflict run one after the other, each on the writes of the one before, and all others side by side.
  */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
@@ -32,13 +34,15 @@ const maxReads = 4096
 export interface Place {
   readonly transaction: RunningTransaction
   readonly spots: ReadonlyArray<Spot>
+  /** Those that its trial run has changed. `undefined` if it has made none. */
+  readonly changed: ReadonlyArray<Spot> | undefined
   /** What it will probably read. */
   readonly reads: Reads
   /** Whether a writer that the store's turns don't stop has beaten it. */
   readonly needsCell: boolean
   readonly resume: () => void
-  /** Called if the turn ends before the body. `hasStalled`: the whole process has not run for a while. */
-  readonly onExpiry: (hasStalled: boolean) => void
+  /** Called if the turn ends before the body. `isExcused`: it has waited for other members, or the process has stalled. */
+  readonly onExpiry: (isExcused: boolean) => void
   /** Its turn, once that has started it, and whether it was the oldest for which a turn was asked. */
   turn?: Turn
   wasOldest?: true
@@ -53,20 +57,23 @@ export interface MemberCommit {
 }
 
 export interface TurnEngine extends PrioritizingEngine {
-  readonly groupCommit: { gatheringTurns: number; noticeVersion(version: Version): void } | undefined
+  readonly groupCommit: { readonly batchMillis: number; gatheringTurns: number; noticeVersion(version: Version): void } | undefined
 }
 
 export class Turn {
   readonly spots: ReadonlySet<Spot>
   readonly slot: number
   /** The waiters that it may still start, and the members whose bodies run. */
-  private admitted = new Set<Place>()
+  private admitted: ReadonlyArray<Place> = []
   readonly members = new Set<Place>()
   sharedKey: Key | undefined = undefined
   /** Whether the store may have given the turn. A read may fail after that. */
   isInStore = false
   private readonly engine: TurnEngine
   private readonly waiters: Set<Place>
+  /** The members that hold their spots, and those that wait for them in the middle of their bodies. */
+  private readonly holders = new Set<Place>()
+  private readonly blocked = new Map<Place, Deferred.Deferred<void>>()
   private readonly commits: Array<MemberCommit> = []
   private readonly served = Deferred.makeUnsafe<void>()
   private startMillis = 0
@@ -130,63 +137,90 @@ export class Turn {
 
   private serve(askedMillis: number): Effect.Effect<void> {
     const contested = [...this.spots].filter((spot) => this.hasChangedElsewhere(spot))
-    const holdMillis = sliceMillis + maxBodyMillis
     this.engine.stats.turns++
     this.engine.groupCommit!.gatheringTurns++
-    this.admitted = new Set(this.coveredWaiters())
+    this.admitted = this.coveredWaiters()
     this.startMillis = this.now
     this.startMembers()
-    const served = this.members.size === 0 ? Effect.void : Effect.timeoutOption(Deferred.await(this.served), holdMillis)
-    return Effect.map(served, () => {
-      const { now } = this
-      this.admitted.clear()
-      for (const place of this.members) {
-        place.onExpiry(now > this.startMillis + turnLeaseMillis)
+    // The attempt of a member that is slower than its label has promised becomes its trial run.
+    const first = this.expireAfter(sliceMillis, ({ changed }) => changed === undefined)
+    return Effect.map(Effect.andThen(first, () => this.expireAfter(maxBodyMillis, () => true)), () => {
+      for (const spot of this.spots) spot.noteTurn(contested.includes(spot), askedMillis, this.now)
+    })
+  }
+
+  private expireAfter(millis: number, isDue: (place: Place) => boolean): Effect.Effect<void> {
+    if (this.members.size === 0) return Effect.void
+    return Effect.map(Effect.timeoutOption(Deferred.await(this.served), millis), () => {
+      this.admitted = []
+      for (const place of [...this.members].filter(isDue)) {
+        place.onExpiry(this.blocked.has(place) || this.now > this.startMillis + turnLeaseMillis)
         this.leave(place)
       }
-      for (const spot of this.spots) spot.noteTurn(contested.includes(spot), askedMillis, now)
     })
   }
 
   private hasChangedElsewhere(spot: Spot): boolean {
-    const { backend: { readCache }, foreignVersion } = this.engine
+    const {
+      backend: { readCache },
+      foreignVersion
+    } = this.engine
     const version = readCache?.version() ?? foreignVersion
     if (version <= spot.version) return false
     const commits = readCache?.recentKeys?.(spot.version, version, [channelOf(spot)]) ?? []
     return commits.length === 0 || commits.some((keys) => keys.some((key) => spot.start <= key && key < spot.end))
   }
 
+  /** Returns what a member must wait for before it reads one of its spots. */
+  hold(place: Place): Effect.Effect<void> | undefined {
+    if (!this.blocked.has(place)) {
+      if (this.holders.has(place) || this.mayHold(place)) return void this.holders.add(place)
+      this.blocked.set(place, Deferred.makeUnsafe())
+    }
+    return Deferred.await(this.blocked.get(place)!)
+  }
+
+  private mayHold(place: Place): boolean {
+    for (const holder of this.holders) if (changesSpotOf(holder, place) || changesSpotOf(place, holder)) return false
+    return true
+  }
+
+  private unblock(place: Place): void {
+    const held = this.blocked.get(place)
+    if (this.blocked.delete(place)) Deferred.doneUnsafe(held!, Effect.void)
+  }
+
   leave(place: Place, commit?: MemberCommit): void {
     if (!this.members.delete(place)) return
     if (commit !== undefined) this.commits.push(commit)
     for (const spot of place.spots) spot.users--
+    this.holders.delete(place)
     this.startMembers()
+    this.unblock(place)
   }
 
   /** Most members have left again when `resume` returns. So this is a loop, which keeps the stack flat. */
   private startMembers(): void {
     if (this.isStarting) return
     this.isStarting = true
-    for (let place = this.nextMember(); place !== undefined; place = this.nextMember()) {
-      this.admitted.delete(place)
-      if (!this.waiters.delete(place)) continue
-      this.members.add(place)
-      place.turn = this
-      place.resume()
+    for (let place = this.next(); place !== undefined; place = this.next()) {
+      // Only a new attempt can wait for its spots later on, and not with an open SQL transaction.
+      if (this.blocked.has(place) || place.changed === undefined || place.transaction.options.external !== undefined)
+        this.holders.add(place)
+      if (!this.waiters.delete(place)) this.unblock(place)
+      else {
+        this.members.add(place)
+        place.turn = this
+        place.resume()
+      }
     }
     this.isStarting = false
     if (this.members.size === 0) this.endWithLastBatch()
   }
 
-  /** Returns the oldest waiter that shares no spot with a member, nor with an older waiter. */
-  private nextMember(): Place | undefined {
-    const busy = new Set([...this.members].flatMap(({ spots }) => spots))
-    for (const place of this.isOpen ? this.admitted : []) {
-      if (!place.spots.some((spot) => busy.has(spot))) return place
-      for (const spot of place.spots) busy.add(spot)
-      if (busy.size === this.spots.size) break
-    }
-    return undefined
+  private next(): Place | undefined {
+    for (const place of this.blocked.keys()) if (this.members.has(place) && this.mayHold(place)) return place
+    return this.isOpen ? this.admitted.find((place) => this.waiters.has(place) && this.mayHold(place)) : undefined
   }
 
   private endWithLastBatch(): void {
@@ -204,6 +238,9 @@ export class Turn {
     return monotonicMillis(this.engine.clock)
   }
 }
+
+const changesSpotOf = ({ changed, spots }: Place, other: Place): boolean =>
+  (changed ?? spots).some((spot) => other.spots.includes(spot))
 
 const readsOf = (places: ReadonlyArray<Place>): Reads => {
   let size = 0

@@ -93,7 +93,7 @@ export interface Contender {
   afterLoss(attempt: Attempt, loss: Loss): Effect.Effect<void, unknown>
   /** Waits for the transaction's turn. */
   lineUp(attempt: Attempt, ending: LineUp): Effect.Effect<void>
-  /** Extends a priority to a key or a range, before a commit can change it while it is being fetched. */
+  /** Extends a priority to a key or a range, before a commit can change it while it is being fetched. May throw `suspend`. */
   willRead(read: Key | Range): void
   /** Lets the transactions go on that queue for the same keys. */
   releaseKeys(): void

@@ -82,7 +82,8 @@ export class SyncReader implements Reader {
     const { transaction } = attempt
     if (holdsFromStart(transaction)) return this.hold(attempt, this.sync.version, monotonicMillis(this.engine.clock))
     // A single operation reads and commits in one step, so it needs no queue.
-    const queued = transaction.directOperation === undefined ? beforeFirstRead(this.engine, transaction, first) : undefined
+    const queued =
+      transaction.directOperation === undefined ? beforeFirstRead(this.engine, transaction, first) : undefined
     if (queued !== undefined) attempt.suspend(queued)
     attempt.snapshot.moveToStored(this.sync.version, -1)
   }

@@ -253,7 +253,8 @@ export class AsyncReader implements Reader {
 
   range(attempt: AsyncAttempt, range: Range): ReadonlyArray<Entry> {
     const past = this.holds.readerOf(attempt)
-    if (past === undefined) this.beginRead(attempt, range.reverse === true ? range.end : range.start, { keys: [], ranges: [range] })
+    if (past === undefined)
+      this.beginRead(attempt, range.reverse === true ? range.end : range.start, { keys: [], ranges: [range] })
     const asked = (attempt.snapshot.rangesAsked ??= [])
     if (asked.length < maxExpectedRanges) asked.push(range)
     if (past !== undefined) return past.range(range)

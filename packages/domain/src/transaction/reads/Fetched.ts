@@ -103,4 +103,3 @@ export class Fetched {
     this.expected = concat(this.expected, dropped)
   }
 }
-

@@ -14,7 +14,16 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { Range, RecentKeys } from "../../core/commits/Commit.ts"
 import type { Journal, JournalEntry, RangeRead } from "../../core/commits/Journal.ts"
-import { concat, distinct, noReads, rangeName, rangeOf, readPartOf, type Reads, sizeOf } from "../../core/commits/Reads.ts"
+import {
+  concat,
+  distinct,
+  noReads,
+  rangeName,
+  rangeOf,
+  readPartOf,
+  type Reads,
+  sizeOf
+} from "../../core/commits/Reads.ts"
 import { isSame, isSameCell, readsAmong } from "../../core/commits/sameReads.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { type Channel, channelsOfReads } from "../../core/keys/Channels.ts"

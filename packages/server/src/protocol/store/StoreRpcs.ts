@@ -51,7 +51,9 @@ const Read = wire<ReadRequest>(
       })
     ),
     at: Schema.optional(Version),
-    turn: Schema.optional(Schema.Struct({ client: Schema.String, slot: Schema.optional(Schema.Number), keys: Schema.Array(Key) }))
+    turn: Schema.optional(
+      Schema.Struct({ client: Schema.String, slot: Schema.optional(Schema.Number), keys: Schema.Array(Key) })
+    )
   })
 )
 

@@ -49,7 +49,11 @@ const isWrite = (write: Write): boolean => {
 const isSlot = (slot = 0): boolean => isWhole(slot) && slot >= 0 && slot < maxClientTurns
 
 const isTurn = ({ client, keys, slot }: TurnRequest): boolean =>
- isSlot(slot) &&  client.length <= maxClientIdBytes && isBytes(client) && keys.length <= maxTurnKeys && keys.every(isBytes)
+  isSlot(slot) &&
+  client.length <= maxClientIdBytes &&
+  isBytes(client) &&
+  keys.length <= maxTurnKeys &&
+  keys.every(isBytes)
 
 export const isRead = ({ at = 0, keys, ranges, turn }: ReadRequest): boolean =>
   isWhole(at) &&
@@ -64,7 +68,16 @@ export const isVersion = (version: number): boolean => isWhole(version) && versi
 
 export const isId = ({ client }: CommitId): boolean => isBytes(client)
 
-export const isCommit = ({ atMillis, base, id, ranges, reads, resolvedBelow, turnSlot, writes }: CommitRequest): boolean =>
+export const isCommit = ({
+  atMillis,
+  base,
+  id,
+  ranges,
+  reads,
+  resolvedBelow,
+  turnSlot,
+  writes
+}: CommitRequest): boolean =>
   (id === undefined || isId(id)) &&
   Number.isFinite(atMillis) &&
   isSlot(turnSlot) &&

@@ -63,7 +63,8 @@ export interface Server {
 }
 
 /** How many calls of `wait` can run at once. */
-export const maxWaitsOf = (options: { readonly maxConnections: number }): number => Math.floor(options.maxConnections / 2)
+export const maxWaitsOf = (options: { readonly maxConnections: number }): number =>
+  Math.floor(options.maxConnections / 2)
 
 /** A server does not wait for the clock of a test. */
 export const withRealClock = Effect.provideService(Clock.Clock, Clock.Clock.defaultValue())
