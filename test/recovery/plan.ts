@@ -65,7 +65,7 @@ export const timesOf = (plan: Plan) => {
   const backlog = 1.5 * turnLeaseMillis
   const recoveredAt = disturbedAt + (plan.disturbance === "burst" ? 0 : backlog) + backlog + 500
   // A request may come just after each other process, and after a few slow bodies.
-  const normal = 100 + 3 * roundTripMillis * plan.processes + 8 * usual + 3 * rare
+  const normal = 200 + 3 * roundTripMillis * plan.processes + 8 * usual + 3 * rare
   return { backlog, disturbedAt, gap, normal, recoveredAt, endAt: recoveredAt + Math.max(500, 40 * gap) }
 }
 

@@ -1,4 +1,4 @@
-/** A row for each way in which requests meet on hot data. Each request gets a number that no other one may get. */
+/** A row for each way in which requests meet on hot data. No two requests may get the same number. */
 import { Array, Effect, Option, Schema } from "effect"
 import { DJobs, DMap, DQueue, Tx } from "@weft/domain"
 import { Collections, ServerFunction } from "@weft/server"
@@ -12,7 +12,7 @@ type Request = typeof Request.Type
 export interface Row {
   /** Runs first, with the number of all requests. */
   readonly prepare?: (count: number) => Step
-  /** Returns the request's number, unless the row has consumers. */
+  /** Returns the request's number, if it gets one. */
   readonly call: (request: Request) => Step
   /** Runs in each process. A request then lasts until a consumer has reported its number. */
   readonly consume?: (report: (id: number, number: number) => void) => Step
@@ -63,6 +63,16 @@ export const slowElsewhere = Tx.fn("elsewhere")(function* () {
   yield* count(-1, 100)
 })
 
+/** Most requests wait after they have read the hot data, and don't change it. One after the other, they would never keep up. */
+const mostlyReading = (read: Step): Row => {
+  const order = Tx.fn("order")(function* (id: number) {
+    yield* read
+    yield* think(20)
+    yield* wallets.set(id, 0)
+  })
+  return { roundTrips: 2.5, call: (request) => (request.id % 10 === 9 ? buy(request) : order(request.id)) }
+}
+
 export const table = {
   "one key": { roundTrips: 0, call: buy },
   "two of three keys, without a name": {
@@ -87,6 +97,16 @@ export const table = {
       yield* think(bodyMillis)
       yield* events.set(last + 1, id)
       return last
+    })
+  },
+  "a key that most writers only read": mostlyReading(sold.get(0)),
+  "a range that most writers only read": mostlyReading(sold.entries({ from: 0, limit: 5 })),
+  "a key that bodies change last": {
+    roundTrips: 2.5,
+    call: Tx.fn("check, then buy")(function* (request: Request) {
+      yield* wallets.get(request.id)
+      yield* think(20)
+      return yield* buy(request)
     })
   },
   "handlers of jobs": {
