@@ -31,7 +31,7 @@ export type { Driver, Query }
 export interface Options extends Tx.Options {
   /**
    * `true`: after repeated conflicts, other writers wait for this transaction, as for one of `Tx.transact`. Default:
-   * `false`, so a slow body holds up nobody, but may lose to faster ones again and again.
+   * `false`, so it only takes turns on hot data. A body of more than 650 ms fits into none, and may lose again and again.
    */
   readonly escalate?: boolean
 }

@@ -20,7 +20,8 @@ import { rangeOf } from "../core/commits/Reads.ts"
 import type { Version } from "../core/commits/Version.ts"
 import { sendFenced } from "../store/moves/Forwarding.ts"
 import { checksOf, PendingCommit, unknownCommit } from "../transaction/commits/PendingCommit.ts"
-import { beforeCommit, contenderIn, isHeldBack, turnRuleOf } from "../transaction/contention/Contender.ts"
+import { beforeCommit, isHeldBack, turnRuleOf } from "../transaction/contention/checks.ts"
+import { contenderIn } from "../transaction/contention/Contender.ts"
 import { type Engine, engineIn } from "../transaction/engine/Engine.ts"
 import type { Attempt } from "../transaction/kernel/Attempt.ts"
 import { type Abort, conflictOn, tooOld } from "../transaction/kernel/Ending.ts"
@@ -85,6 +86,8 @@ export class ExternalCommit {
     this.restore = restore
     this.ids = idsByEngine.get(engine) ?? new ExternalIds(engine)
     idsByEngine.set(engine, this.ids)
+    // This attempt may become a trial run, whose times tell the line when the next member can begin.
+    if (!engine.line.hotSpots.isEmpty) engine.contenderOf(attempt.transaction).beforeBody()
   }
 
   /** Ends the body after a deadlock or a serialization failure of the external transaction. That is a conflict. */

@@ -4,7 +4,8 @@
  */
 import * as Effect from "effect/Effect"
 import { typeId } from "../core/typeId.ts"
-import { contenderIn, isHeldBack } from "../transaction/contention/Contender.ts"
+import { isHeldBack } from "../transaction/contention/checks.ts"
+import { contenderIn } from "../transaction/contention/Contender.ts"
 import { engineIn } from "../transaction/engine/Engine.ts"
 import type { Attempt } from "../transaction/kernel/Attempt.ts"
 import { type Abort, conflictOn } from "../transaction/kernel/Ending.ts"

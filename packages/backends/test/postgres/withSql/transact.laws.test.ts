@@ -79,7 +79,11 @@ const basics = (test: ReturnType<typeof testOn>): void => {
   test("a member that waits for a row lock loses its turn, and commits when the row is free", function* (t) {
     const moreSales = yield* startSellers(t)
     const { engine } = yield* Store
-    const [isLocked, isMember, mayEnd] = [yield* Deferred.make<void>(), yield* Deferred.make<void>(), yield* Deferred.make<void>()]
+    const [isLocked, isMember, mayEnd] = [
+      yield* Deferred.make<void>(),
+      yield* Deferred.make<void>(),
+      yield* Deferred.make<void>()
+    ]
     const update = t.sql`update ${t.table} set name = name || '+'`
     yield* t.insert("row")
     const locking = Effect.all([update, Deferred.succeed(isLocked, undefined), Deferred.await(mayEnd)])

@@ -12,7 +12,7 @@ import * as Effect from "effect/Effect"
 import * as Random from "effect/Random"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
-import type { Range, Write } from "../../core/commits/Commit.ts"
+import type { Range } from "../../core/commits/Commit.ts"
 import { Footprint } from "../../core/commits/Footprint.ts"
 import { WriteKind } from "../../core/commits/JournalEntry.ts"
 import { concat, rangeOf, type Reads } from "../../core/commits/Reads.ts"
@@ -81,6 +81,8 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   /** When the last body began, and how long it took. A wait for its commit says nothing about the next attempt. */
   private bodyStartMillis: number | undefined = undefined
   bodyMillis = 0
+  /** Only for an external transaction: how long that body had run before it read each key or range. */
+  private readMillis: Map<Key, number> | undefined = undefined
   /** The option `escalate`. If the transaction and its nested ones disagree, `false` holds. */
   private escalate: boolean | undefined
   policyStep: PolicyState["policyStep"] = undefined
@@ -127,6 +129,10 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     return { fitsNoTurn, foreign, isUrgent, limit, local, lostTurns }
   }
 
+  private get now(): number {
+    return monotonicMillis(this.transaction.clock())
+  }
+
   private get isSlow(): boolean {
     return this.bodyMillis >= slowMillisOf(this.engine)
   }
@@ -137,18 +143,30 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   }
 
   beforeBody(): void {
-    this.bodyStartMillis = monotonicMillis(this.transaction.clock())
+    this.readMillis = this.transaction.options.external && new Map()
+    this.bodyStartMillis = this.now
   }
 
   afterBody(): void {
     if (this.bodyStartMillis === undefined) return
-    this.bodyMillis = monotonicMillis(this.transaction.clock()) - this.bodyStartMillis
+    this.bodyMillis = this.now - this.bodyStartMillis
     this.bodyStartMillis = undefined
+  }
+
+  /** The first read has these hot spots, or else `key` has a queue. */
+  beforeFirstRead(key: Key, spots: ReadonlyArray<Spot>, reads: Reads): Effect.Effect<void> | undefined {
+    const { label, number, options } = this.transaction
+    this.standing = spots.length === 0 ? "queued" : "optimistic"
+    if (spots.length === 0) return this.engine.keyQueues.take(key, this)
+    this.beforeBody()
+    const isTrial = number > 1 || options.readOnly === true || this.engine.line.needsTrialRun(label)
+    return isTrial || !spots.some(({ isWorthTurns }) => isWorthTurns) ? undefined : this.waitInLine(spots, reads)
   }
 
   willRead(read: Key | Range): void {
     const { place, priority, turn } = this
     const name = typeof read === "string" ? read : read.start
+    if (this.readMillis?.has(name) === false) this.readMillis.set(name, this.now - (this.bodyStartMillis ?? Infinity))
     const held = turn !== undefined && place!.spots.some(({ start }) => start === name) ? turn.hold(place!) : undefined
     if (held !== undefined) this.transaction.attempt!.suspend(Effect.map(held, () => this.beforeBody()))
     if (priority?.isHeld !== true) return
@@ -197,7 +215,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
 
   /** Counts a conflict, and returns it as a policy sees it. */
   private count(loss: Loss): Conflict {
-    const now = monotonicMillis(this.transaction.clock())
+    const now = this.now
     this.startMillis ??= now
     if (loss.local) this.local++
     else this.foreign++
@@ -296,7 +314,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     return this.waitInLine(this.hotSpotsOf(attempt, spots), engine.trialRunOf(attempt).reads)
   }
 
-  waitInLine(spots: ReadonlyArray<Spot>, reads: Reads, isBeaten = false): Effect.Effect<void> {
+  private waitInLine(spots: ReadonlyArray<Spot>, reads: Reads, isBeaten = false): Effect.Effect<void> {
     const { engine, transaction } = this
     const attempt = transaction.attempt!
     this.releaseAll()
@@ -313,9 +331,26 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
       this.hasOutlastedTurn = !isExcused && !engine.trialRunOf(transaction.attempt!).isFetching
     }
     const changed = attempt.active ? undefined : spots.filter((spot) => !attempt.hasBodyEnded || changes(attempt, spot))
-    this.place = { transaction, spots, changed, reads, needsCell: isBeaten && this.escalate !== false, resume, onExpiry }
+    const holdMillis = transaction.options.external && this.holdMillisOf(spots)
+    this.place = {
+      transaction,
+      spots,
+      changed,
+      reads,
+      holdMillis,
+      needsCell: isBeaten && this.escalate !== false,
+      resume,
+      onExpiry
+    }
     engine.line.join(this.place)
     return (this.wait = Deferred.await(resumed))
+  }
+
+  /** Estimates generously how long the body needs its spots. An overlap risks a conflict, so it must gain much. */
+  private holdMillisOf(spots: ReadonlyArray<Spot>): number {
+    const leadMillis = Math.min(...spots.map(({ start }) => this.readMillis?.get(start) ?? 0))
+    const millis = 2 * Math.max(this.bodyMillis - leadMillis, this.engine.options.keyHoldMillis)
+    return millis < leadMillis ? millis : Infinity
   }
 
   /** Later members fail with the oldest one. If they all counted that, a whole backlog would get priority together. */
@@ -401,7 +436,7 @@ const addAttempt = (reads: Footprint, contested: Footprint, { journal }: Attempt
   contested.addWrites(journal.writes())
 }
 
-const changes = ({ journal }: Attempt, { end, start }: Range): boolean =>
+export const changes = ({ journal }: Attempt, { end, start }: Range): boolean =>
   end === successor(start)
     ? (journal.find(start)?.kind ?? WriteKind.none) !== WriteKind.none
     : Footprint.ofTurn([{ start, end }]).overlapsWrites(journal.writes())
@@ -410,89 +445,13 @@ const changes = ({ journal }: Attempt, { end, start }: Range): boolean =>
 export const contenderIn = ({ contender }: RunningTransaction) => contender as Contender | undefined
 
 /** Whether a transaction lines up for hot data. Any other commits without regard to turns. */
-const obeysTurns = (engine: ContendedEngine, transaction: RunningTransaction): boolean => {
+export const obeysTurns = (engine: ContendedEngine, transaction: RunningTransaction): boolean => {
   // A member may be waiting for this transaction in its body, and the next turn waits for that member.
   if (engine.isClosing || (engine.line.hasMembers && Context.get(transaction.context, IsOutside))) return false
   const contender = contenderIn(transaction)
   return contender === undefined
     ? !Context.get(transaction.context, IsYielding)
     : mayLineUp(contender.standing, contender.history)
-}
-
-/**
- * Returns what a transaction must wait for before its first read fixes its snapshot: its turn, or the queue of `key`. It waits
- * only once this way, so two never wait for each other. An external one never does, because its SQL transaction is open.
- */
-export const beforeFirstRead = (
-  engine: ContendedEngine,
-  transaction: RunningTransaction,
-  key: Key,
-  reads?: Reads
-): Effect.Effect<void> | undefined => {
-  const { keyQueues, line } = engine
-  if (keyQueues.size === 0 && line.hotSpots.isEmpty) return undefined
-  const { number, options } = transaction
-  const { standing = "new", wait } = contenderIn(transaction) ?? {}
-  // If one fiber of a body waits in line, the read of another one would fix an outdated snapshot.
-  if (standing !== "new" || options.external !== undefined) return number === 1 ? wait : undefined
-  const first = reads ?? { keys: [key], ranges: [] }
-  const spots = line.hotSpots.isEmpty || !obeysTurns(engine, transaction) ? [] : line.spotsAmong(first)
-  if (spots.length === 0 && !keyQueues.has(key)) return undefined
-  const contender = engine.contenderOf(transaction)
-  contender.standing = spots.length === 0 ? "queued" : "optimistic"
-  if (spots.length === 0) return keyQueues.take(key, contender)
-  contender.beforeBody()
-  const isTrial = number > 1 || options.readOnly === true || line.needsTrialRun(transaction.label)
-  return isTrial || !spots.some(({ isWorthTurns }) => isWorthTurns) ? undefined : contender.waitInLine(spots, first)
-}
-
-/** Returns the ending of an attempt that must line up instead of committing `writes`. That attempt was its *trial run*. */
-export const beforeCommit = (
-  engine: ContendedEngine,
-  attempt: Attempt,
-  writes: ReadonlyArray<Write>
-): LineUp | undefined => {
-  const { line, sharedPriority } = engine
-  const taken = sharedPriority.takenSpotOf(writes)
-  if (taken === undefined && line.hotSpots.isEmpty) return undefined
-  const { transaction } = attempt
-  const { fetched, reads } = engine.trialRunOf(attempt)
-  const spots = line.spotsAmong(reads)
-  if (taken === undefined && spots.length === 0) return undefined
-  const { bodyMillis = 0, turn } = contenderIn(transaction) ?? {}
-  const isMember = turn !== undefined
-  if (transaction.number === 1) {
-    if (writes.length > 0) for (const spot of spots) spot.noteWriter(changes(attempt, spot))
-    // Outside a turn, one round trip may have fetched the hot data. The turn brings that anyway.
-    const saved = Number(!isMember && (transaction.isOneOperation || line.spotsAmong(fetched).length > 0))
-    const waits = Math.floor(bodyMillis / Math.max(2 * engine.groupCommit!.batchMillis, engine.options.keyHoldMillis))
-    line.noteCost(transaction.label, Math.max(transaction.roundTrips - saved, waits, Number(writes.length === 0)))
-  }
-  if (writes.length === 0 || isMember || !obeysTurns(engine, transaction)) return undefined
-  if (taken !== undefined) return { _tag: "LineUp", spots: [taken] }
-  const mustWait = spots.some((spot) => spot.isWorthTurns || (spot.users > 0 && changes(attempt, spot)))
-  return mustWait ? { _tag: "LineUp", spots } : undefined
-}
-
-/** Returns `CommitRequest.turn`. A blind write can't lose, and a member whose turn is only a cell has waited already. */
-export const turnRuleOf = (engine: ContendedEngine, { journal, transaction }: Attempt): "obeys" | undefined => {
-  if (engine.backend.capabilities.hasKeyTurns !== true || contenderIn(transaction)?.turn?.isInStore === false)
-    return undefined
-  const { hotSpots } = engine.line
-  const isUpdate = journal.entries.some(
-    ({ key, kind, read }) => read && kind !== WriteKind.none && hotSpots.mayBeHot(key)
-  )
-  return isUpdate && obeysTurns(engine, transaction) ? "obeys" : undefined
-}
-
-/** Whether the commit of an attempt must wait, because a transaction with priority has read what it writes. */
-export const isHeldBack = (engine: ContendedEngine, { journal, transaction }: Attempt): boolean => {
-  if (!engine.localPriority.isInUse) return false
-  const { priority, turn } = engine.contenderOf(transaction)
-  const isBlocked = engine.localPriority.blocks(priority?.isHeld === true ? priority : turn, journal.writes())
-  if (isBlocked) priority?.stopTimer()
-  else priority?.startTimer()
-  return isBlocked
 }
 
 /** Whether an earlier attempt has lost to another process since the last wait. */

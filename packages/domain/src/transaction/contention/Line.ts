@@ -95,13 +95,19 @@ export class Line {
         Deferred.doneUnsafe(ended, Effect.void)
       })
       turns.set(turn, ended)
-      engine.fork(Effect.andThen(turn.run(this.dismissWaiters), end), true)
+      engine.fork(
+        Effect.andThen(
+          turn.run(() => this.dismissWaiters(spots)),
+          end
+        ),
+        true
+      )
     }
   }
 
-  /** Lets all waiters go on without a turn. If the store has failed or is closed, they learn that from their own calls. */
-  readonly dismissWaiters = (): void => {
-    const all = [...this.waiters]
+  /** Lets waiters go on without a turn. If the store has failed or is closed, they learn that from their own calls. */
+  dismissWaiters(of?: ReadonlySet<Spot>): void {
+    const all = [...this.waiters].filter(({ spots }) => spots.some((spot) => of?.has(spot) ?? true))
     for (const place of all) this.leave(place)
     for (const spot of all.flatMap(({ spots }) => spots)) spot.untilMillis = 0
     for (const { resume } of all) resume()

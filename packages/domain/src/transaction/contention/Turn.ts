@@ -40,6 +40,11 @@ export interface Place {
   readonly reads: Reads
   /** Whether a writer that the store's turns don't stop has beaten it. */
   readonly needsCell: boolean
+  /**
+   * Only for an external transaction, which must not wait for its spots while its SQL transaction is open. It holds them from
+   * its start, but at most so long. So bodies that use them only at their end still overlap.
+   */
+  readonly holdMillis: number | undefined
   readonly resume: () => void
   /** Called if the turn ends before the body. `isExcused`: it has waited for other members, or the process has stalled. */
   readonly onExpiry: (isExcused: boolean) => void
@@ -57,7 +62,9 @@ export interface MemberCommit {
 }
 
 export interface TurnEngine extends PrioritizingEngine {
-  readonly groupCommit: { readonly batchMillis: number; gatheringTurns: number; noticeVersion(version: Version): void } | undefined
+  readonly groupCommit:
+    | { readonly batchMillis: number; gatheringTurns: number; noticeVersion(version: Version): void }
+    | undefined
 }
 
 export class Turn {
@@ -144,9 +151,12 @@ export class Turn {
     this.startMembers()
     // The attempt of a member that is slower than its label has promised becomes its trial run.
     const first = this.expireAfter(sliceMillis, ({ changed }) => changed === undefined)
-    return Effect.map(Effect.andThen(first, () => this.expireAfter(maxBodyMillis, () => true)), () => {
-      for (const spot of this.spots) spot.noteTurn(contested.includes(spot), askedMillis, this.now)
-    })
+    return Effect.map(
+      Effect.andThen(first, () => this.expireAfter(maxBodyMillis, () => true)),
+      () => {
+        for (const spot of this.spots) spot.noteTurn(contested.includes(spot), askedMillis, this.now)
+      }
+    )
   }
 
   private expireAfter(millis: number, isDue: (place: Place) => boolean): Effect.Effect<void> {
@@ -173,6 +183,7 @@ export class Turn {
 
   /** Returns what a member must wait for before it reads one of its spots. */
   hold(place: Place): Effect.Effect<void> | undefined {
+    if (place.holdMillis !== undefined) return undefined
     if (!this.blocked.has(place)) {
       if (this.holders.has(place) || this.mayHold(place)) return void this.holders.add(place)
       this.blocked.set(place, Deferred.makeUnsafe())
@@ -204,9 +215,10 @@ export class Turn {
     if (this.isStarting) return
     this.isStarting = true
     for (let place = this.next(); place !== undefined; place = this.next()) {
-      // Only a new attempt can wait for its spots later on, and not with an open SQL transaction.
-      if (this.blocked.has(place) || place.changed === undefined || place.transaction.options.external !== undefined)
-        this.holders.add(place)
+      const { changed, holdMillis } = place
+      if (this.blocked.has(place) || changed === undefined || holdMillis !== undefined) this.holders.add(place)
+      if (holdMillis !== undefined && holdMillis < sliceMillis)
+        this.engine.fork(Effect.map(Effect.sleep(holdMillis), () => this.holders.delete(place) && this.startMembers()))
       if (!this.waiters.delete(place)) this.unblock(place)
       else {
         this.members.add(place)

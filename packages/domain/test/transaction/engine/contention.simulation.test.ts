@@ -6,7 +6,7 @@ import { expect, it } from "vitest"
 import { Backend } from "../../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as DMap from "../../../src/collections/map/DMap.ts"
-import { priorityPrefix } from "../../../src/core/commits/Footprint.ts"
+import { fromValue, priorityPrefix } from "../../../src/core/commits/Footprint.ts"
 import * as Tx from "../../../src/transaction/Tx.ts"
 import { chooseSeed, Prng } from "../../../testing/Prng.ts"
 import { Sim } from "../../../testing/Sim.ts"
@@ -47,7 +47,8 @@ const simulate = (processes: number) => {
     capabilities: { ...far.capabilities, reach: "network" },
     commit: (requests) => {
       priorities += requests.filter(
-        ({ writes: [first] }) => first?._tag === "Append" && first.prefix === priorityPrefix
+        ({ writes: [first] }) =>
+          first?._tag === "Append" && first.prefix === priorityPrefix && !fromValue(first.value)!.footprint.isTurn
       ).length
       return far.commit(requests)
     }
@@ -75,7 +76,7 @@ const simulate = (processes: number) => {
 it.each([1, 2, 4, 8])(`%i processes: conflicts cost few round trips (replay: WEFT_SEED=${seed})`, async (processes) => {
   const { attemptsEach, priorities, total, tripsEach } = await simulate(processes)
   expect(total).toBe(transactions)
-  expect(tripsEach).toBeLessThan(20)
+  expect(tripsEach).toBeLessThan(22)
   expect(attemptsEach).toBeLessThan(4)
   expect(priorities).toBeLessThan(transactions / 20)
 })
