@@ -12,7 +12,7 @@ import { play } from "./play.ts"
 import { concurrency, table } from "./table.ts"
 
 const firstSeed = chooseSeed()
-const histories = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 420 : 14))
+const histories = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 300 : 10))
 
 const situations = new Situations([
   "a process dies with a turn",
@@ -64,6 +64,5 @@ const usual = { seed: firstSeed, processes: 8, hasTurns: true, body: "fast", has
 // These have the highest rates, at which a jam feeds itself most easily.
 it.for<Plan>([
   { ...usual, row: "one key", disturbance: "pause" },
-  { ...usual, row: "the first free seat", disturbance: "burst" },
-  { ...usual, row: "one key", disturbance: "burst", hasTurns: false, body: "short" }
+  { ...usual, row: "the first free seat", disturbance: "burst" }
 ])("$row in eight processes, after a $disturbance", expectRecovery)

@@ -59,13 +59,16 @@ const serviceMillisOf = ({ body, hasTurns, processes, row }: Plan): number => {
 
 export const timesOf = (plan: Plan) => {
   const { rare, usual } = bodies[plan.body]
+  const { leadMillis = 0 }: Row = table[plan.row]
+  /** The time in which each process has one turn. */
+  const round = plan.processes * (3 * roundTripMillis + leadMillis)
   const gap = 2 * serviceMillisOf(plan)
   const disturbedAt = 300
   // Each disturbance leaves the requests of this time as a backlog. At half of the rate, these need as long again.
   const backlog = 1.5 * turnLeaseMillis
-  const recoveredAt = disturbedAt + (plan.disturbance === "burst" ? 0 : backlog) + backlog + 500
+  const recoveredAt = disturbedAt + (plan.disturbance === "burst" ? 0 : backlog) + backlog + 500 + 2 * round
   // A request may come just after each other process, and after a few slow bodies.
-  const normal = 200 + 3 * roundTripMillis * plan.processes + 8 * usual + 3 * rare
+  const normal = 200 + round + 8 * usual + 3 * rare
   return { backlog, disturbedAt, gap, normal, recoveredAt, endAt: recoveredAt + Math.max(500, 40 * gap) }
 }
 

@@ -20,6 +20,8 @@ export interface Row {
   readonly served?: {}
   /** Round trips for which each request needs the hot data, beside its body. 0: it can run on the writes of the one before. */
   readonly roundTrips: number
+  /** A wait of each body before it reads the hot data. The members of a turn share it, but each turn takes so long. */
+  readonly leadMillis?: number
 }
 
 const sold = DMap.make("sold", { key: Int, value: Int })
@@ -102,6 +104,7 @@ export const table = {
   "a key that most writers only read": mostlyReading(sold.get(0)),
   "a range that most writers only read": mostlyReading(sold.entries({ from: 0, limit: 5 })),
   "a key that bodies change last": {
+    leadMillis: 20,
     roundTrips: 2.5,
     call: Tx.fn("check, then buy")(function* (request: Request) {
       yield* wallets.get(request.id)
