@@ -74,10 +74,11 @@ export class AsyncCommitter implements Committer {
       attempt.abort(lineUp)
       return Exit.succeed(false)
     }
-    if (writes.length === 0 && !snapshot.needsCheck) return Exit.succeed(this.countReadOnly())
-    // A read is cheaper than a commit without writes. But the next member of a turn would have to wait for it.
-    const isCached = snapshot.state === "cached" && engine.backend.readCache !== undefined
-    if (writes.length === 0 && isCached && contenderIn(transaction)?.turn === undefined)
+    // The check of a member joins the batch of its turn, so the next member need not wait for it.
+    const isLoneRead = writes.length === 0 && contenderIn(transaction)?.turn === undefined
+    if (isLoneRead && !snapshot.needsCheck) return Exit.succeed(this.countReadOnly())
+    // A read is cheaper than a commit without writes.
+    if (isLoneRead && snapshot.state === "cached" && engine.backend.readCache !== undefined)
       return Effect.map(this.reader.checkCached(attempt), () => attempt.ending === undefined && this.countReadOnly())
     const refresh = writes.length > 0 ? engine.sharedPriority.refreshAfter(snapshot.firstReadMillis) : undefined
     if (refresh !== undefined) return Effect.as(refresh, false)

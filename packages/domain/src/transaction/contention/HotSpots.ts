@@ -7,7 +7,7 @@ import type { Range } from "../../core/commits/Commit.ts"
 import type { Reads } from "../../core/commits/Reads.ts"
 import { maxTurnKeys, maxTurnWaitMillis, turnLeaseMillis } from "../../core/commits/Turns.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import type { Key } from "../../core/keys/Key.ts"
+import { type Key, successor } from "../../core/keys/Key.ts"
 import { isSystemKey } from "../../core/SystemKeys.ts"
 import { fewLosses } from "./nextMove.ts"
 import { sliceMillis } from "./Turn.ts"
@@ -79,7 +79,9 @@ export class HotSpots {
   heat(range: Range, nowMillis: number): Spot {
     const spot = this.spots.get(range.start) ?? new Spot(range)
     if (range.end > spot.end) spot.end = range.end
-    spot.untilMillis = Math.max(spot.untilMillis, nowMillis + sliceMillis)
+    // No store enforces a turn on a range, so a process that forgets one too early beats the members of others.
+    const millis = spot.end === successor(spot.start) ? sliceMillis : turnLeaseMillis
+    spot.untilMillis = Math.max(spot.untilMillis, nowMillis + millis)
     this.spots.set(spot.start, spot)
     return spot
   }

@@ -8,6 +8,7 @@ import * as Effect from "effect/Effect"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { Reads } from "../../core/commits/Reads.ts"
 import { maxClientTurns, turnLeaseMillis } from "../../core/commits/Turns.ts"
+import type { Key } from "../../core/keys/Key.ts"
 import { averageWindow, groupsOf, HotSpots, type Spot } from "./HotSpots.ts"
 import { maxMembers, type MemberCommit, type Place, Turn, type TurnEngine } from "./Turn.ts"
 
@@ -33,6 +34,11 @@ export class Line {
 
   spotsAmong(reads: Reads): ReadonlyArray<Spot> {
     return this.hotSpots.among(reads, monotonicMillis(this.engine.clock))
+  }
+
+  /** About how many members the next turn on a spot has. */
+  countFor(name: Key): number {
+    return this.turns.size === 0 ? 0 : Math.min(this.spotsAmong({ keys: [name], ranges: [] })[0]?.users ?? 0, maxMembers)
   }
 
   needsTrialRun(label: string | undefined): boolean {

@@ -95,15 +95,17 @@ export class Turn {
 
   /** Whether a body may still begin. */
   get isOpen(): boolean {
-    return this.now <= this.startMillis + sliceMillis
+    return this.admitted.length > 0 && this.now < this.startMillis + sliceMillis
   }
 
-  run(onFailure: () => void): Effect.Effect<void> {
+  run(dismissWaiters: () => void): Effect.Effect<void> {
     return Effect.gen({ self: this }, function* () {
       const { engine, now: askedMillis } = this
-      if (Exit.isFailure(yield* Effect.exit(this.acquire()))) onFailure()
+      if (Exit.isFailure(yield* Effect.exit(this.acquire()))) dismissWaiters()
       else yield* this.serve(askedMillis)
       const last = this.commits.at(-1)
+      // The bodies no longer write, as when an article is sold out. The others need not find that out one by one.
+      if (last !== undefined && !this.isOpen && this.commits.every(({ writes }) => writes.length === 0)) dismissWaiters()
       if (last !== undefined) yield* Effect.callback<void>((resume) => last.observe(() => resume(Effect.void)))
       for (const spot of this.spots) spot.version = Math.max(engine.lastVersion, engine.changedVersion)
       const hasEnded = this.commits.some(({ status, turn }) => turn === "ends" && status === "committed")

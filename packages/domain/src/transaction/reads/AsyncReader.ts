@@ -524,9 +524,14 @@ export class AsyncReader implements Reader {
     if (past !== undefined) return past.prefetch(unread, ranges)
     const first = unread[0] ?? ranges[0]?.start
     if (first === undefined) return
+    const contender = contenderIn(attempt.transaction)
+    const isMember = contender?.turn !== undefined
+    // Until a member holds its spots, the members before it would outdate what it fetches.
+    if (isMember) for (const read of [...unread, ...ranges]) contender.willRead(read)
     this.beginRead(attempt, first, { keys: unread, ranges })
+    const hasRows = isMember && ranges.some((range) => this.startsWithRows(attempt, range))
     const missing =
-      snapshot.state === "speculative" && this.speculate(attempt)
+      (hasRows || snapshot.state === "speculative") && this.speculate(attempt)
         ? this.missingRows(attempt, unread, ranges)
         : this.missingStored(attempt, unread, ranges)
     if (missing.keys.length + missing.ranges.length === 0) return

@@ -29,10 +29,10 @@ import type { Version } from "../../core/commits/Version.ts"
 import { type Channel, channelsOfReads } from "../../core/keys/Channels.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { typeBytes } from "../../core/keys/KeyCodec.ts"
-import type { StoreClient } from "../client/StoreClient.ts"
 import type { GroupCommit } from "../commits/GroupCommit.ts"
 import { dependencyOf, isBatchRefused, overwrittenBy, type PendingCommit } from "../commits/PendingCommit.ts"
 import { lastKey, type SpeculativeReads } from "../commits/SpeculativeReads.ts"
+import type { ContendedEngine } from "../contention/Contender.ts"
 import { type ChangedReads, conflictOn } from "../kernel/Ending.ts"
 import type { AsyncAttempt } from "./AsyncSnapshot.ts"
 import { Fetch } from "./Fetch.ts"
@@ -42,7 +42,7 @@ import { type Holds, isLargeReader } from "./Holds.ts"
 const maxGatheredReads = 10_000
 
 export class Fetcher {
-  private readonly engine: StoreClient
+  private readonly engine: ContendedEngine
   private readonly groupCommit: GroupCommit
   private readonly speculativeReads: SpeculativeReads
   private readonly holds: Holds
@@ -55,7 +55,7 @@ export class Fetcher {
    */
   private readonly maxOperations = new WeakMap<AsyncAttempt, number>()
 
-  constructor(engine: StoreClient, groupCommit: GroupCommit, holds: Holds) {
+  constructor(engine: ContendedEngine, groupCommit: GroupCommit, holds: Holds) {
     this.engine = engine
     this.holds = holds
     this.groupCommit = groupCommit
@@ -363,8 +363,9 @@ export class Fetcher {
   /** Returns the first part of a range that the speculative rows lack. */
   missingPart(range: Range): Range {
     // Asks for one more row for each pending commit. In a busy queue, about as many transactions will want the next
-    // rows soon.
-    const limit = range.limit === undefined ? undefined : range.limit + this.groupCommit.openCount
+    // rows soon. So will those in line for the range.
+    const more = this.groupCommit.openCount + this.engine.line.countFor(range.start)
+    const limit = range.limit === undefined ? undefined : range.limit + more
     const { end, start } = this.speculativeReads.rows.firstUnknownPart(range)
     return { start, end, limit, reverse: range.reverse }
   }
