@@ -1,7 +1,9 @@
 /** Requests for hot data arrive at random, whether or not the earlier ones have ended. `test/recovery` has the general law. */
-import { Array, Effect, Option, Schema } from "effect"
+import { Array, Effect, identity, Option, Schema } from "effect"
 import { describe, expect, it } from "vitest"
-import { DMap, type Store, Tx } from "../../src/index.ts"
+import { DMap, Store, Tx } from "../../src/index.ts"
+import type { ExternalCommit } from "../../src/sql/ExternalCommit.ts"
+import { transactExternally } from "../../src/sql/transactExternally.ts"
 import { chooseSeed, Prng } from "../../testing/Prng.ts"
 import { Sim } from "../../testing/Sim.ts"
 import { farStore } from "./verify/support/farStore.ts"
@@ -42,7 +44,7 @@ const lastRequestsOf = ({ burst = 0, millis, pauseMillis = 0, perSecond, work }:
       const served = processes[random.below(8)]!.run(work(request.id))
       yield* Effect.forkScoped(Effect.map(served, () => (request.millis = now() - request.at)))
     }
-    yield* Effect.sleep(1_000)
+    yield* Effect.sleep(2_000)
     expect(requests.filter((each) => each.millis === Infinity)).toEqual([])
     return requests.filter(({ at }) => at > millis - 500)
   })
@@ -66,6 +68,25 @@ describe(`hot data (replay: WEFT_SEED=${seed})`, () => {
       yield* seats.set(seat!, { isFree: false })
     })
     expect(longestOf(await lastRequestsOf({ work, perSecond: 120, millis: 3_500, burst: 200 }))).toBeLessThan(250)
+  })
+
+  it("slow bodies that find an article sold out don't do so one by one", async () => {
+    const work = Tx.fn("buy")(function* () {
+      yield* Option.contains(yield* numbers.get(0), 60) ? Effect.sleep(20) : add(0)
+    })
+    expect(longestOf(await lastRequestsOf({ work, perSecond: 100, millis: 2_000, burst: 300 }))).toBeLessThan(250)
+  })
+
+  it("external transactions that use a key at the end of a slow body overlap", async () => {
+    const external = { contextOfBranch: identity, contextAfterCommit: identity, isAfterCommit: () => false }
+    const attempt = Effect.fnUntraced(function* (commit: ExternalCommit) {
+      yield* Effect.delay(add(0), 100)
+      yield* commit.prepare(undefined)
+      yield* commit.commit((request) => Effect.map(commit.attempt.engine.backend.commit([request]), ([reply]) => reply!))
+    })
+    // One after the other, only ten would end in a second.
+    const work = () => transactExternally(attempt, Store, { external })
+    expect(longestOf(await lastRequestsOf({ work, perSecond: 20, millis: 6_000, burst: 30 }))).toBeLessThan(2_000)
   })
 
   it("slow bodies on one key don't delay another key", async () => {

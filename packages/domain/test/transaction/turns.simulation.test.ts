@@ -1,6 +1,6 @@
 /** Processes take turns on hot keys of a store that is 1 ms away. `WEFT_SEED=n` replays a run. */
 import { Array, Clock, Effect, Exit, Fiber, Option, Schedule, Schema, Scope } from "effect"
-import { describe, expect, it, vi } from "vitest"
+import { describe, expect, it } from "vitest"
 import { maxSentValueBytes } from "../../src/backend/cacheUpdates.ts"
 import { invalidInput } from "../../src/backend/errors.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
@@ -211,11 +211,12 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
   })
 
   test("a turn whose batch does not arrive ends before its lease", function* () {
-    const { measure, processes } = yield* start(3, oneKey)
-    const { engine } = processes[0]!
-    const commit = vi.spyOn(engine.backend, "commit").mockReturnValueOnce(Effect.fail(invalidInput("A test refuses")))
-    yield* Effect.sleep(50)
-    expect(commit.mock.calls[0]![0]).toMatchObject([{ turn: "ends" }])
+    const { measure, open } = yield* start(3, oneKey)
+    const refusal = Effect.fail(invalidInput("A test has refused the batch"))
+    const { run } = yield* open({
+      wrap: (store) => ({ ...store, commit: (all) => (all.at(-1)!.turn === "ends" ? refusal : store.commit(all)) })
+    })
+    yield* Effect.flip(run(Effect.forever(oneKey())))
     expect((yield* measure(100)).commits).toBeGreaterThan(30)
   })
 

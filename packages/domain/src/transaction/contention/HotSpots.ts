@@ -10,7 +10,9 @@ import type { Version } from "../../core/commits/Version.ts"
 import { type Key, successor } from "../../core/keys/Key.ts"
 import { isSystemKey } from "../../core/SystemKeys.ts"
 import { fewLosses } from "./nextMove.ts"
-import { sliceMillis } from "./Turn.ts"
+
+/** A key is hot for so long before its first turn, in milliseconds. */
+const firstHeatMillis = 100
 
 /** A turn keeps its spots hot for so many times as long as it took. A rarer writer would mostly win without one. */
 const hotTurns = 16
@@ -80,7 +82,7 @@ export class HotSpots {
     const spot = this.spots.get(range.start) ?? new Spot(range)
     if (range.end > spot.end) spot.end = range.end
     // No store enforces a turn on a range, so a process that forgets one too early beats the members of others.
-    const millis = spot.end === successor(spot.start) ? sliceMillis : turnLeaseMillis
+    const millis = spot.end === successor(spot.start) ? firstHeatMillis : turnLeaseMillis
     spot.untilMillis = Math.max(spot.untilMillis, nowMillis + millis)
     this.spots.set(spot.start, spot)
     return spot

@@ -38,7 +38,9 @@ export class Line {
 
   /** About how many members the next turn on a spot has. */
   countFor(name: Key): number {
-    return this.turns.size === 0 ? 0 : Math.min(this.spotsAmong({ keys: [name], ranges: [] })[0]?.users ?? 0, maxMembers)
+    return this.turns.size === 0
+      ? 0
+      : Math.min(this.spotsAmong({ keys: [name], ranges: [] })[0]?.users ?? 0, maxMembers)
   }
 
   needsTrialRun(label: string | undefined): boolean {

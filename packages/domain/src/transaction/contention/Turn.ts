@@ -21,7 +21,7 @@ import type { PrioritizingEngine } from "./HeldPriority.ts"
 import type { Spot } from "./HotSpots.ts"
 
 /** No member begins later than this after the start of its turn, in milliseconds. The others keep their places. */
-export const sliceMillis = turnLeaseMillis / 10
+const sliceMillis = turnLeaseMillis / 10
 
 /** A turn has time for a body of this length, in milliseconds. The rest of its lease is for the commit. */
 export const maxBodyMillis = turnLeaseMillis * 0.65
@@ -105,7 +105,8 @@ export class Turn {
       else yield* this.serve(askedMillis)
       const last = this.commits.at(-1)
       // The bodies no longer write, as when an article is sold out. The others need not find that out one by one.
-      if (last !== undefined && !this.isOpen && this.commits.every(({ writes }) => writes.length === 0)) dismissWaiters()
+      if (last !== undefined && !this.isOpen && this.commits.every(({ writes }) => writes.length === 0))
+        dismissWaiters()
       if (last !== undefined) yield* Effect.callback<void>((resume) => last.observe(() => resume(Effect.void)))
       for (const spot of this.spots) spot.version = Math.max(engine.lastVersion, engine.changedVersion)
       const hasEnded = this.commits.some(({ status, turn }) => turn === "ends" && status === "committed")
