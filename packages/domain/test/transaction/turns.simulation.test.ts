@@ -203,6 +203,13 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
     expect(counts).toEqual(counts.toSorted((a, b) => a - b))
   })
 
+  test("a writer that loses each turn on a key outside of that turn gets priority", function* () {
+    const { run } = (yield* start(3, oneKey)).processes[0]!
+    yield* Effect.forkScoped(run(Effect.forever(Effect.delay(stock.set(0, 0), 5))))
+    const body = Effect.all([oneKey(), stock.get(0), Effect.sleep(40)])
+    yield* run(Tx.transactWith(body, { timeout: 2 * turnLeaseMillis }))
+  })
+
   test("a writer that is beaten in each turn gets priority", function* () {
     const { processes } = yield* start(2, (_, process) => Effect.delay(process === 0 ? numbers.set(0, 0) : oneKey(), 5))
     const { run } = processes[0]!
