@@ -49,6 +49,12 @@ export const gives = <A, E, R>(effect: Effect.Effect<A, E, R>, expected: unknown
 const rewritten = (collection: { readonly name: string }) =>
   Effect.map(Migrations.migrate(collection), (progress) => progress.rewritten)
 
+/** The result of the check, without its warnings about the running release. */
+const ownMismatches = (collections: ReadonlyArray<{ readonly name: string }>) =>
+  Effect.map(Migrations.check(collections), (found) =>
+    found.filter(({ message }) => !message.includes("The running release"))
+  )
+
 const numbered = (count: number) => Array.from({ length: count }, (_, i) => [`k${1000 + i}`, { price: i }] as const)
 
 const choiceLaws: ReadonlyArray<Law> = [
@@ -171,7 +177,7 @@ const choiceLaws: ReadonlyArray<Law> = [
         value: Cents,
         migrations: [toCents, Migrations.migration(typo, () => cents(1))]
       })
-      const [found, ...others] = yield* Migrations.check([spare])
+      const [found, ...others] = yield* ownMismatches([spare])
       assert.deepEqual([found?.severity, others], ["warning", []])
       assert.match(found!.message, /from \{ prize \} does not match/)
     })
@@ -199,7 +205,7 @@ const choiceLaws: ReadonlyArray<Law> = [
           const step1 = DMap.make(name, { key, value: Noted, migrations: [back] })
           const step2 = DMap.make(name, { key, value: Later, migrations: up })
           const prices = [1, 2, 3].map((price) => ({ price }))
-          yield* gives(Migrations.check([step1]), [])
+          yield* gives(ownMismatches([step1]), [])
           yield* step1.set("b", { price: 2 })
           yield* gives(running().values(), prices.slice(0, 2))
           yield* step2.set("c", cents(3))
@@ -241,7 +247,7 @@ const deletionLaws: ReadonlyArray<Law> = [
       yield* fails(third.values(), "SchemaMismatch", /another process has a migration/)
       // After a rollback, the release that has only read stands in nobody's way.
       const migrations = [Migrations.migration(Euros, ({ price }) => `${price}`)]
-      yield* gives(Migrations.check([first, DMap.make(first.name, { key, value: Schema.String, migrations })]), [])
+      yield* gives(ownMismatches([first, DMap.make(first.name, { key, value: Schema.String, migrations })]), [])
       yield* Migrations.migrate(second)
       yield* gives(third.values(), [cents(2)])
     })
@@ -541,8 +547,8 @@ const storeLaws: ReadonlyArray<Law> = [
       ] as const
       const version = Effect.map(Tx.versioned(program[3].size), ({ version }) => version)
       const start = yield* version
-      const found = (yield* Migrations.check(program)).map(({ collection, severity }) => `${collection} ${severity}`)
-      assert.deepEqual(found, ["law-check-a error", "law-check-b error", "law-check-d warning"])
+      const found = (yield* ownMismatches(program)).map(({ collection, severity }) => `${collection} ${severity}`)
+      assert.deepEqual(found, ["law-check-a error", "law-check-b error", "law-check-d error", "law-check-d warning"])
       yield* fails(Effect.scoped(Layer.build(Migrations.layerCheck(program))), "SchemaMismatch", /check-a[^]*check-b/)
       yield* Effect.scoped(Layer.build(Migrations.layerCheck([program[2], program[4]])))
       yield* gives(version, start)
