@@ -1,5 +1,5 @@
 /** The rules of the queue for turns on keys, as tables of cases. */
-import { expect, it, vi } from "vitest"
+import { expect, it } from "vitest"
 import type { CommitRequest, Write } from "../../src/core/commits/Commit.ts"
 import { TurnQueue, turnUseOf } from "../../src/core/commits/Turns.ts"
 import { Value } from "../../src/core/values/Value.ts"
@@ -58,16 +58,12 @@ it(`exactly the clients have turns before which none wants their keys (replay: W
   }
 })
 
-it("four times as many clients cost four times as many lookups", () => {
-  const lookupsOf = (count: number) => {
-    const clients = Array.from({ length: count }, (_, i) => `${i}`)
-    const spies = [vi.spyOn(Map.prototype, "get"), vi.spyOn(Set.prototype, "has")]
-    play([...clients.map((client) => `${client}:xy`), ...clients].join(" "))
-    const lookups = spies.reduce((sum, { mock }) => sum + mock.calls.length, 0)
-    vi.restoreAllMocks()
-    return lookups
-  }
-  expect(lookupsOf(200)).toBeLessThan(5 * lookupsOf(50))
+it("clients that come and go don't look at the keys of one that waits", () => {
+  const { queue } = play("A:x")
+  const keys = Proxy.revocable(["x", "y"], {})
+  queue.join("B", keys.proxy, "B")
+  keys.revoke()
+  expect([queue.join("C", ["y"], "C"), queue.leave("C"), queue.leave("A")]).toEqual([false, [], ["B"]])
 })
 
 const value = new Value(new Uint8Array(3))
