@@ -6,7 +6,7 @@ import { invalidInput } from "../../src/backend/errors.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
 import { turnLeaseMillis } from "../../src/core/commits/Turns.ts"
-import { DCounter, DMap, DRef, RetryPolicy, type Store, Tx } from "../../src/index.ts"
+import { DCounter, DMap, DRef, RetryPolicy, Store, Tx } from "../../src/index.ts"
 import { chooseSeed, Prng } from "../../testing/Prng.ts"
 import { Sim } from "../../testing/Sim.ts"
 import { farStore, type Link } from "./verify/support/farStore.ts"
@@ -86,6 +86,8 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
   const [ref, counter] = [DRef.make("ref", { value: Schema.Int, initial: 0 }), DCounter.make("counter")]
   const hotKeys: Record<string, () => Work> = {
     "one entry": oneKey,
+    "two entries in concurrent fibers": () =>
+      Tx.transactWith(Effect.all([oneKey(), add(stock, 0)], { concurrency: 2 }), { label: "both" }),
     "a ref": () => ref.update((n) => n + 1),
     "a counter that they read": () => Tx.transactWith(Effect.andThen(counter.get, counter.add(1)), { label: "count" })
   }
@@ -190,6 +192,41 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
     expect(`${explanation}`).toContain("waits for its turn on numbers: 0")
   })
 
+  test("the line is served oldest first, and a time limit ends a wait in it", function* () {
+    const { processes } = yield* start(2, oneKey)
+    const sell = (timeout: number) =>
+      processes[0]!.run(Tx.transactWith(Effect.tap(oneKey(), Effect.sleep(30)), { timeout }))
+    const timeouts = Array.makeBy(12, (i) => (i === 8 ? 100 : 60_000))
+    const exits = yield* Effect.forEach(timeouts, (each) => Effect.exit(sell(each)), { concurrency: "unbounded" })
+    const counts = exits.filter(Exit.isSuccess).map(({ value }) => value)
+    expect(exits.map(Exit.isSuccess)).toEqual(timeouts.map((each) => each > 100))
+    expect(counts).toEqual(counts.toSorted((a, b) => a - b))
+  })
+
+  test("a writer that loses each turn on a key outside of that turn gets priority", function* () {
+    const { run } = (yield* start(3, oneKey)).processes[0]!
+    yield* Effect.forkScoped(run(Effect.forever(Effect.delay(stock.set(0, 0), 5))))
+    const body = Effect.all([oneKey(), stock.get(0), Effect.sleep(40)])
+    yield* run(Tx.transactWith(body, { timeout: 2 * turnLeaseMillis }))
+  })
+
+  test("a writer that is beaten in each turn gets priority", function* () {
+    const { processes } = yield* start(2, (_, process) => Effect.delay(process === 0 ? numbers.set(0, 0) : oneKey(), 5))
+    const { run } = processes[0]!
+    const slow = Tx.transactWith(Effect.andThen(oneKey(), Effect.sleep(40)), { timeout: turnLeaseMillis })
+    for (let i = 0; i < 3; i++) yield* run(slow)
+  })
+
+  test("a turn whose batch does not arrive ends before its lease", function* () {
+    const { measure, open } = yield* start(3, oneKey)
+    const refusal = Effect.fail(invalidInput("A test has refused the batch"))
+    const { run } = yield* open({
+      wrap: (store) => ({ ...store, commit: (all) => (all.at(-1)!.turn === "ends" ? refusal : store.commit(all)) })
+    })
+    yield* Effect.flip(run(Effect.forever(oneKey())))
+    expect((yield* measure(100)).commits).toBeGreaterThan(30)
+  })
+
   test("a Schedule's delay is kept, and holds no turn", function* () {
     const { measure, open } = yield* start(4, oneKey)
     const { run, stats } = yield* open()
@@ -216,7 +253,7 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
   test("writers that a priority holds back take turns again afterwards, and have no conflict", function* () {
     const { open, processes } = yield* start(3, oneKey, 4)
     const { engine, run } = yield* open()
-    const slow = yield* Effect.forkChild(run(Tx.transact(Effect.andThen(oneKey(), Effect.sleep(400)))))
+    const slow = yield* Effect.forkChild(run(Store.runLocked(Effect.delay(oneKey(), 400))))
     const conflicts = () => sum(processes.map(({ stats }) => stats.foreignConflicts + stats.localConflicts))
     while (!engine.localPriority.isInUse) yield* Effect.sleep(1)
     const before = conflicts()
@@ -257,11 +294,10 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
       processes.forEach(({ results }, i) => expect(results.length - before[i]!).toBeGreaterThan(10))
     })
 
-  test("a process that can't take turns commits beside those that do", function* () {
+  test("a process that gets no turns from the store commits beside those that do", function* () {
     const { open } = yield* start(4, oneKey)
-    const { run, stats } = yield* open({ hasCache: false })
+    const { run } = yield* open({ hasCache: false })
     for (let i = 0; i < 3; i++) expect(yield* millisOf(Effect.delay(run(oneKey()), 50))).toBeLessThan(1_000)
-    expect(stats.turns).toBe(0)
   })
 
   test("a holder that hangs delays the others by a lease, and no change is lost or doubled", function* () {

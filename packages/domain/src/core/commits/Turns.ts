@@ -14,57 +14,98 @@ export const maxTurnWaitMillis = 5_000
 /** Most keys of one turn. */
 export const maxTurnKeys = 64
 
-/** Returns the client whose requests in a batch obey turns, and whether the batch ends its turn. */
+/** Most turns that one client holds or waits for, each in a *slot* of its own. */
+export const maxClientTurns = 16
+
+/** Names the turn in one slot of a client. */
+export const turnName = (client: string, slot = 0): string => `${slot} ${client}`
+
+/** Most turns that one user of a server holds or waits for. A further read is answered at once, without a turn. */
+export const maxUserTurns = 4096
+
+/** Returns the client whose requests in a batch obey turns, and the slots whose turns the batch ends. */
 export const turnUseOf = (requests: ReadonlyArray<CommitRequest>) => {
   const last = requests.findLast(({ id, turn }) => turn !== undefined && id !== undefined)
-  return last && { client: last.id!.client, endsTurn: requests.some(({ turn }) => turn === "ends") }
+  if (last === undefined) return undefined
+  const endedSlots = requests.filter(({ turn }) => turn === "ends").map(({ turnSlot = 0 }) => turnSlot)
+  return { client: last.id!.client, endedSlots }
 }
 
 interface Ticket<A> {
-  readonly keys: ReadonlyArray<Key>
+  readonly client: string
   readonly waiter: A
-  hasTurn: boolean
+  readonly links: Array<Link<A>>
+  /** On how many of its keys another ticket comes first. */
+  blockedKeys: number
 }
 
-/** A client gets its turn when no client before it has or wants one of its keys. It gets all at once, so none can deadlock. */
+/** A ticket in the doubly linked list of those that have or want one key. */
+interface Link<A> {
+  readonly key: Key
+  readonly ticket: Ticket<A>
+  previous: Link<A> | undefined
+  next: Link<A> | undefined
+}
+
+/**
+ * A client gets its turn when no client before it has or wants one of its keys. It gets all at once, so none can deadlock.
+ * A client costs a few steps for each of its keys, however many others wait.
+ */
 export class TurnQueue<A> {
-  /** By client, in the order of their arrival. */
   private readonly tickets = new Map<string, Ticket<A>>()
+  private readonly lastLinks = new Map<Key, Link<A>>()
   private readonly holders = new Map<Key, string>()
 
   get size(): number {
     return this.tickets.size
   }
 
-  /** Puts a client that has no ticket at the end of the queue. */
-  join(client: string, keys: ReadonlyArray<Key>, waiter: A): void {
-    this.tickets.set(client, { keys, waiter, hasTurn: false })
-  }
-
-  waiterOf(client: string): A | undefined {
-    return this.tickets.get(client)?.waiter
-  }
-
-  /** Ends the turn or the wait of a client. */
-  leave(client: string): void {
-    const ticket = this.tickets.get(client)
-    if (ticket?.hasTurn === true) for (const key of ticket.keys) this.holders.delete(key)
-    this.tickets.delete(client)
-  }
-
-  /** Begins all turns that can begin, and returns their waiters. */
-  advance(): ReadonlyArray<A> {
-    const wanted = new Set<Key>()
-    const begun: Array<A> = []
-    for (const [client, ticket] of this.tickets) {
-      if (!ticket.hasTurn && !ticket.keys.some((key) => wanted.has(key))) {
-        ticket.hasTurn = true
-        for (const key of ticket.keys) this.holders.set(key, client)
-        begun.push(ticket.waiter)
-      }
-      for (const key of ticket.keys) wanted.add(key)
+  /** Puts a client that has no ticket in that slot at the end of the queue. Returns whether its turn begins at once. */
+  join(client: string, keys: ReadonlyArray<Key>, waiter: A, slot?: number): boolean {
+    const ticket: Ticket<A> = { client, waiter, links: [], blockedKeys: 0 }
+    this.tickets.set(turnName(client, slot), ticket)
+    for (const key of new Set(keys)) {
+      const link: Link<A> = { key, ticket, previous: this.lastLinks.get(key), next: undefined }
+      ticket.links.push(link)
+      this.lastLinks.set(key, link)
+      if (link.previous === undefined) continue
+      link.previous.next = link
+      ticket.blockedKeys++
     }
-    return begun
+    if (ticket.blockedKeys === 0) this.begin(ticket)
+    return ticket.blockedKeys === 0
+  }
+
+  waiterOf(client: string, slot?: number): A | undefined {
+    return this.tickets.get(turnName(client, slot))?.waiter
+  }
+
+  /** Ends the turn or the wait of a client. Returns the waiters whose turns begin now. */
+  leave(client: string, slot?: number): ReadonlyArray<A> {
+    const ticket = this.tickets.get(turnName(client, slot))
+    if (ticket === undefined) return []
+    this.tickets.delete(turnName(client, slot))
+    const begun: Array<Ticket<A>> = []
+    for (const link of ticket.links) {
+      const { key, next, previous } = link
+      this.unlink(link)
+      if (previous !== undefined) continue
+      this.holders.delete(key)
+      if (next !== undefined && --next.ticket.blockedKeys === 0) begun.push(next.ticket)
+    }
+    for (const each of begun) this.begin(each)
+    return begun.map(({ waiter }) => waiter)
+  }
+
+  private unlink({ key, next, previous }: Link<A>): void {
+    if (previous !== undefined) previous.next = next
+    if (next !== undefined) next.previous = previous
+    else if (previous !== undefined) this.lastLinks.set(key, previous)
+    else this.lastLinks.delete(key)
+  }
+
+  private begin({ client, links }: Ticket<A>): void {
+    for (const { key } of links) this.holders.set(key, client)
   }
 
   /** Returns the first key that a request must not write, because another client has its turn. */

@@ -15,6 +15,7 @@ import type { AskedId, Outcome } from "../../core/commits/Commit.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { DueWork } from "../../due/DueWork.ts"
 import { checkInterruptions } from "../../interop/fibers.ts"
 import { StreamStarts } from "../../live/StreamStarts.ts"
@@ -26,11 +27,11 @@ import { type EngineOptions, StoreClient } from "../client/StoreClient.ts"
 import { AsyncCommitter, type InterruptedCommit } from "../commits/commitAsync.ts"
 import { GroupCommit } from "../commits/GroupCommit.ts"
 import type { PendingCommit } from "../commits/PendingCommit.ts"
-import { Contender } from "../contention/Contender.ts"
+import { Contender, type TrialRun } from "../contention/Contender.ts"
 import { KeyQueues } from "../contention/KeyQueues.ts"
+import { Line } from "../contention/Line.ts"
 import { LocalPriority } from "../contention/LocalPriority.ts"
 import { SharedPriority } from "../contention/SharedPriority.ts"
-import { type TrialRun, TurnPolicy } from "../contention/TurnPolicy.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
 import type { Loss } from "../kernel/Ending.ts"
 import type { Committer, EngineParts } from "../kernel/EngineParts.ts"
@@ -48,11 +49,14 @@ import { Waiters } from "../waiting/Waiters.ts"
 import { refusalOfWait, waitForChange } from "../waiting/waitForChange.ts"
 import { QueuedWait, WaitQueues } from "../waiting/WaitQueues.ts"
 
+/** The takers of these collections share their work by claims, which a line would only delay. */
+const kindsWithoutLine = ["DQueue", "DPriorityQueue", "DJobs", "TupleSpace"]
+
 export class Engine extends StoreClient implements EngineParts {
   /** Number of transactions so far. */
   private transactionCount = 0
   readonly keyQueues: KeyQueues
-  readonly turnPolicy: TurnPolicy = new TurnPolicy(this)
+  readonly line: Line = new Line(this)
   readonly localPriority: LocalPriority
   readonly sharedPriority: SharedPriority
   readonly waiters: Waiters = new Waiters()
@@ -193,6 +197,7 @@ export class Engine extends StoreClient implements EngineParts {
   markOpened(opening: { readonly name: string; readonly kind: string; openedIn: object | undefined }): void {
     if (this.sync !== undefined) this.noticeEpoch(this.sync.version)
     this.opened.add(opening)
+    if (kindsWithoutLine.includes(opening.kind)) this.line.hotSpots.exempt.add(encodePart(opening.name))
     // The engine of `Tx.explain` ends soon. It must not take the fast path away from the program's own.
     if (this.explainedKinds === undefined) opening.openedIn = this.opened
     else this.explainedKinds.set(opening.name, opening.kind)
@@ -215,7 +220,7 @@ export class Engine extends StoreClient implements EngineParts {
   /** Wakes all transactions that wait, so that they find the store closed. */
   private endWaits(): void {
     this.keyQueues.close()
-    this.turnPolicy.turns.dismissWaiters()
+    this.line.dismissWaiters()
     this.localPriority.close()
     this.waiters.wakeAll()
     Deferred.doneUnsafe(this.closed, Effect.fail(this.closedError()))
@@ -268,7 +273,7 @@ export const make = (backend: Backend["Service"], options: EngineOptions): Effec
     if (stopWatching !== undefined) yield* Effect.addFinalizer(() => Effect.sync(stopWatching))
     if (engine.groupCommit !== undefined) engine.fork(engine.groupCommit.run)
     yield* Effect.addFinalizer(() => engine.sharedPriority.close)
-    yield* Effect.addFinalizer(() => engine.turnPolicy.turns.close)
+    yield* Effect.addFinalizer(() => engine.line.close)
     return engine
   })
 
