@@ -1,0 +1,264 @@
+/**
+ * One turn of this process on some hot spots. It comes from the store, or else from one cell of `SharedPriority`. The call
+ * that gets it also brings what its *members* will read. Their last batch ends the turn.
+ *
+ * A member *holds* all its spots from its first read of one until its commit is queued, and shares those that it only reads. So
+ * members that would conflict run one after the other, each on the writes of the one before, and all others side by side.
+ */
+import * as Deferred from "effect/Deferred"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import { monotonicMillis } from "../../backend/time/StoreClock.ts"
+import type { Write } from "../../core/commits/Commit.ts"
+import { Footprint } from "../../core/commits/Footprint.ts"
+import { distinct, noReads, type Reads, sizeOf } from "../../core/commits/Reads.ts"
+import { maxTurnWaitMillis, turnLeaseMillis } from "../../core/commits/Turns.ts"
+import type { Version } from "../../core/commits/Version.ts"
+import { channelOf } from "../../core/keys/Channels.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
+import type { PrioritizingEngine } from "./HeldPriority.ts"
+import type { Spot } from "./HotSpots.ts"
+
+/** No member begins later than this after the start of its turn, in milliseconds. The others keep their places. */
+const sliceMillis = turnLeaseMillis / 10
+
+/** A turn has time for a body of this length, in milliseconds. The rest of its lease is for the commit. */
+export const maxBodyMillis = turnLeaseMillis * 0.65
+
+/** The most members of a turn, and the most keys and ranges that it fetches for them. */
+export const maxMembers = 256
+const maxReads = 4096
+
+/** A transaction in line. */
+export interface Place {
+  readonly transaction: RunningTransaction
+  readonly spots: ReadonlyArray<Spot>
+  /** Those that its trial run has changed. `undefined` if it has made none. */
+  readonly changed: ReadonlyArray<Spot> | undefined
+  /** What it will probably read. */
+  readonly reads: Reads
+  /** Whether a writer that the store's turns don't stop has beaten it. */
+  readonly needsCell: boolean
+  /**
+   * Only for an external transaction, which must not wait for its spots while its SQL transaction is open. It holds them from
+   * its start, but at most so long. So bodies that use them only at their end still overlap.
+   */
+  readonly holdMillis: number | undefined
+  readonly resume: () => void
+  /** Called if the turn ends before the body. `isExcused`: it has waited for other members, or the process has stalled. */
+  readonly onExpiry: (isExcused: boolean) => void
+  /** Its turn, once that has started it, and whether it was the oldest for which a turn was asked. */
+  turn?: Turn
+  wasOldest?: true
+}
+
+export interface MemberCommit {
+  readonly status: "queued" | "sent" | "committed" | "failed"
+  readonly writes: ReadonlyArray<Write>
+  turn: "obeys" | "ends" | undefined
+  turnSlot: number | undefined
+  observe(observer: () => void): void
+}
+
+export interface TurnEngine extends PrioritizingEngine {
+  readonly groupCommit:
+    | { readonly batchMillis: number; gatheringTurns: number; noticeVersion(version: Version): void }
+    | undefined
+}
+
+export class Turn {
+  readonly spots: ReadonlySet<Spot>
+  readonly slot: number
+  /** The waiters that it may still start, and the members whose bodies run. */
+  private admitted: ReadonlyArray<Place> = []
+  readonly members = new Set<Place>()
+  sharedKey: Key | undefined = undefined
+  /** Whether the store may have given the turn. A read may fail after that. */
+  isInStore = false
+  private readonly engine: TurnEngine
+  private readonly waiters: Set<Place>
+  /** The members that hold their spots, and those that wait for them in the middle of their bodies. */
+  private readonly holders = new Set<Place>()
+  private readonly blocked = new Map<Place, Deferred.Deferred<void>>()
+  private readonly commits: Array<MemberCommit> = []
+  private readonly served = Deferred.makeUnsafe<void>()
+  private startMillis = 0
+  private isStarting = false
+
+  constructor(engine: TurnEngine, waiters: Set<Place>, spots: ReadonlySet<Spot>, slot: number) {
+    this.engine = engine
+    this.waiters = waiters
+    this.spots = spots
+    this.slot = slot
+  }
+
+  /** Whether a body may still begin. */
+  get isOpen(): boolean {
+    return this.admitted.length > 0 && this.now < this.startMillis + sliceMillis
+  }
+
+  run(dismissWaiters: () => void): Effect.Effect<void> {
+    return Effect.gen({ self: this }, function* () {
+      const { engine, now: askedMillis } = this
+      if (Exit.isFailure(yield* Effect.exit(this.acquire()))) dismissWaiters()
+      else yield* this.serve(askedMillis)
+      const last = this.commits.at(-1)
+      // The bodies no longer write, as when an article is sold out. The others need not find that out one by one.
+      if (last !== undefined && !this.isOpen && this.commits.every(({ writes }) => writes.length === 0))
+        dismissWaiters()
+      if (last !== undefined) yield* Effect.callback<void>((resume) => last.observe(() => resume(Effect.void)))
+      for (const spot of this.spots) spot.version = Math.max(engine.lastVersion, engine.changedVersion)
+      const hasEnded = this.commits.some(({ status, turn }) => turn === "ends" && status === "committed")
+      if (this.isInStore && !hasEnded) yield* Effect.exit(this.ask([], noReads))
+    })
+  }
+
+  private acquire(): Effect.Effect<void, unknown> {
+    return Effect.gen({ self: this }, function* () {
+      const { backend, groupCommit, sharedPriority } = this.engine
+      const places = this.coveredWaiters()
+      if (places[0] !== undefined) places[0].wasOldest = true
+      const reads = backend.readCache === undefined ? noReads : readsOf(places)
+      const footprint = Footprint.ofTurn(this.spots)
+      if (backend.capabilities.hasKeyTurns === true) {
+        this.isInStore = true
+        const reply = yield* this.ask([...this.spots], reads)
+        this.isInStore = reply.hasTurn === true
+        groupCommit!.noticeVersion(reply.version)
+      }
+      if (!this.isInStore || places.some(({ needsCell }) => needsCell) || (yield* sharedPriority.isWanted(footprint)))
+        this.sharedKey = yield* sharedPriority.acquire(footprint, footprint, reads)
+    })
+  }
+
+  /** Without spots, this only ends the turn. */
+  private ask(spots: ReadonlyArray<Spot>, reads: Reads) {
+    const turn = { client: this.engine.clientId, slot: this.slot, keys: spots.map(({ start }) => start) }
+    return Effect.timeout(this.engine.backend.read({ ...reads, turn }), maxTurnWaitMillis + turnLeaseMillis)
+  }
+
+  private coveredWaiters(): ReadonlyArray<Place> {
+    const covered: Array<Place> = []
+    for (const place of this.waiters)
+      if (place.spots.every((spot) => this.spots.has(spot)) && covered.push(place) === maxMembers) break
+    return covered
+  }
+
+  private serve(askedMillis: number): Effect.Effect<void> {
+    const contested = [...this.spots].filter((spot) => this.hasChangedElsewhere(spot))
+    this.engine.stats.turns++
+    this.engine.groupCommit!.gatheringTurns++
+    this.admitted = this.coveredWaiters()
+    this.startMillis = this.now
+    this.startMembers()
+    // The attempt of a member that is slower than its label has promised becomes its trial run.
+    const first = this.expireAfter(sliceMillis, ({ changed }) => changed === undefined)
+    return Effect.map(
+      Effect.andThen(first, () => this.expireAfter(maxBodyMillis, () => true)),
+      () => {
+        for (const spot of this.spots) spot.noteTurn(contested.includes(spot), askedMillis, this.now)
+      }
+    )
+  }
+
+  private expireAfter(millis: number, isDue: (place: Place) => boolean): Effect.Effect<void> {
+    if (this.members.size === 0) return Effect.void
+    return Effect.map(Effect.timeoutOption(Deferred.await(this.served), millis), () => {
+      this.admitted = []
+      for (const place of [...this.members].filter(isDue)) {
+        place.onExpiry(this.blocked.has(place) || this.now > this.startMillis + turnLeaseMillis)
+        this.leave(place)
+      }
+    })
+  }
+
+  private hasChangedElsewhere(spot: Spot): boolean {
+    const {
+      backend: { readCache },
+      foreignVersion
+    } = this.engine
+    const version = readCache?.version() ?? foreignVersion
+    if (version <= spot.version) return false
+    const commits = readCache?.recentKeys?.(spot.version, version, [channelOf(spot)]) ?? []
+    return commits.length === 0 || commits.some((keys) => keys.some((key) => spot.start <= key && key < spot.end))
+  }
+
+  /** Returns what a member must wait for before it reads one of its spots. */
+  hold(place: Place): Effect.Effect<void> | undefined {
+    if (place.holdMillis !== undefined) return undefined
+    if (!this.blocked.has(place)) {
+      if (this.holders.has(place) || this.mayHold(place)) return void this.holders.add(place)
+      this.blocked.set(place, Deferred.makeUnsafe())
+    }
+    return Deferred.await(this.blocked.get(place)!)
+  }
+
+  private mayHold(place: Place): boolean {
+    for (const holder of this.holders) if (changesSpotOf(holder, place) || changesSpotOf(place, holder)) return false
+    return true
+  }
+
+  private unblock(place: Place): void {
+    const held = this.blocked.get(place)
+    if (this.blocked.delete(place)) Deferred.doneUnsafe(held!, Effect.void)
+  }
+
+  leave(place: Place, commit?: MemberCommit): void {
+    if (!this.members.delete(place)) return
+    if (commit !== undefined) this.commits.push(commit)
+    for (const spot of place.spots) spot.users--
+    this.holders.delete(place)
+    this.startMembers()
+    this.unblock(place)
+  }
+
+  /** Most members have left again when `resume` returns. So this is a loop, which keeps the stack flat. */
+  private startMembers(): void {
+    if (this.isStarting) return
+    this.isStarting = true
+    for (let place = this.next(); place !== undefined; place = this.next()) {
+      const { changed, holdMillis } = place
+      if (this.blocked.has(place) || changed === undefined || holdMillis !== undefined) this.holders.add(place)
+      if (holdMillis !== undefined && holdMillis < sliceMillis)
+        this.engine.fork(Effect.map(Effect.sleep(holdMillis), () => this.holders.delete(place) && this.startMembers()))
+      if (!this.waiters.delete(place)) this.unblock(place)
+      else {
+        this.members.add(place)
+        place.turn = this
+        place.resume()
+      }
+    }
+    this.isStarting = false
+    if (this.members.size === 0) this.endWithLastBatch()
+  }
+
+  private next(): Place | undefined {
+    for (const place of this.blocked.keys()) if (this.members.has(place) && this.mayHold(place)) return place
+    return this.isOpen ? this.admitted.find((place) => this.waiters.has(place) && this.mayHold(place)) : undefined
+  }
+
+  private endWithLastBatch(): void {
+    const last = this.commits.findLast(({ writes }) => writes.length > 0)
+    if (this.isInStore && last?.status === "queued") {
+      last.turn = "ends"
+      last.turnSlot = this.slot
+    }
+    if (this.sharedKey !== undefined) this.engine.sharedPriority.release(this.sharedKey)
+    this.engine.groupCommit!.gatheringTurns--
+    Deferred.doneUnsafe(this.served, Effect.void)
+  }
+
+  private get now(): number {
+    return monotonicMillis(this.engine.clock)
+  }
+}
+
+const changesSpotOf = ({ changed, spots }: Place, other: Place): boolean =>
+  (changed ?? spots).some((spot) => other.spots.includes(spot))
+
+const readsOf = (places: ReadonlyArray<Place>): Reads => {
+  let size = 0
+  const all = places.map(({ reads }) => reads).filter((reads) => (size += sizeOf(reads)) <= maxReads)
+  return distinct({ keys: all.flatMap(({ keys }) => keys), ranges: all.flatMap(({ ranges }) => ranges) })
+}
