@@ -8,7 +8,7 @@ import type * as Fiber from "effect/Fiber"
 import * as FiberSet from "effect/FiberSet"
 import type * as Scope from "effect/Scope"
 import type { CommitRequest, ReadReply, ReadRequest, Reply, TurnRequest } from "../core/commits/Commit.ts"
-import { maxTurnWaitMillis, turnLeaseMillis, TurnQueue, turnUseOf } from "../core/commits/Turns.ts"
+import { maxTurnWaitMillis, maxUserTurns, turnLeaseMillis, TurnQueue, turnUseOf } from "../core/commits/Turns.ts"
 import type { Backend } from "./Backend.ts"
 import type { StoreError } from "./StoreError.ts"
 
@@ -17,6 +17,8 @@ type Fork = (effect: Effect.Effect<void>) => Fiber.Fiber<void>
 
 interface Waiter {
   readonly client: string
+  readonly slot: number | undefined
+  readonly user: string | undefined
   /** Whether the turn has come. */
   readonly answer: Deferred.Deferred<boolean>
   /** Ends the wait, or later the turn. */
@@ -27,6 +29,8 @@ class Turns {
   readonly #store: Store
   readonly #fork: Fork
   readonly #queue = new TurnQueue<Waiter>()
+  /** How many turns each user holds or waits for. A caller names its clients, so their number is no bound. */
+  readonly #counts = new Map<string | undefined, number>()
 
   constructor(store: Store, fork: Fork) {
     this.#store = store
@@ -50,31 +54,36 @@ class Turns {
       const sent = requests.map((request, i): CommitRequest =>
         taken[i] === undefined ? { ...request, turn: undefined } : { ...request, turn: undefined, seal: true }
       )
-      const ending = use.endsTurn ? this.#queue.waiterOf(use.client) : undefined
+      const ending = use.endedSlots.flatMap((slot) => this.#queue.waiterOf(use.client, slot) ?? [])
       const replies = Effect.map(this.#store.commit(sent), (all) =>
         all.map((reply, i) =>
           taken[i] !== undefined && reply._tag === "Conflict" ? { ...reply, takenKey: taken[i] } : reply
         )
       )
-      return ending === undefined ? replies : Effect.ensuring(replies, this.#ending(ending))
+      return ending.reduce((rest, waiter) => Effect.ensuring(rest, this.#ending(waiter)), replies)
     })
   }
 
-  #take({ client, keys }: TurnRequest): Effect.Effect<boolean> {
+  #take({ client, keys, slot, user }: TurnRequest): Effect.Effect<boolean> {
     return Effect.suspend(() => {
-      const earlier = this.#queue.waiterOf(client)
+      const earlier = this.#queue.waiterOf(client, slot)
       if (earlier !== undefined) this.#end(earlier)
-      if (keys.length === 0) return Effect.succeed(false)
-      const waiter: Waiter = { client, answer: Deferred.makeUnsafe(), timer: undefined }
-      this.#queue.join(client, keys, waiter)
-      this.#advance()
-      if (waiter.timer === undefined) this.#endAfter(waiter, maxTurnWaitMillis)
+      if (keys.length === 0 || this.#counts.get(user) === maxUserTurns) return Effect.succeed(false)
+      const waiter: Waiter = { client, slot, user, answer: Deferred.makeUnsafe(), timer: undefined }
+      this.#count(waiter, 1)
+      if (this.#queue.join(client, keys, waiter, slot)) this.#begin([waiter])
+      else this.#endAfter(waiter, maxTurnWaitMillis)
       return Effect.onInterrupt(Deferred.await(waiter.answer), () => this.#ending(waiter))
     })
   }
 
-  #advance(): void {
-    const begun = this.#queue.advance()
+  #count({ user }: Waiter, change: 1 | -1): void {
+    const count = (this.#counts.get(user) ?? 0) + change
+    if (count === 0) this.#counts.delete(user)
+    else this.#counts.set(user, count)
+  }
+
+  #begin(begun: ReadonlyArray<Waiter>): void {
     for (const waiter of begun) this.#endAfter(waiter, turnLeaseMillis)
     for (const { answer } of begun) Deferred.doneUnsafe(answer, Effect.succeed(true))
   }
@@ -89,10 +98,11 @@ class Turns {
   }
 
   #end(waiter: Waiter): void {
-    if (this.#queue.waiterOf(waiter.client) !== waiter) return
-    this.#queue.leave(waiter.client)
+    if (this.#queue.waiterOf(waiter.client, waiter.slot) !== waiter) return
+    const begun = this.#queue.leave(waiter.client, waiter.slot)
+    this.#count(waiter, -1)
     waiter.timer?.interruptUnsafe()
-    this.#advance()
+    this.#begin(begun)
     Deferred.doneUnsafe(waiter.answer, Effect.succeed(false))
   }
 }

@@ -58,6 +58,48 @@ const testOn =
 const both = (...expected: Array<string>) => [expected, expected]
 
 const basics = (test: ReturnType<typeof testOn>): void => {
+  const sell = names.update("hot", (n) => n + 1)
+  /** Two other processes sell without a pause. Returns a wait for some more of their sales. */
+  const startSellers = Effect.fnUntraced(function* ({ place }: Table) {
+    yield* names.set("hot", 0)
+    const seller = Effect.provide(Effect.forever(sell), storeLayer(place), { local: true })
+    yield* Effect.replicateEffect(Effect.forkScoped(seller), 2)
+    const sold = Effect.map(names.get("hot"), Option.getOrThrow)
+    return Effect.flatMap(sold, (before) => Effect.repeat(Effect.delay(sold, 10), { until: (n) => n > before + 20 }))
+  })
+
+  test("a short body lines up with busy writers, and does not starve", function* (t) {
+    yield* yield* startSellers(t)
+    const order = PostgresTx.transact(Effect.andThen(sell, t.insert("order")), { retry: Schedule.recurs(15) })
+    yield* Effect.replicateEffect(order, 8, { concurrency: 4 })
+    assert.lengthOf(yield* t.rows, 8)
+    assert.isAbove((yield* Store).engine.stats.turns, 0)
+  })
+
+  test("a member that waits for a row lock loses its turn, and commits when the row is free", function* (t) {
+    const moreSales = yield* startSellers(t)
+    const { engine } = yield* Store
+    const [isLocked, isMember, mayEnd] = [
+      yield* Deferred.make<void>(),
+      yield* Deferred.make<void>(),
+      yield* Deferred.make<void>()
+    ]
+    const update = t.sql`update ${t.table} set name = name || '+'`
+    yield* t.insert("row")
+    const locking = Effect.all([update, Deferred.succeed(isLocked, undefined), Deferred.await(mayEnd)])
+    yield* Effect.andThen(Effect.forkChild(t.sql.withTransaction(locking)), Deferred.await(isLocked))
+    const body = Effect.gen(function* () {
+      yield* sell
+      // Until its first turn, each attempt loses.
+      if (engine.stats.turns === 0) return yield* Effect.asVoid(elsewhere(t.place, sell))
+      return yield* Effect.asVoid(Effect.andThen(Deferred.succeed(isMember, undefined), update))
+    })
+    const order = yield* Effect.forkChild(PostgresTx.transact(body))
+    yield* Effect.all([Deferred.await(isMember), moreSales, Deferred.succeed(mayEnd, undefined)])
+    yield* Effect.andThen(Fiber.join(order), moreSales)
+    assert.deepStrictEqual(yield* t.rows, ["row++"])
+  })
+
   test("commits both sides or neither, and then runs what waits for the commit", function* (t) {
     const after: Array<unknown> = []
     const body = (name: string) =>
@@ -173,7 +215,7 @@ onPostgres("PostgresTx", (on) => {
     { maxConnections: 1 }
   )
 
-  test("a slow body holds up nobody, however often it has lost, and its interruption leaves nothing", function* (t) {
+  test("a slow body holds up others only for a turn, however often it has lost, and its interruption leaves nothing", function* (t) {
     const isSlow = yield* Deferred.make<void>()
     const body = Effect.gen(function* () {
       yield* Effect.andThen(names.get("hot"), t.write("slow"))
@@ -192,14 +234,13 @@ onPostgres("PostgresTx", (on) => {
   })
 
   test(
-    "with escalate it gets its turn, and one that has to wait for it holds no connection",
+    "with escalate it gets priority, and one that has to wait for it holds no connection",
     function* (t) {
       const [hasPriority, hasRun] = [yield* Deferred.make<void>(), yield* Deferred.make<void>()]
       const mayEnd = yield* Deferred.make<void>()
       const starving = Effect.gen(function* () {
-        const { number } = yield* Tx.attempt
-        yield* Effect.andThen(names.get("hot"), t.write(`attempt ${number}`))
-        if (number < 3) return yield* Effect.andThen(elsewhere(t.place, names.set("hot", 0)), Effect.sleep(110))
+        yield* Effect.andThen(names.get("hot"), t.write("first"))
+        if (!(yield* Store).engine.localPriority.isInUse) return yield* elsewhere(t.place, names.set("hot", 0))
         yield* Effect.andThen(Deferred.succeed(hasPriority, undefined), Deferred.await(mayEnd))
       })
       const patient = storeLayer(t.place, { maxPriorityMillis: 3_600_000, priorityLeaseMillis: 3_600_000 })
@@ -214,7 +255,7 @@ onPostgres("PostgresTx", (on) => {
         yield* Deferred.succeed(mayEnd, undefined)
         yield* Fiber.joinAll([first, second])
       }).pipe(Effect.provide(patient, { local: true }))
-      assert.deepStrictEqual(yield* t.written, both("attempt 3", "hot"))
+      assert.deepStrictEqual(yield* t.written, both("first", "hot"))
     },
     { maxConnections: 2 }
   )

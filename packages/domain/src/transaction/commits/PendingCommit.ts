@@ -38,7 +38,7 @@ export interface Lineage {
 /** The outcome of a commit, as its transaction receives it. */
 export type Resolution =
   | Committed
-  | { readonly _tag: "Stale"; readonly stale: Abort; readonly takenKey?: Key }
+  | { readonly _tag: "Stale"; readonly stale: Abort }
   | { readonly _tag: "Failed"; readonly error: StoreError }
 
 type Observer = (resolution: Resolution) => void
@@ -76,6 +76,7 @@ export class PendingCommit {
   sentMillis: number | undefined = undefined
   durability: Durability | undefined = undefined
   turn: CommitRequest["turn"] = undefined
+  turnSlot: number | undefined = undefined
   /** What `Attempt.opened` was. If the engine's differs when the batch is built, the store is in a new epoch. */
   opened: object | undefined = undefined
   /**
