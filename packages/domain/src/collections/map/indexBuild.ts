@@ -94,7 +94,7 @@ const buildRun = Effect.fnUntraced(function* (
     yield* write(failed, (tx, some) => some.forEach((each) => tx.set(index.changedEntries + each, presenceMarker)))
   }
   yield* map.operation((tx) => {
-    for (const [i, { index, isValid }] of builds.entries()) {
+    for (const { index, isValid } of builds) {
       if (!isValid(tx)) continue
       if (run.withOtherKeys.has(index)) map.records.stopHints(tx, index.id)
       const stored = map.records.progressOf(tx, index)!
