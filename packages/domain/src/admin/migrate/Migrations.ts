@@ -152,7 +152,7 @@ export const migrate = <C extends Named, E = never, R = never>(
       }
       let done: MigrateProgress = { collection: base.name, rewritten, scanned: 0 }
       const indexes = Description.of(collection)?.indexUpkeep
-      if (indexes !== undefined) yield* ahead ? indexes.untilReady : indexes.prepare
+      if (indexes !== undefined) yield* ahead ? indexes.buildAhead : indexes.prepare
       if (ahead) return done
       for (const part of parts) done = yield* new Rewriter<E, R>(part, valuesPerStep, onProgress, done).run
       if (inbox !== undefined)

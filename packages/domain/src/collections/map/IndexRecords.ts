@@ -39,7 +39,7 @@ export interface Definition extends Pick<Generation, "name" | "version" | "isUni
   readonly isOnTrial?: true | undefined
   /** The fingerprints of code that has failed its trial, each with the suffix of an entry that differs. */
   readonly refutedCode?: ReadonlyArray<readonly [number, Key]> | undefined
-  /** Set by the build of a map that has entries, until a `layerCheck` finds no flaw. Until then, a flaw stops the start. */
+  /** Set if the build may have met a flaw, or ran ahead of its release. A flaw then stops `layerCheck`, until one passes. */
   readonly mayHaveFlaws?: true | undefined
   /** Set if `migrate` has built this generation because another one lacked cells. */
   readonly mends?: Mending | undefined

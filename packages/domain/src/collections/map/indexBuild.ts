@@ -13,7 +13,7 @@ import { presenceMarker } from "../base/Collection.ts"
 import type { IndexCells } from "./IndexCells.ts"
 import { maxBuildItems } from "./indexEntries.ts"
 import { type Indexes, inSteps, type Pace, readRun, thenYield } from "./indexPass.ts"
-import { type BuildProgress, jsonValue } from "./IndexRecords.ts"
+import { type BuildProgress, jsonValue, rangeWithin } from "./IndexRecords.ts"
 
 type Index = IndexCells<any, any>
 
@@ -101,8 +101,9 @@ const buildRun = Effect.fnUntraced(function* (
       const save = (change: Partial<BuildProgress>) => tx.set(index.progress, jsonValue({ ...stored, ...change }))
       if (overflows.has(index.id)) save({ lease: undefined })
       else if (!run.hasMore) {
-        const isNew = map.records.definitionOf(tx, index.id)?.mends === undefined
-        if (isNew && first.count + run.count > 0) map.records.amend(tx, index.id, { mayHaveFlaws: true })
+        // Each duplicate, and each entry that can't be indexed, has a note now.
+        if (tx.peek({ ...rangeWithin(index.changedEntries), limit: 1 }).length > 0)
+          map.records.amend(tx, index.id, { mayHaveFlaws: true })
         tx.delete(index.progress)
         map.records.setState(tx, index.id, "ready")
       } else if (stored.after < run.last) save({ after: run.last, count: first.count + run.count })

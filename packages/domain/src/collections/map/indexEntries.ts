@@ -63,7 +63,7 @@ export const mayBelongTo = (index: Index, { entrySuffix, error }: UnreadableEntr
 /** The error for a value of a later release says how to read it. After a rollback, one may rather want to be rid of it. */
 const withCure = ({ reason }: StoreError): string =>
   reason._tag === "Undecodable" && reason.newerSchema !== undefined
-    ? `${reason.message}. If that release is gone, Migrations.removeUnreadable deletes its values`
+    ? `${reason.message}. Migrations.removeUnreadable removes all such values`
     : reason.message
 
 const warned = new WeakMap<object, Set<string>>()

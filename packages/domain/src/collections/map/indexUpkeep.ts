@@ -115,6 +115,19 @@ export class IndexUpkeep {
     return open.pipe(Effect.andThen(indexes.ifAllowed(indexes.untilComplete(indexes.declared))), Effect.as(true))
   }
 
+  /** For `migrate` with `ahead`. The running release may add flaws before the deploy, and these must stop that deploy. */
+  get buildAhead(): Work<void> {
+    const indexes = this.#indexes
+    return Effect.gen({ self: this }, function* () {
+      const readyBefore = (yield* this.list).filter(({ state }) => state === "ready").map(({ id }) => id)
+      yield* this.untilReady
+      yield* indexes.operation((tx) => {
+        for (const { id, isUsed } of this.#list(tx))
+          if (isUsed && !readyBefore.includes(id)) indexes.records.amend(tx, id, { mayHaveFlaws: true })
+      })
+    })
+  }
+
   /** For a `layerCheck` that has passed. The release now serves, so later flaws must not keep it from starting. */
   get accept(): Work<unknown> {
     const indexes = this.#indexes
