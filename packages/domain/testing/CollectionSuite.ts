@@ -33,6 +33,7 @@ import { followLaws } from "./collections/followLaws.ts"
 import { idleLaws } from "./collections/idleLaws.ts"
 import { indexChangeTimeLaws } from "./collections/indexChangeLaws.ts"
 import { indexLaws } from "./collections/indexLaws.ts"
+import { indexReleaseLaws } from "./collections/indexReleaseLaws.ts"
 import { indexUseLaws } from "./collections/indexUseLaws.ts"
 import { orderLaws } from "./collections/orderLaws.ts"
 import { interruptionLaws } from "./collections/interruptionLaws.ts"
@@ -41,6 +42,7 @@ import { liveLaws, liveTimeLaws } from "./collections/liveLaws.ts"
 import { longCallLaws } from "./collections/longCallLaws.ts"
 import { lossLaws } from "./collections/lossLaws.ts"
 import { migrationLaws } from "./collections/migrationLaws.ts"
+import { releaseLaws } from "./collections/releaseLaws.ts"
 import { newFieldLaws } from "./collections/newFieldLaws.ts"
 import { optionLaws } from "./collections/optionLaws.ts"
 import { overlapLaw } from "./collections/overlapLaw.ts"
@@ -109,6 +111,7 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...streamLaws,
       ...longCallLaws,
       ...indexLaws,
+      ...indexReleaseLaws,
       ...indexUseLaws,
       ...orderLaws,
       ...listenLaws,
@@ -145,6 +148,7 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...topicTimeLaws,
       ...deliveryLaws,
       ...migrationLaws,
+      ...releaseLaws,
       ...emptyLaws,
       ...newFieldLaws,
       ...lossLaws,

@@ -21,7 +21,8 @@ import { expiryOf } from "../../core/values/ValueMetadata.ts"
 import type { KeyOf } from "../../schema/Key.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
 import type { Collection } from "../base/Collection.ts"
-import { cannotIndex, type EntryCells, IndexCells, type IndexedEntry } from "./IndexCells.ts"
+import { cannotIndex, IndexCells } from "./IndexCells.ts"
+import type { EntryCells, IndexedEntry } from "./IndexedEntry.ts"
 import type { Keyed, Total } from "./MapTypes.ts"
 
 /** The encoded keys of an entry in their order, each followed by the entry's encoded amount. */
@@ -193,6 +194,9 @@ const split = (record: Key): readonly [entrySuffix: Key, share: Share] => {
   const { next } = decodePart(record, 0)
   return [record.slice(0, next), record.slice(next)]
 }
+
+/** Returns the amount of a total's record for each of its encoded keys. */
+export const amountsInRecord = (record: Key): ReadonlyMap<Key, number> => amountsOf(split(record)[1])
 
 /** Makes the cells of a generation of an index or a total. */
 export const openCells = <K, V>(
