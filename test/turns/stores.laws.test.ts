@@ -54,16 +54,18 @@ const register = (place: Effect.Effect<Open, unknown, Scope.Scope>, hasTurns = t
     })
   )
 
-  it.live(`five processes that change one key ${hasTurns ? "take turns" : "take turns by cells"}, and lose no change`, () =>
-    Effect.gen(function* () {
-      const open = yield* place
-      const all = yield* Effect.forEach(Array.range(1, 5), () => openProcess(open()))
-      yield* all[0].run(numbers.set(0, 0))
-      yield* Effect.forEach(all, ({ run }) => run(Effect.replicateEffect(increment(0), 60)), { concurrency: 5 })
-      assert.deepStrictEqual(yield* all[0].run(numbers.get(0)), Option.some(300))
-      assert.isTrue(all.some(({ stats }) => stats.turns > 0))
-      assert.strictEqual(all[0].backend.capabilities.hasKeyTurns, hasTurns)
-    })
+  it.live(
+    `five processes that change one key ${hasTurns ? "take turns" : "take turns by cells"}, and lose no change`,
+    () =>
+      Effect.gen(function* () {
+        const open = yield* place
+        const all = yield* Effect.forEach(Array.range(1, 5), () => openProcess(open()))
+        yield* all[0].run(numbers.set(0, 0))
+        yield* Effect.forEach(all, ({ run }) => run(Effect.replicateEffect(increment(0), 60)), { concurrency: 5 })
+        assert.deepStrictEqual(yield* all[0].run(numbers.get(0)), Option.some(300))
+        assert.isTrue(all.some(({ stats }) => stats.turns > 0))
+        assert.strictEqual(all[0].backend.capabilities.hasKeyTurns, hasTurns)
+      })
   )
 }
 

@@ -239,7 +239,9 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
       ...loss.ranges.filter(({ end, start }) => !attempt.hasBodyEnded || !reads.hasRange(start, end)).map(channelOf)
     ]
     addAttempt(reads, contested, attempt, loss)
-    const canWinInTurn = turn?.isOpen === true && (loss.local || turn.sharedKey !== undefined)
+    const isBeaten = place?.spots.some((spot) => lost.some(({ start }) => start === spot.start)) === true
+    // A process that has beaten a member learns of the cell by that commit. But no turn protects other data than its spots.
+    const canWinInTurn = turn?.isOpen === true && (loss.local || (isBeaten && turn.sharedKey !== undefined))
     if (!canWinInTurn) this.loseTurn()
     const heated = [...(place?.spots ?? []), ...repeated.filter((spot) => this.deservesLine(attempt, spot))]
     const spots = this.isWriter && obeysTurns(engine, transaction) ? this.hotSpotsOf(attempt, heated) : []
@@ -254,7 +256,6 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
       lostKeys: this.addLostKeys(loss)
     })
     if (move === "stay") return Effect.void
-    const isBeaten = place?.spots.some((spot) => lost.some(({ start }) => start === spot.start)) === true
     if (move === "inLine") return this.waitInLine(spots, engine.trialRunOf(attempt).reads, isBeaten)
     this.standing = move
     return Effect.flatMapEager(backsOff ? this.backOff() : Effect.void, () => {
@@ -295,7 +296,9 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   private deservesLine(attempt: Attempt, spot: Range): boolean {
     const { capabilities, hasTurn } = this.engine.backend
     if (this.escalate === false && capabilities.hasKeyTurns !== true) return false
-    return this.foreign > fewLosses || (hasTurn === undefined && (!attempt.hasBodyEnded || changes(attempt, spot)))
+    // A body that fetches what a range has named mostly loses at that fetch, before its write.
+    const mayChange = changes(attempt, spot) || (!attempt.hasBodyEnded && spot.end !== successor(spot.start))
+    return this.foreign > fewLosses || (hasTurn === undefined && mayChange)
   }
 
   private hotSpotsOf(attempt: Attempt, heated: ReadonlyArray<Range>): ReadonlyArray<Spot> {
