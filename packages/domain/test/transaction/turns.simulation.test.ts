@@ -201,6 +201,7 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
     const counts = exits.filter(Exit.isSuccess).map(({ value }) => value)
     expect(exits.map(Exit.isSuccess)).toEqual(timeouts.map((each) => each > 100))
     expect(counts).toEqual(counts.toSorted((a, b) => a - b))
+    expect(processes[0]!.stats.localConflicts).toBeLessThan(timeouts.length)
   })
 
   test("a writer that loses each turn on a key outside of that turn gets priority", function* () {
