@@ -48,7 +48,7 @@ const app = {
   count: ServerQuery.make("count", {
     payload: {},
     success: Schema.Int,
-    run: () => Effect.map(accounts.totals.ofBank.get("eve's bank"), ({ count }) => count)
+    run: () => Effect.map(accounts.totals.ofBank.get("victim's bank"), ({ count }) => count)
   })
 }
 const { charge, count, fail, signUp } = Collections.remote(app)
