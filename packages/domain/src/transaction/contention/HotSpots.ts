@@ -29,6 +29,8 @@ export class Spot {
   /** The transactions in line for it. It stays hot for them, or later ones of their own process would beat them. */
   users = 0
   untilMillis = 0
+  /** Until then it shares no turn with unrelated spots, because a turn on it was slow. */
+  slowUntilMillis = 0
   /** The store's version after its last turn in this process. */
   version: Version = -1
   private needlessTurns = 0

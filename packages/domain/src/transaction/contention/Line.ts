@@ -7,12 +7,15 @@ import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { Reads } from "../../core/commits/Reads.ts"
-import { maxClientTurns, turnLeaseMillis } from "../../core/commits/Turns.ts"
+import { maxClientTurns, maxTurnKeys, turnLeaseMillis } from "../../core/commits/Turns.ts"
 import type { Key } from "../../core/keys/Key.ts"
-import { averageWindow, groupsOf, HotSpots, type Spot } from "./HotSpots.ts"
+import { averageWindow, groupsOf, HotSpots, Spot } from "./HotSpots.ts"
 import { maxMembers, type MemberCommit, type Place, Turn, type TurnEngine } from "./Turn.ts"
 
 const maxLabels = 1024
+
+/** Links all waiters for spots that are not slow. With a turn for each warehouse, orders took twice the CPU time. */
+const allFast = /* @__PURE__ */ new Spot({ start: "", end: "" })
 
 export class Line {
   readonly hotSpots = new HotSpots()
@@ -69,7 +72,7 @@ export class Line {
     this.planSoon()
   }
 
-  /** The callers that one response has woken should share a turn. So this waits until a task brings no further one. */
+  /** The callers that one response has woken should share a turn. So this waits for two tasks, and then while more come. */
   private planSoon(): void {
     if (this.isPlanning) return
     this.isPlanning = true
@@ -78,7 +81,7 @@ export class Line {
         const { size } = this.waiters
         return size > before && size < maxMembers ? whileGrowing(size) : Effect.sync(() => this.plan())
       })
-    this.engine.fork(whileGrowing(this.waiters.size), true)
+    this.engine.fork(whileGrowing(0), true)
   }
 
   private plan(): void {
@@ -88,10 +91,15 @@ export class Line {
     const sorted = [...waiters].sort((a, b) => a.transaction.startNumber - b.transaction.startNumber)
     waiters.clear()
     for (const place of sorted) waiters.add(place)
-    const wanted = sorted.map(({ spots }) => spots)
-    const busy = [...turns.keys()].flatMap(({ spots }) => [...spots])
+    for (const turn of turns.keys()) turn.noteIfSlow()
+    const now = monotonicMillis(engine.clock)
+    const linked = (spots: ReadonlyArray<Spot>) =>
+      spots.length === maxTurnKeys || spots.some((spot) => now < spot.slowUntilMillis) ? spots : [...spots, allFast]
+    const wanted = sorted.map(({ spots }) => linked(spots))
+    const busy = [...turns.keys()].flatMap(({ spots }) => linked([...spots]))
     const max = Math.min(engine.backend.capabilities.maxTurns ?? Infinity, maxClientTurns)
     for (const spots of groupsOf(wanted, busy, max - turns.size)) {
+      spots.delete(allFast)
       const used = new Set([...turns.keys()].map(({ slot }) => slot))
       let slot = 0
       while (used.has(slot)) slot++

@@ -26,6 +26,9 @@ const sliceMillis = turnLeaseMillis / 10
 /** A turn has time for a body of this length, in milliseconds. The rest of its lease is for the commit. */
 export const maxBodyMillis = turnLeaseMillis * 0.65
 
+/** A turn is *slow* if its bodies take as long as so many commits, or its wait as long as that many such turns. */
+const slowCommits = 6
+
 /** The most members of a turn, and the most keys and ranges that it fetches for them. */
 export const maxMembers = 256
 const maxReads = 4096
@@ -83,7 +86,8 @@ export class Turn {
   private readonly blocked = new Map<Place, Deferred.Deferred<void>>()
   private readonly commits: Array<MemberCommit> = []
   private readonly served = Deferred.makeUnsafe<void>()
-  private startMillis = 0
+  private readonly askedMillis: number
+  private startMillis = Infinity
   private isStarting = false
 
   constructor(engine: TurnEngine, waiters: Set<Place>, spots: ReadonlySet<Spot>, slot: number) {
@@ -91,6 +95,7 @@ export class Turn {
     this.waiters = waiters
     this.spots = spots
     this.slot = slot
+    this.askedMillis = this.now
   }
 
   /** Whether a body may still begin. */
@@ -100,9 +105,9 @@ export class Turn {
 
   run(dismissWaiters: () => void): Effect.Effect<void> {
     return Effect.gen({ self: this }, function* () {
-      const { engine, now: askedMillis } = this
+      const { engine } = this
       if (Exit.isFailure(yield* Effect.exit(this.acquire()))) dismissWaiters()
-      else yield* this.serve(askedMillis)
+      else yield* this.serve()
       const last = this.commits.at(-1)
       // The bodies no longer write, as when an article is sold out. The others need not find that out one by one.
       if (last !== undefined && !this.isOpen && this.commits.every(({ writes }) => writes.length === 0))
@@ -112,6 +117,13 @@ export class Turn {
       const hasEnded = this.commits.some(({ status, turn }) => turn === "ends" && status === "committed")
       if (this.isInStore && !hasEnded) yield* Effect.exit(this.ask([], noReads))
     })
+  }
+
+  noteIfSlow(): void {
+    const { askedMillis, engine, now, startMillis } = this
+    const millis = slowCommits * engine.groupCommit!.batchMillis
+    if (now - startMillis > millis || now - askedMillis > slowCommits * millis)
+      for (const spot of this.spots) spot.slowUntilMillis = now + turnLeaseMillis
   }
 
   private acquire(): Effect.Effect<void, unknown> {
@@ -145,7 +157,7 @@ export class Turn {
     return covered
   }
 
-  private serve(askedMillis: number): Effect.Effect<void> {
+  private serve(): Effect.Effect<void> {
     const contested = [...this.spots].filter((spot) => this.hasChangedElsewhere(spot))
     this.engine.stats.turns++
     this.engine.groupCommit!.gatheringTurns++
@@ -157,7 +169,8 @@ export class Turn {
     return Effect.map(
       Effect.andThen(first, () => this.expireAfter(maxBodyMillis, () => true)),
       () => {
-        for (const spot of this.spots) spot.noteTurn(contested.includes(spot), askedMillis, this.now)
+        for (const spot of this.spots) spot.noteTurn(contested.includes(spot), this.askedMillis, this.now)
+        this.noteIfSlow()
       }
     )
   }
