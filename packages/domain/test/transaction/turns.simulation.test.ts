@@ -326,3 +326,10 @@ describe(`turns (replay: WEFT_SEED=${seed})`, () => {
     expect((yield* measure(200)).commits).toBeGreaterThan(80)
   })
 })
+
+test(`fast writers of unrelated keys share the turns of their process (replay: WEFT_SEED=${seed})`, function* () {
+  const { measure } = yield* start(4, (random) => add(numbers, random.below(4)), 4)
+  const { turns } = yield* measure(300)
+  expect(turns).toBeGreaterThan(0.1)
+  expect(turns).toBeLessThan(0.35)
+})
