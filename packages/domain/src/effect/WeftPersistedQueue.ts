@@ -7,7 +7,7 @@
  * ```
  *
  * Inside `Tx.transact`, `offer` joins the transaction. `take` can't run there. If the store does not confirm an
- * acknowledgement, `take` fails with `PersistedQueueError`. So retry the loop of a worker.
+ * acknowledgement within the lease, `take` fails with `PersistedQueueError`. So retry the loop of a worker.
  */
 import * as Cause from "effect/Cause"
 import * as Deferred from "effect/Deferred"
@@ -28,6 +28,7 @@ import { independently } from "../interop/strayWrites.ts"
 import type * as DJobs from "../jobs/DJobs.ts"
 import { Store } from "../store/Store.ts"
 import * as Operation from "../transaction/run/Operation.ts"
+import { patiently } from "../transaction/run/patiently.ts"
 import * as Tx from "../transaction/Tx.ts"
 import { prefixes } from "../workflows/stored/entries.ts"
 import { itemQueue, takenItems, TakeOverItem } from "../workflows/stored/items.ts"
@@ -145,6 +146,7 @@ const take = (
     Effect.gen(function* () {
       const taken = yield* Deferred.make<Taken, StoreError>()
       const ended = yield* Deferred.make<void, Failed>()
+      const handled = yield* Deferred.make<void>()
       const [store, taker] = [yield* Store, yield* Effect.fiber]
       let [isTaken, isCompleted] = [false, false]
       const handler = (element: unknown, { attempts, complete, id }: DJobs.Run) => {
@@ -161,14 +163,18 @@ const take = (
         if (name.startsWith(prefixes.item)) takenItems.set(taker, { store, complete: completeAndNote })
         Deferred.doneUnsafe(taken, Effect.succeed({ id, attempts, element }))
         // If the element was removed, or went to another process, the queue would wait for the next one, and the caller
-        // with it. So this fails (`JobLost`), or stops the queue when the session ends. If the store does not answer, the
-        // queue completes the element later.
+        // with it. So this fails (`JobLost`), or stops the queue when the session ends.
         const completed = Effect.catchIf(
-          Effect.flatMap(Deferred.await(ended), () => (isCompleted ? Effect.void : Tx.transact(completeAndNote))),
+          Effect.flatMap(Deferred.await(ended), () =>
+            isCompleted ? Effect.void : patiently(Store, Tx.transact(completeAndNote))
+          ),
           (error) => StoreError.is(error),
           () => Effect.void
         )
-        return Effect.onInterrupt(completed, () => Effect.sync(() => running.interruptUnsafe()))
+        return completed.pipe(
+          Effect.onInterrupt(() => Effect.sync(() => running.interruptUnsafe())),
+          Effect.ensuring(Deferred.succeed(handled, undefined))
+        )
       }
       const next: Effect.Effect<void, StoreError, Store> = Effect.catchIf(
         queue.process(handler),
@@ -190,7 +196,9 @@ const take = (
             const backoff = found.attempts < maxAttempts ? yield* retryDelay(found.attempts) : undefined
             yield* Deferred.fail(ended, new Failed(Cause.squash(exit.cause), backoff))
           }
-          yield* store.engine.grace.wait(Fiber.await(running), Effect.void)
+          // A success waits out an outage, for as long as the lease lasts.
+          const outcome = Exit.isSuccess(exit) ? restore(Deferred.await(handled)) : Effect.void
+          yield* Effect.ensuring(outcome, store.engine.grace.wait(Fiber.await(running), Effect.void))
           const isConfirmed = isCompleted || running.pollUnsafe()?._tag === "Success"
           if (Exit.isSuccess(exit) && !isConfirmed) return yield* failUnconfirmed(name, found.id)
         })
