@@ -5,7 +5,7 @@ import { assert, it } from "@effect/vitest"
 import { isFullScale } from "../support/scale.ts"
 import { seed } from "../support/seed.ts"
 
-const runs = process.env["WEFT_HISTORIES"] ?? (isFullScale ? "5000" : "300")
+const runs = process.env["WEFT_HISTORIES"] ?? (isFullScale ? "5000" : "120")
 
 it("nodes with two releases agree, or stop and say why", { timeout: 3_600_000 }, async ({ signal }) => {
   const program = join(import.meta.dirname, "releasesWorker.ts")

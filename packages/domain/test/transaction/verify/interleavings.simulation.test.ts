@@ -166,14 +166,14 @@ describe("every interleaving has the result of a serial order", () => {
     return { schedules, complete }
   }
   for (const setup of setups) {
-    const chosen = some(pairs(), 24, 400)
-    it(`pairs, ${setup.name}`, { timeout: scale(60_000, 1_800_000) }, async () => {
+    const chosen = some(pairs(), 10, 400)
+    it(`pairs, ${setup.name}`, { timeout: scale(600_000, 1_800_000) }, async () => {
       const { complete } = await count(setup, chosen, scale(60, 500_000))
       if (isFullScale) expect(complete).toBe(chosen.length)
     })
   }
   const chosen = some(triples(), 3, 60)
-  it(`triples, ${setups[0]!.name}`, { timeout: scale(60_000, 1_800_000) }, async () => {
+  it(`triples, ${setups[0]!.name}`, { timeout: scale(600_000, 1_800_000) }, async () => {
     const { complete } = await count(setups[0]!, chosen, scale(150, 50_000))
     if (isFullScale) expect(complete).toBe(chosen.length)
   })

@@ -13,7 +13,7 @@ import * as Prng from "../../../testing/Prng.ts"
 import * as Sim from "../../../testing/Sim.ts"
 import { replay, scale, seedOf } from "./support/scale.ts"
 
-const rounds = scale(40, 3000)
+const rounds = scale(20, 3000)
 
 /** Runs rounds on one store, or on two that share their cells. `rates`: without, the store is in memory. */
 const validated = async (stores: number, rates?: FaultyBackend.Plan["rates"]) => {

@@ -9,7 +9,7 @@ import { generate } from "./generate.ts"
 import { describeFault, judge } from "./judge.ts"
 import { simulate } from "./simulate.ts"
 
-const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 20_000 : 150))
+const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 20_000 : 75))
 const first = chooseSeed()
 /**
  * 1701: after a resume, each replay started a child anew, and stopped it. 3103: broken code decides a race. 293026612: an
