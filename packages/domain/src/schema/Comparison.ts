@@ -476,7 +476,7 @@ export class Comparison {
       if (reading.isNewer || (twin !== undefined && this.#isRecorded(reading.migrations[0]!))) return undefined
       const others =
         twin === undefined ? "" : `, and then for those of schema number ${twin.number}, which look the same`
-      return `${start} fail with Undecodable for each value that this one writes${others}, also after a rollback. To prevent that, first deploy it with a Migrations.migrationBack, if it has none`
+      return `${start} fail with Undecodable for each value that this one writes${others}, also after a rollback. That is not so if it has a Migrations.migrationBack. Otherwise first deploy it with one`
     }
     if (reading !== undefined || twin !== undefined) return undefined
     const isReadable = Lineage.fits(Lineage.withoutNewFields(shape, running.shape), running.shape)
@@ -505,7 +505,7 @@ export class Comparison {
       details === ""
         ? "Add a migration from the old Schema, make the change compatible (for example, make new fields optional), or use another name"
         : "Give a migration exactly the old Schema, or add another one for it"
-    const message = `${this.#incompatible(number, why)}${details}Nothing was read or written. ${advice}. If that Schema was a mistake, use the release before it to overwrite or remove the values that need it, and to run Migrations.migrate. ${withoutValues(this.#declared.name)}`
+    const message = `${this.#incompatible(number, why)}${details}Nothing was read or written. ${advice}. If that Schema was a mistake, first roll back to the release before it. Then use that release to overwrite or remove the values that need it, and to run Migrations.migrate. ${withoutValues(this.#declared.name)}`
     // If a later schema exists that this application can read, a process with the migration has written before. It may
     // have replaced all old values. The mismatch then counts only if an old value is left.
     const dependsOnValues = this.#records.some((each) => each.number > number && this.#canRead(each))

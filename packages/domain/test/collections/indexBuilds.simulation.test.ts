@@ -195,3 +195,18 @@ it("two builds in a store with small limits end, and equal the data", async () =
   }
   situations.assertAllReached()
 })
+
+it("a burst of first requests opens the indexes once", () =>
+  inSim(
+    Effect.gen(function* () {
+      const { run } = yield* Effect.flatMap(filledStore, startProcess)
+      let calls = 0
+      const of = (n: number) => {
+        calls++
+        return [n]
+      }
+      const map = DMap.indexed("numbers", { ...options, indexes: { same: { key: Schema.Int, of } } })
+      yield* run(Effect.replicateEffect(map.get(1), 20, { concurrency: "unbounded" }))
+      expect(calls).toBeLessThan(2 * maxBuildItems)
+    })
+  ))

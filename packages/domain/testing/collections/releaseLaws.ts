@@ -115,7 +115,7 @@ const typoLaws: ReadonlyArray<Law> = [
       yield* gives(rewritten(running), 2)
       yield* typo.set("b", { title: "b", nte: "kept" })
       yield* gives(rewritten(running), 0)
-      yield* fails(next().size, "SchemaMismatch", /was a mistake, use the release before it/)
+      yield* fails(next().size, "SchemaMismatch", /was a mistake, first roll back to the release before it/)
       yield* running.set("b", { title: "b" })
       yield* Migrations.migrate(running)
       yield* next().set("c", { title: "c", note: "new" })

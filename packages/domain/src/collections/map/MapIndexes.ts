@@ -479,7 +479,8 @@ export class MapIndexes<K, V> {
         "open",
         this.base.operation("open", () => {})
       )
-    yield* Effect.onInterrupt(steps, () => Effect.sync(openLater))
+    // In a burst, each request of a new process would index the same page.
+    yield* Effect.onInterrupt(background.join("open", steps), () => Effect.sync(openLater))
   })
 
   /** Waits for the build of all indexes that this process uses. They share one pass. */

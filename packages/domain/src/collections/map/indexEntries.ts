@@ -151,7 +151,7 @@ const flawsOf = (index: Index, tx: TxView, entries: ReadonlyArray<IndexedEntry>)
     const why = withCure(found.failure)
     flaws.set(
       entrySuffix,
-      `Reads of the ${index.label} fail, because it lacks entry ${formatEntry(entrySuffix)}. ${why}`
+      `The ${index.label} lacks entry ${formatEntry(entrySuffix)}, so the reads that may include it fail. ${why}`
     )
   }
   if (!index.isUnique) return flaws

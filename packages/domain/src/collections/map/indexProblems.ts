@@ -61,7 +61,7 @@ const inspect = Effect.fnUntraced(function* (map: Indexes, declared: Declared<an
 
 const unbuilt = ({ label }: Index, size: number): IndexProblem => ({
   kind: "unbuilt",
-  message: `The ${label} is new or has changed. Requests that need it wait until ${size} entries are indexed. Start this release with Migrations.layerCheck, which waits for that instead`
+  message: `The ${label} is new or has changed, or follows a migration. Requests that need it wait until ${size} entries are indexed. Start this release with Migrations.layerCheck, which waits for that instead`
 })
 
 const leftBehind = ({ base }: Indexes, generation: Generation): IndexProblem => ({
