@@ -82,7 +82,9 @@ describe(`hot data (replay: WEFT_SEED=${seed})`, () => {
     const attempt = Effect.fnUntraced(function* (commit: ExternalCommit) {
       yield* Effect.delay(add(0), 100)
       yield* commit.prepare(undefined)
-      yield* commit.commit((request) => Effect.map(commit.attempt.engine.backend.commit([request]), ([reply]) => reply!))
+      yield* commit.commit((request) =>
+        Effect.map(commit.attempt.engine.backend.commit([request]), ([reply]) => reply!)
+      )
     })
     // One after the other, only ten would end in a second.
     const work = () => transactExternally(attempt, Store, { external })
