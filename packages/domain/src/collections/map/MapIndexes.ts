@@ -513,7 +513,7 @@ export class MapIndexes<K, V> {
   indexNotes(index: IndexCells<K, V>): Work<void> {
     return Effect.gen({ self: this }, function* () {
       let after: Key | undefined
-      const step = inSmallSteps(Entries.maxBuildItems, (limit) =>
+      const step = inSmallSteps(Entries.maxNotesPerStep, (limit) =>
         this.operation((tx) =>
           this.records.stateOf(tx, index.id) === "ready" && index.mismatch === undefined
             ? Entries.catchUpStep(index, tx, after, limit)

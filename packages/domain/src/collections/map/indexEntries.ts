@@ -38,6 +38,9 @@ export const maxIndexWrites = 5_000
  */
 const firstChangedItems = 16
 
+/** Most notes of a backlog in one commit. The store checks a range for each unique key, while other commits wait. */
+export const maxNotesPerStep = 100
+
 /** An entry that this process can't index. */
 export interface UnreadableEntry {
   readonly entrySuffix: Key
@@ -47,6 +50,8 @@ export interface UnreadableEntry {
 }
 
 export type OnUnreadable = (entry: UnreadableEntry) => void
+
+export const hasBacklog = (index: Index, tx: TxView): boolean => tx.peek(firstNotes(index)).length >= firstChangedItems
 
 /** The error of an operation that needs to know the index keys of such an entry. */
 export const mayBelongTo = (index: Index, { entrySuffix, error }: UnreadableEntry): StoreError => {

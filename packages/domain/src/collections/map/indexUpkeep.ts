@@ -8,7 +8,7 @@ import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { onlyOutside } from "../../transaction/run/onlyOutside.ts"
 import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
 import type { IndexCells } from "./IndexCells.ts"
-import { checkFlaws, maxBuildItems } from "./indexEntries.ts"
+import { checkFlaws, hasBacklog, maxBuildItems } from "./indexEntries.ts"
 import type { Pace, Work } from "./indexPass.ts"
 import { findProblems, type IndexProblem } from "./indexProblems.ts"
 import type { Declared } from "./IndexRecords.ts"
@@ -20,6 +20,9 @@ import { removeEmptyKeys } from "./totalReads.ts"
 
 /** Most cells that one transaction removes when an index is dropped. */
 const maxDroppedCells = 1_024
+
+/** A process serves after so many passes over the notes. Those of flawed entries never go. */
+const maxDrainPasses = 4
 
 /** How often `mend` builds an index anew before it concludes that `of` gives other keys each time. */
 const maxReplacements = 2
@@ -136,7 +139,21 @@ export class IndexUpkeep {
       for (const { id, isUsed } of this.#list(tx))
         if (isUsed) indexes.records.amend(tx, id, { mayHaveFlaws: undefined })
     })
-    return indexes.ifAllowed(forget)
+    return indexes.ifAllowed(Effect.andThen(forget, this.#drainNotes))
+  }
+
+  /** The running release has left notes during the checks, and leaves more during each pass. The first request would index them all. */
+  get #drainNotes(): Work<void> {
+    const indexes = this.#indexes
+    const hasAnyBacklog = indexes.operation((tx) =>
+      indexes.declared
+        .flatMap(({ definition }) => indexes.usedIn(tx, definition.name) ?? [])
+        .some((index) => hasBacklog(index, tx))
+    )
+    return Effect.gen(function* () {
+      for (let pass = 0; pass < maxDrainPasses && (yield* hasAnyBacklog); pass++)
+        yield* indexes.untilComplete(indexes.declared)
+    })
   }
 
   /**
