@@ -35,38 +35,32 @@ interface Waiter {
   readerChecks: number
 }
 
-interface KeyQueue {
-  readonly key: Key
-  holder: QueuedTransaction | undefined
+class KeyQueue {
+  holder: QueuedTransaction | undefined = undefined
   /** Whether `expireHolders` has seen this holder. If so, its next run takes the key away. */
-  wasChecked: boolean
+  wasChecked = false
   /** Whether a transaction that had not written has released the key to a waiter since the last check. */
-  hadReader: boolean
-  waiters: Array<Waiter>
+  hadReader = false
+  waiters: Array<Waiter> = []
   /** How many times in a row the key was released while nobody waited. */
-  idleReleases: number
+  idleReleases = 0
 }
 
 /** A queue is removed when its key was released more than so many times in a row while no transaction waited. */
 const maxIdleReleases = 64
+/** Most keys have one conflict and are never used again. So the queues without waiters go when there are this many. */
+const maxIdleQueues = 1024
 /** A writer that has to fetch its key looks like a slow reader. So it takes several checks to give up on a queue. */
 const maxReaderChecks = 3
-/** Idle queues are removed when there are this many queues, or twice as many as the last removal has left. */
-const minQueuesToClean = 1024
-/**
- * How many waiting transactions are resumed in one go. The rest are resumed in a later task, so that the stack stays
- * flat and other work can run.
- */
+/** How many waiting transactions are resumed in one task, so that other work can run. */
 const maxResumed = 32
 
 /** The queues of one engine. */
 export class KeyQueues {
   /** Queues of the keys with recent conflicts. */
   private readonly queues = new Map<Key, KeyQueue>()
-  /** Number of queues at which those without waiters are removed. */
-  private maxQueues = minQueuesToClean
-  private waiting = 0
-  private isCheckingHolders = false
+  /** Those that have had waiters since the last check. The checks run while there are any. */
+  private readonly awaited = new Set<KeyQueue>()
   private readonly ready: Array<() => void> = []
   private isResuming = false
   private readonly engine: StoreClient
@@ -82,40 +76,23 @@ export class KeyQueues {
 
   /** Makes transactions queue for `key` from now on. */
   startQueue(key: Key): void {
-    const queue = this.queues.get(key)
-    if (queue !== undefined) {
-      queue.idleReleases = 0
-      return
-    }
-    if (this.queues.size >= this.maxQueues) this.removeIdleQueues()
-    this.queues.set(key, {
-      key,
-      holder: undefined,
-      wasChecked: false,
-      hadReader: false,
-      waiters: [],
-      idleReleases: 0
-    })
-  }
-
-  /**
-   * Removes the queues in which no transaction waits. Most keys have one conflict and are never used again, such as
-   * those of items that were taken from a queue. Their queues would otherwise stay for ever.
-   */
-  private removeIdleQueues(): void {
-    for (const { key, waiters } of this.queues.values()) if (waiters.length === 0) this.queues.delete(key)
-    this.maxQueues = Math.max(minQueuesToClean, 2 * this.queues.size)
+    const { awaited, queues } = this
+    if (queues.size - awaited.size >= maxIdleQueues)
+      for (const [idle, queue] of queues) if (!awaited.has(queue)) queues.delete(idle)
+    const queue = queues.get(key) ?? new KeyQueue()
+    queue.idleReleases = 0
+    queues.set(key, queue)
   }
 
   has(key: Key): boolean {
     return this.queues.has(key)
   }
 
-  /** Takes a key if it has a queue. Returns what to wait for if others hold the key or wait for it. */
+  /** Takes a key if it has a queue. Returns what to wait for if another transaction holds the key. */
   take(key: Key, transaction: QueuedTransaction): Effect.Effect<void> | undefined {
     const queue = this.queues.get(key)
-    if (queue === undefined || queue.holder === transaction) return undefined
-    if (queue.holder !== undefined || queue.waiters.length > 0) return this.wait(key, transaction)
+    if (queue === undefined || queue.holder === transaction || this.engine.isClosed) return undefined
+    if (queue.holder !== undefined) return this.wait(key, transaction)
     queue.holder = transaction
     queue.wasChecked = false
     transaction.heldKeys.push(key)
@@ -124,32 +101,21 @@ export class KeyQueues {
 
   private wait(key: Key, transaction: QueuedTransaction): Effect.Effect<void> {
     return Effect.callback<void>((resume) => {
-      const queue = this.queues.get(key)
-      if (queue === undefined || this.engine.isClosed) return resume(Effect.void)
-      const waiter: Waiter = {
-        transaction,
-        readerChecks: 0,
-        granted: () => {
-          transaction.heldKeys.push(key)
-          resume(Effect.void)
-        }
+      // The holder may have released the key since `take`.
+      if (this.take(key, transaction) === undefined) return resume(Effect.void)
+      const queue = this.queues.get(key)!
+      const granted = () => {
+        transaction.heldKeys.push(key)
+        resume(Effect.void)
       }
-      let at = queue.waiters.length
-      while (at > 0 && queue.waiters[at - 1]!.transaction.startNumber > transaction.startNumber) at--
-      queue.waiters.splice(at, 0, waiter)
-      this.waiting++
-      if (queue.holder === undefined) {
-        this.grantNext(queue)
-        this.resumeGranted()
-      } else if (!this.isCheckingHolders) {
-        this.isCheckingHolders = true
-        this.engine.repeat(this.engine.options.keyHoldMillis, () => this.expireHolders())
-      }
+      const waiter: Waiter = { transaction, granted, readerChecks: 0 }
+      const older = queue.waiters.findLastIndex((other) => other.transaction.startNumber <= transaction.startNumber)
+      queue.waiters.splice(older + 1, 0, waiter)
+      if (this.awaited.size === 0) this.engine.repeat(this.engine.options.keyHoldMillis, () => this.expireHolders())
+      this.awaited.add(queue)
       return Effect.sync(() => {
         const index = queue.waiters.indexOf(waiter)
-        if (index < 0) return
-        queue.waiters.splice(index, 1)
-        this.waiting--
+        if (index >= 0) queue.waiters.splice(index, 1)
       })
     })
   }
@@ -172,23 +138,22 @@ export class KeyQueues {
 
   /** Called when the store was closed. Resumes all waiting transactions, whose next operation then fails. */
   close(): void {
-    for (const queue of this.queues.values()) while (queue.waiters.length > 0) this.grantNext(queue)
+    for (const queue of this.awaited) while (queue.waiters.length > 0) this.grantNext(queue)
     for (const resume of this.ready.splice(0)) resume()
   }
 
-  /**
-   * Takes the key from each holder that the previous call has already seen. Returns whether transactions still wait.
-   */
+  /** Takes the key from each holder that the previous call has already seen. Returns whether the checks must go on. */
   private expireHolders(): boolean {
-    for (const queue of this.queues.values()) {
+    for (const queue of this.awaited) {
       if (queue.hadReader || (queue.wasChecked && queue.holder?.isWriter === false)) this.releaseReaders(queue)
-      if (queue.waiters.length === 0) continue
-      if (queue.holder === undefined || queue.wasChecked) this.grantNext(queue)
+      if (queue.waiters.length === 0) this.awaited.delete(queue)
+      else if (queue.wasChecked) this.grantNext(queue)
       else queue.wasChecked = true
     }
+    // A resumed transaction may wait again. If no queue is left now, that wait starts checks of its own.
+    const goesOn = this.awaited.size > 0
     this.resumeGranted()
-    this.isCheckingHolders = this.waiting > 0
-    return this.isCheckingHolders
+    return goesOn
   }
 
   /** Resumes, without the key, the waiters that have not written and have waited behind readers for too long. */
@@ -196,41 +161,27 @@ export class KeyQueues {
     queue.hadReader = false
     queue.waiters = queue.waiters.filter((waiter) => {
       if (waiter.transaction.isWriter || ++waiter.readerChecks < maxReaderChecks) return true
-      this.waiting--
       this.ready.push(waiter.granted)
       return false
     })
   }
 
   private grantNext(queue: KeyQueue): void {
-    const next = queue.waiters.shift()
-    if (next === undefined) return
-    this.waiting--
+    const next = queue.waiters.shift()!
     queue.holder = next.transaction
     queue.wasChecked = false
     this.ready.push(next.granted)
   }
 
-  /** Resumes the transactions that were granted a key, in a loop instead of recursively. */
+  /** A resumed transaction mostly releases its key before it returns. So this is a loop, which keeps the stack flat. */
   private resumeGranted(): void {
     if (this.isResuming) return
     this.isResuming = true
-    let resumed = 0
     try {
-      for (let next = this.ready.shift(); next !== undefined; next = this.ready.shift()) {
-        next()
-        if (++resumed === maxResumed && this.ready.length > 0) {
-          this.engine.fork(
-            Effect.andThen(
-              Effect.yieldNow,
-              Effect.sync(() => this.resumeGranted())
-            )
-          )
-          return
-        }
-      }
+      for (let resumed = 0; resumed < maxResumed && this.ready.length > 0; resumed++) this.ready.shift()!()
     } finally {
       this.isResuming = false
     }
+    if (this.ready.length > 0) this.engine.fork(Effect.map(Effect.yieldNow, () => this.resumeGranted()))
   }
 }

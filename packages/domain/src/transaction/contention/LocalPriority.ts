@@ -9,6 +9,7 @@
  * Measured in simulated time, with a store that is 1 ms away: a long transaction beside a busy writer commits after 96
  * ms. Without local priority, it does not commit within 3 s.
  */
+import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import type { Write } from "../../core/commits/Commit.ts"
 import type { Footprint } from "../../core/commits/Footprint.ts"
@@ -39,7 +40,7 @@ export class LocalPriority {
   /** The transactions of this engine that have priority or wait for it, in the order in which they have asked. */
   private readonly requests: Array<Request> = []
   /** Wakes the transactions whose commits wait for a change of priorities. */
-  private readonly blocked: Set<() => void> = new Set()
+  private change: Deferred.Deferred<void> | undefined = undefined
   private foreign: ReadonlyArray<Priority> = []
   private readonly engine: StoreClient
 
@@ -74,17 +75,10 @@ export class LocalPriority {
     return this.foreign.some((priority) => hasEarlierCell(priority, own) && priority.reads.overlapsWrites(writes))
   }
 
-  /** Waits until a transaction loses or changes its priority. Ends at once if none has priority any more. */
-  readonly changed: Effect.Effect<void> = Effect.callback<void>((resume) => {
-    // The holder may have ended between the caller's check of `blocks` and this wait. Nothing would wake the caller
-    // then.
-    if (!this.isInUse) return resume(Effect.void)
-    const wake = (): void => resume(Effect.void)
-    this.blocked.add(wake)
-    return Effect.sync(() => {
-      this.blocked.delete(wake)
-    })
-  })
+  /** Waits until a transaction loses or changes its priority. Ends at once if the last one has ended since `blocks`. */
+  readonly changed: Effect.Effect<void> = Effect.suspend(() =>
+    this.isInUse ? Deferred.await((this.change ??= Deferred.makeUnsafe())) : Effect.void
+  )
 
   /**
    * Takes a priority, unless the transaction has it already. Its next attempt would be in vain while an earlier one with
@@ -134,8 +128,8 @@ export class LocalPriority {
 
   /** Lets the commits that wait look again. */
   wakeBlocked(): void {
-    const blocked = [...this.blocked]
-    this.blocked.clear()
-    for (const wake of blocked) wake()
+    const { change } = this
+    this.change = undefined
+    if (change !== undefined) Deferred.doneUnsafe(change, Effect.void)
   }
 }

@@ -66,10 +66,8 @@ export class SharedPriority {
   private watching = false
   /** When `refreshAfter` has last read the cells, by the monotonic clock. */
   private refreshedMillis = -Infinity
-  /** Cells of this engine that are in use. */
-  private readonly own = new Set<Key>()
-  /** Cells of this engine that are being removed. */
-  private readonly beingRemoved = new Set<Key>()
+  /** The cells of this engine. */
+  private readonly own = new Map<Key, "inUse" | "beingRemoved">()
 
   constructor(engine: Engine, localPriority: LocalPriority, commit: SharedPriority["commit"]) {
     this.engine = engine
@@ -219,7 +217,7 @@ export class SharedPriority {
         // epoch.
         const version = (yield* this.commit(journal)) ?? (yield* this.commit(journal)) ?? 0
         const key = (written = prefix + stampBytes(version, 0))
-        this.own.add(key)
+        this.own.set(key, "inUse")
         this.engine.fork(this.renew(key, { value, version }))
         if (isAbandoned) this.release(key)
         return key
@@ -246,7 +244,7 @@ export class SharedPriority {
         yield* this.readCells(
           looks === 0 ? reads : { ...reads, keys: reads.keys.filter((each) => contested.has(each)) }
         )
-        if (countEarlier() === 0 || !this.own.has(key)) return key
+        if (countEarlier() === 0 || this.own.get(key) !== "inUse") return key
         yield* Effect.sleep(Math.min(Math.floor(looks / pollMillis), pollMillis))
         while (countEarlier() > 2 && this.watching) yield* Effect.sleep(pollMillis)
       }
@@ -256,7 +254,7 @@ export class SharedPriority {
   /** Renews a cell, which shows other processes that its owner is alive. */
   private renew(key: Key, cell: Cell): Effect.Effect<void, StoreError> {
     return Effect.flatMap(Effect.sleep(this.engine.options.priorityLeaseMillis / 4), () => {
-      if (!this.own.has(key)) return Effect.void
+      if (this.own.get(key) !== "inUse") return Effect.void
       const journal = new Journal()
       journal.addRead(key, cell)
       journal.set(key, cell.value)
@@ -268,34 +266,29 @@ export class SharedPriority {
     })
   }
 
-  /**
-   * Removes a priority cell of this engine in the background, so that the transaction returns without waiting for that
-   * commit.
-   */
+  /** Removes a cell of this engine in the background, so that the transaction need not wait for that commit. */
   release(key: Key): void {
-    this.own.delete(key)
-    this.beingRemoved.add(key)
-    this.engine.fork(this.removeOwn(key), true)
+    this.own.set(key, "beingRemoved")
+    this.engine.fork(this.remove(key), true)
   }
 
   /** Removes all own cells before the store closes. Otherwise other processes would wait for `priorityLeaseMillis`. */
   readonly close: Effect.Effect<void> = Effect.suspend(() => {
     const { grace, options } = this.engine
-    const removals = Effect.forEach([...this.own, ...this.beingRemoved], (key) => this.removeOwn(key))
+    const removals = Effect.forEach([...this.own.keys()], (key) => this.remove(key))
     return Effect.ignore(grace.waitUnlessDown(Effect.timeoutOption(removals, options.priorityLeaseMillis)))
   })
 
-  /** Reads nothing, so it can share the batch of the commits that the cell has protected. */
-  private removeOwn(key: Key): Effect.Effect<void> {
+  /**
+   * The removal of an `overdue` cell conflicts with its renewal. That of an own cell reads nothing, so it can share the batch
+   * of the commits that the cell has protected.
+   */
+  private remove(key: Key, overdue?: Cell): Effect.Effect<void> {
     const journal = new Journal()
+    if (overdue !== undefined) journal.addRead(key, overdue)
     journal.delete(key)
-    return Effect.map(Effect.ignore(this.commit(journal)), () => void this.beingRemoved.delete(key))
-  }
-
-  private remove(key: Key, cell: Cell): Effect.Effect<void> {
-    const journal = new Journal()
-    journal.addRead(key, cell)
-    journal.delete(key)
-    return Effect.ignore(this.commit(journal))
+    return Effect.map(Effect.ignore(this.commit(journal)), () => {
+      if (overdue === undefined) this.own.delete(key)
+    })
   }
 }
