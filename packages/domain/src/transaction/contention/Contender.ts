@@ -244,7 +244,9 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     const canWinInTurn = turn?.isOpen === true && (loss.local || (isBeaten && turn.sharedKey !== undefined))
     if (!canWinInTurn) this.loseTurn()
     const heated = [...(place?.spots ?? []), ...repeated.filter((spot) => this.deservesLine(attempt, spot))]
-    const spots = this.isWriter && obeysTurns(engine, transaction) ? this.hotSpotsOf(attempt, heated) : []
+    const mayWait = this.isWriter && obeysTurns(engine, transaction)
+    if (mayWait) for (const range of heated) engine.line.heat(range)
+    const spots = mayWait ? this.hotSpotsOf(attempt, heated) : []
     const keysBefore = this.lostKeys?.size
     const move = nextMove(this.standing, {
       ...this.history,
@@ -301,11 +303,10 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     return this.foreign > fewLosses || (hasTurn === undefined && mayChange)
   }
 
-  private hotSpotsOf(attempt: Attempt, heated: ReadonlyArray<Range>): ReadonlyArray<Spot> {
-    const { clock, line } = this.engine
-    for (const range of heated) line.hotSpots.heat(range, monotonicMillis(clock))
+  private hotSpotsOf(attempt: Attempt, first: ReadonlyArray<Range>): ReadonlyArray<Spot> {
+    const { line } = this.engine
     if (line.hotSpots.isEmpty) return []
-    return line.spotsAmong(concat({ keys: [], ranges: heated }, this.engine.trialRunOf(attempt).reads))
+    return line.spotsAmong(concat({ keys: [], ranges: first }, this.engine.trialRunOf(attempt).reads))
   }
 
   lineUp(attempt: Attempt, { spots }: LineUp): Effect.Effect<void> {
@@ -314,6 +315,9 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     if (place !== undefined && transaction.number === 1) engine.line.noteCost(transaction.label, averageWindow)
     else this.loseTurn()
     if (!obeysTurns(engine, transaction)) return Effect.void
+    // If lining up kept a spot hot, a busy process would go on taking turns long after the others have left.
+    if (engine.line.spotsAmong({ keys: [], ranges: spots }).length < spots.length)
+      for (const range of spots) engine.line.heat(range)
     return this.waitInLine(this.hotSpotsOf(attempt, spots), engine.trialRunOf(attempt).reads)
   }
 

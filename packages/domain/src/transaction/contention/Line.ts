@@ -6,6 +6,7 @@
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
+import type { Range } from "../../core/commits/Commit.ts"
 import type { Reads } from "../../core/commits/Reads.ts"
 import { maxClientTurns, maxTurnKeys, turnLeaseMillis } from "../../core/commits/Turns.ts"
 import type { Key } from "../../core/keys/Key.ts"
@@ -37,6 +38,10 @@ export class Line {
 
   spotsAmong(reads: Reads): ReadonlyArray<Spot> {
     return this.hotSpots.among(reads, monotonicMillis(this.engine.clock))
+  }
+
+  heat(range: Range): void {
+    this.hotSpots.heat(range, monotonicMillis(this.engine.clock))
   }
 
   /** About how many members the next turn on a spot has. */
