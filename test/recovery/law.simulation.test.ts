@@ -8,15 +8,17 @@ import { chooseSeed } from "@weft/domain/testing/Prng"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { Situations } from "../../packages/domain/testing/Situations.ts"
 import { type Plan, planOf, timesOf } from "./plan.ts"
-import { play } from "./play.ts"
+import { play, refusal } from "./play.ts"
 import { concurrency, table } from "./table.ts"
 
 const firstSeed = chooseSeed()
-const histories = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 300 : 10))
+const histories = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 300 : Object.keys(table).length))
 
 const situations = new Situations([
   "a process dies with a turn",
   "a process dies with a priority",
+  "a turn waits for several keys",
+  "the last batch of a turn is refused",
   "a backlog with turns",
   "a backlog without turns",
   "a backlog in 2 processes",
@@ -28,10 +30,11 @@ let played = 0
 
 const expectRecovery = async (plan: Plan) => {
   const { normal, recoveredAt } = timesOf(plan)
-  const { dead, outcomes } = await play(plan)
+  const { audit, dead, outcomes, turnsAlone } = await play(plan)
   const alive = outcomes.filter(({ process }) => process !== dead?.process)
 
   if (dead !== undefined) situations.note(`a process dies with a ${dead.holds}`)
+  situations.note("a turn waits for several keys", audit.waitsForSeveralKeys > 0)
   if (alive.some(({ at, endedAt }) => endedAt - at > normal)) {
     situations.note(plan.hasTurns ? "a backlog with turns" : "a backlog without turns")
     situations.note("a backlog in 2 processes", plan.processes === 2)
@@ -40,13 +43,18 @@ const expectRecovery = async (plan: Plan) => {
     situations.note("a backlog beside slow bodies on another key", plan.hasSlowNeighbours)
   }
 
-  expect(alive.flatMap(({ failure }) => failure ?? [])).toEqual([])
+  const failures = alive.flatMap(({ failure }) => failure ?? [])
+  situations.note("the last batch of a turn is refused", failures.length > 0)
+  expect(failures.filter((failure) => !failure.includes(refusal))).toEqual([])
   const numbers = outcomes.flatMap(({ number }) => number ?? [])
   expect(new Set(numbers).size, "distinct numbers").toBe(numbers.length)
   // What a dead consumer has taken returns only after the lease of its session.
   const taken = dead !== undefined && "consume" in table[plan.row] ? concurrency : 0
   const late = alive.filter(({ at, endedAt }) => endedAt > Math.max(at, recoveredAt) + normal)
   expect(late.length, `late requests of ${alive.length}, in ${JSON.stringify(plan)}`).toBeLessThanOrEqual(taken)
+  expect(audit.faults).toEqual([])
+  if (dead === undefined && plan.disturbance !== "pause") expect(audit.expired, "turns that nobody has ended").toBe(0)
+  expect(turnsAlone, "turns of a process that is alone").toBe(0)
 }
 
 for (const plan of Array.makeBy(histories, (i) => planOf(firstSeed + i)))
@@ -59,10 +67,20 @@ afterAll(() => {
   if (played === histories) situations.assertAllReached()
 })
 
-const usual = { seed: firstSeed, processes: 8, hasTurns: true, body: "fast", hasSlowNeighbours: false } as const
+const usual = {
+  seed: firstSeed,
+  processes: 8,
+  hasTurns: true,
+  body: "fast",
+  hasSlowNeighbours: false,
+  hasRefusals: false
+} as const
 
-// These have the highest rates, at which a jam feeds itself most easily.
+// The first two have the highest rates, at which a jam feeds itself most easily. The others need turns to reach their rules.
 it.for<Plan>([
   { ...usual, row: "one key", disturbance: "pause" },
-  { ...usual, row: "the first free seat", disturbance: "burst" }
+  { ...usual, row: "the first free seat", disturbance: "burst" },
+  { ...usual, row: "two of five keys, without a name", body: "slow", hasRefusals: true, disturbance: "burst" },
+  { ...usual, row: "a key that some requests delete", body: "slow", disturbance: "burst" },
+  { ...usual, row: "one key, beside a price that is overwritten", disturbance: "burst" }
 ])("$row in eight processes, after a $disturbance", expectRecovery)

@@ -26,11 +26,13 @@ export interface Plan {
   readonly body: keyof typeof bodies
   /** Slow bodies compete for another key meanwhile. */
   readonly hasSlowNeighbours: boolean
+  /** Every fifth batch that should end a turn does not reach the store, and its callers get an error. */
+  readonly hasRefusals: boolean
 }
 
 const rows = Object.keys(table) as ReadonlyArray<Plan["row"]>
 
-/** Seeds in a row have each pair of a row and a disturbance, because the two counts share no factor. */
+/** Seeds in a row have each pair of a row and a disturbance. */
 export const planOf = (seed: number): Plan => {
   const random = new Prng(seed)
   const row = rows[seed % rows.length]!
@@ -38,11 +40,13 @@ export const planOf = (seed: number): Plan => {
   return {
     seed,
     row,
-    disturbance: disturbances[seed % disturbances.length]!,
+    disturbance: disturbances[((seed % rows.length) + Math.floor(seed / rows.length)) % disturbances.length]!,
     processes: random.pick((consume ?? served) ? [2, 3, 4] : [2, 3, 4, 8, 16, 64]),
     hasTurns: random.chance(0.6),
     body: random.pick(["fast", "short", "slow", "rarely slow"]),
-    hasSlowNeighbours: random.chance(0.25)
+    hasSlowNeighbours: random.chance(0.25),
+    // A handler that fails runs again only after its backoff.
+    hasRefusals: consume === undefined && random.chance(0.25)
   }
 }
 

@@ -1,5 +1,5 @@
 /** Plays one history in simulated time. It sees only what callers and the store see. */
-import { Array, Effect, Latch, Layer, Redacted, References, Schedule } from "effect"
+import { Array, Effect, Fiber, Latch, Layer, Redacted, References, Schedule } from "effect"
 import { Backend } from "@weft/domain"
 import type { CommitRequest } from "@weft/domain/core/commits/Commit"
 import { priorityPrefix } from "@weft/domain/core/commits/Footprint"
@@ -9,7 +9,8 @@ import { Prng } from "@weft/domain/testing/Prng"
 import { Sim } from "@weft/domain/testing/Sim"
 import { Collections } from "@weft/server"
 import * as StoreServer from "@weft/server/StoreServer"
-import { farStore } from "../../packages/domain/test/transaction/verify/support/farStore.ts"
+import { invalidInput } from "../../packages/domain/src/backend/errors.ts"
+import { farStore, turnsOf } from "../../packages/domain/test/transaction/verify/support/farStore.ts"
 import { OpenPort } from "../../packages/server/src/serve/net/listen.ts"
 import { tokenOf } from "../../packages/server/test/client/simulation/Cluster.ts"
 import { layerConnection } from "../../packages/server/test/client/simulation/connection.ts"
@@ -18,6 +19,7 @@ import { World } from "../../packages/server/test/client/simulation/World.ts"
 import { open } from "../outages/stage.ts"
 import { arrivalsOf, type Plan, roundTripMillis, timesOf } from "./plan.ts"
 import { type Row, slowElsewhere, type Step, table } from "./table.ts"
+import { TurnAudit } from "./TurnAudit.ts"
 
 type Store = Backend["Service"]
 type Run = (step: Step) => Effect.Effect<unknown, unknown>
@@ -31,6 +33,11 @@ export interface Outcome {
   failure?: string
 }
 
+/** After a history, one process makes so many requests alone. It must need no turn for their second half. */
+const loneRequests = 40
+
+export const refusal = "A test has refused the batch"
+
 const takesPriority = ({ writes }: CommitRequest) =>
   writes.some((write) => write._tag === "Append" && write.prefix.startsWith(priorityPrefix))
 
@@ -42,13 +49,18 @@ class Links {
   dead: { readonly process: number; readonly holds: "turn" | "priority" } | undefined
   /** Opens after the history, so that the dead process can close its store. */
   readonly afterwards = Latch.makeUnsafe()
+  readonly audit: TurnAudit
+  #lastBatches = 0
   readonly #sim: Sim
 
   constructor(sim: Sim) {
     this.#sim = sim
+    this.audit = new TurnAudit(sim)
   }
 
-  connect(store: Store, process: number, hasKeyTurns: boolean): Store {
+  connect(store: Store, process: number, { hasRefusals, hasTurns }: Plan): Store {
+    const isRefused = (requests: ReadonlyArray<CommitRequest>) =>
+      hasRefusals && requests.some(({ turn }) => turn === "ends") && ++this.#lastBatches % 5 === 0
     const whileAlive = Effect.suspend(() => (this.dead?.process === process ? this.afterwards.await : Effect.void))
     const send = <A, E>(call: () => Effect.Effect<A, E>, holds: "turn" | "priority", isHeld: (reply: A) => boolean) =>
       Effect.tap(Effect.flatMap(whileAlive, call), (reply) => {
@@ -57,7 +69,7 @@ class Links {
       })
     return {
       ...store,
-      capabilities: { ...store.capabilities, hasKeyTurns },
+      capabilities: { ...store.capabilities, hasKeyTurns: hasTurns },
       read: (request) =>
         send(
           () => store.read(request),
@@ -66,7 +78,7 @@ class Links {
         ),
       commit: (requests) =>
         send(
-          () => store.commit(requests),
+          () => (isRefused(requests) ? Effect.fail(invalidInput(refusal)) : store.commit(requests)),
           "priority",
           () => requests.some(takesPriority)
         )
@@ -87,11 +99,13 @@ const serve = Effect.fnUntraced(function* (world: World, record: {}, store: Stor
 const startProcesses = Effect.fnUntraced(function* (sim: Sim, plan: Plan, links: Links, random: Prng) {
   const { served }: Row = table[plan.row]
   const memory = MemoryBackend.make()
-  const openProcess = farStore({ ...memory, capabilities: FarStore.remote(memory).capabilities })
+  const server = { ...memory, capabilities: FarStore.remote(memory).capabilities }
+  const watched = Effect.map(turnsOf(server), (store) => links.audit.watch(store))
+  const openProcess = farStore(server, watched)
   const millis = () =>
     roundTripMillis * (0.45 + random.unit() / 10) + Math.max(links.pausedUntil - sim.elapsedMillis, 0)
   const start = Effect.fnUntraced(function* (index: number) {
-    const wrap = (store: Store) => links.connect(store, index, plan.hasTurns)
+    const wrap = (store: Store) => links.connect(store, index, plan)
     const local = yield* openProcess({ hasCache: true, millis, wrap })
     const client =
       served && (yield* serve(new World(sim, random, yield* Effect.context()), served, local.engine.backend))
@@ -101,22 +115,33 @@ const startProcesses = Effect.fnUntraced(function* (sim: Sim, plan: Plan, links:
   return yield* Effect.forEach(Array.range(0, plan.processes - 1), start)
 })
 
+/** Returns how many turns a process still asks for after the others have become quiet. */
+const turnsAlone = Effect.fnUntraced(function* (audit: TurnAudit, request: (index: number) => Step) {
+  let before = 0
+  for (let index = 0; index < loneRequests; index++) {
+    if (index === loneRequests / 2) before = audit.asked
+    yield* Effect.ignore(request(index))
+  }
+  return audit.asked - before
+})
+
 const history = Effect.fnUntraced(function* (sim: Sim, plan: Plan) {
-  const { call, consume, prepare }: Row = table[plan.row]
+  const { background, call, consume, prepare }: Row = table[plan.row]
   const [random, links, times] = [new Prng(plan.seed).fork(), new Links(sim), timesOf(plan)]
   const arrivals = arrivalsOf(plan, random)
   const processes = yield* startProcesses(sim, plan, links, random.fork())
   const anyAlive = () => random.pick(processes.filter(({ index }) => index !== links.dead?.process))
-  if (prepare) yield* anyAlive().run(prepare(arrivals.length))
+  if (prepare) yield* anyAlive().run(prepare(arrivals.length + loneRequests))
 
   const startMillis = sim.elapsedMillis
   const now = () => sim.elapsedMillis - startMillis
   const outcomes: Array<Outcome> = []
   const report = (id: number, number: unknown) => void Object.assign(outcomes[id]!, { endedAt: now(), number })
   if (consume) for (const { run } of processes) yield* Effect.forkScoped(run(consume(report)))
+  const neighbours = background ? [yield* Effect.forkScoped(anyAlive().run(background))] : []
   if (plan.hasSlowNeighbours) {
-    const one = Effect.suspend(() => Effect.forkScoped(anyAlive().run(slowElsewhere())))
-    yield* Effect.forkScoped(Effect.repeat(Effect.replicateEffect(one, 3), Schedule.spaced(700)))
+    const one = Effect.suspend(() => Effect.forkChild(anyAlive().run(slowElsewhere())))
+    neighbours.push(yield* Effect.forkScoped(Effect.repeat(Effect.replicateEffect(one, 3), Schedule.spaced(700))))
   }
   sim.after(times.disturbedAt, () => {
     if (plan.disturbance === "pause") links.pausedUntil = sim.elapsedMillis + times.backlog
@@ -129,14 +154,20 @@ const history = Effect.fnUntraced(function* (sim: Sim, plan: Plan) {
     outcomes.push(outcome)
     const noted = Effect.matchCause(process.call(call(request)), {
       onSuccess: (number) => (consume ? undefined : report(request.id, number)),
-      onFailure: (cause) => (outcome.failure = String(cause))
+      onFailure: (cause) => Object.assign(outcome, { endedAt: now(), failure: String(cause) })
     })
     yield* Effect.forkScoped(noted)
   }
   yield* Effect.sleep(times.normal)
-  const result = { dead: links.dead, outcomes: structuredClone(outcomes) }
+  const { audit, dead } = links
+  const result = { audit, dead, outcomes: structuredClone(outcomes) }
   yield* links.afterwards.open
-  return result
+  yield* Fiber.interruptAll(neighbours)
+  // Consumers run in all processes, so none of them is ever alone.
+  if (consume) return { ...result, turnsAlone: 0 }
+  const last = anyAlive()
+  const lone = (index: number) => last.call(call({ id: arrivals.length + index, bodyMillis: 0 }))
+  return { ...result, turnsAlone: yield* turnsAlone(audit, lone) }
 })
 
 export const play = (plan: Plan) => {

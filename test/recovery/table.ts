@@ -16,6 +16,8 @@ export interface Row {
   readonly call: (request: Request) => Step
   /** Runs in each process. A request then lasts until a consumer has reported its number. */
   readonly consume?: (report: (id: number, number: number) => void) => Step
+  /** Runs in one process, beside the requests. */
+  readonly background?: Step
   /** Each process is a server of this record, and its typed client makes the calls. */
   readonly served?: {}
   /** Round trips for which each request needs the hot data, beside its body. 0: it can run on the writes of the one before. */
@@ -27,6 +29,7 @@ export interface Row {
 const sold = DMap.make("sold", { key: Int, value: Int })
 const wallets = DMap.make("wallets", { key: Int, value: Int })
 const events = DMap.make("events", { key: Int, value: Int })
+const prices = DMap.make("prices", { key: Int, value: Int })
 const seats = DMap.indexed("seats", {
   key: Int,
   value: Schema.Struct({ isFree: Schema.Boolean }),
@@ -49,6 +52,10 @@ const count = Effect.fnUntraced(function* (article: number, bodyMillis: number) 
 const buy = Tx.fn("buy")(function* ({ bodyMillis, id }: Request) {
   yield* wallets.set(id, orZero(yield* wallets.get(id)) - 1)
   return yield* count(0, bodyMillis)
+})
+
+const reset = Tx.fn("reset")(function* () {
+  if (yield* sold.has(0)) yield* sold.remove(0)
 })
 
 const shop = { buy: ServerFunction.make("buy", { payload: Request.fields, success: Int, run: buy }) }
@@ -77,10 +84,10 @@ const mostlyReading = (read: Step): Row => {
 
 export const table = {
   "one key": { roundTrips: 0, call: buy },
-  "two of three keys, without a name": {
+  "two of five keys, without a name": {
     roundTrips: 0,
     call: ({ bodyMillis, id }) =>
-      Tx.transact(Effect.zipWith(count(id % 3, 0), count((id + 1) % 3, bodyMillis), (before) => 3 * before + (id % 3)))
+      Tx.transact(Effect.zipWith(count(id % 5, 0), count((id + 1) % 5, bodyMillis), (before) => 5 * before + (id % 5)))
   },
   "the first free seat": {
     roundTrips: 1.5,
@@ -123,5 +130,19 @@ export const table = {
     consume: (report) =>
       Effect.replicateEffect(Effect.forever(queue.process(handlerOf(report))), concurrency, { concurrency })
   },
-  "a server function": { roundTrips: 1.5, served: shop, call: (request) => remoteShop.buy(request) }
+  "a server function": { roundTrips: 1.5, served: shop, call: (request) => remoteShop.buy(request) },
+  "a key that some requests delete": {
+    roundTrips: 1.5,
+    call: (request) => Effect.asVoid(request.id % 4 === 3 ? reset() : buy(request))
+  },
+  // No turn stops a blind write, so only priority lets the slow requests commit.
+  "one key, beside a price that is overwritten": {
+    leadMillis: 30,
+    roundTrips: 4,
+    background: Effect.forever(Effect.delay(prices.set(0, 0), 5)),
+    call: (request) =>
+      request.id % 50 === 25
+        ? Tx.transact(Effect.tap(buy(request), Effect.andThen(prices.get(0), think(30))))
+        : buy(request)
+  }
 } satisfies Record<string, Row>

@@ -57,7 +57,7 @@ export const openWatched = Effect.fnUntraced(function* (server: Backend["Service
 const OnCommit = Context.Reference<(before: number) => void>("farStore/OnCommit", { defaultValue: () => () => {} })
 
 /** The turns outlive each process, so their scope never closes. */
-const turnsOf = (server: Backend["Service"]) => {
+export const turnsOf = (server: Backend["Service"]) => {
   const commit: typeof server.commit = (requests) =>
     Effect.map(OnCommit, (onCommit) => {
       const before = server.sync!.version
