@@ -59,8 +59,11 @@ class Links {
   }
 
   connect(store: Store, process: number, { hasRefusals, hasTurns }: Plan): Store {
-    const isRefused = (requests: ReadonlyArray<CommitRequest>) =>
-      hasRefusals && requests.some(({ turn }) => turn === "ends") && ++this.#lastBatches % 5 === 0
+    // A batch may also delete a priority cell. If that one were refused, all others would rightly wait for the cell's lease.
+    const isRefused = (requests: ReadonlyArray<CommitRequest>) => {
+      const isLast = requests.at(-1)!.turn === "ends" && requests.every(({ turn }) => turn !== undefined)
+      return hasRefusals && isLast && ++this.#lastBatches % 5 === 0
+    }
     const whileAlive = Effect.suspend(() => (this.dead?.process === process ? this.afterwards.await : Effect.void))
     const send = <A, E>(call: () => Effect.Effect<A, E>, holds: "turn" | "priority", isHeld: (reply: A) => boolean) =>
       Effect.tap(Effect.flatMap(whileAlive, call), (reply) => {
