@@ -73,6 +73,24 @@ const rounds = isFullScale ? 400 : 8
 const toQueue = Stream.toQueue({ capacity: "unbounded" })
 
 const register = (place: Effect.Effect<Place, unknown, Scope.Scope>, isPolled = false): void => {
+  it.live("a report gets the old values of what it reads, and nothing of 40 MB in another collection", () =>
+    Effect.gen(function* () {
+      const shared = yield* place
+      const [writer, reader] = [yield* openProcess(shared), yield* openProcess(shared)]
+      const upload = Effect.forEach(Array(200).keys(), (id) => foreign.set(id, "x".repeat(100_000)))
+      const setFlags = (value: string) => flags.setMany(["first", "second"].map((key) => [key, value]))
+      yield* writer.run(Effect.all([upload, setFlags("the old value")]))
+      const meanwhile = Tx.outside(writer.run(Effect.all([upload, setFlags("a passing value"), setFlags("new")])))
+      const report = Effect.all([flags.get("first"), meanwhile, flags.get("second")])
+      const [first, , second] = yield* reader.run(Tx.transactWith(report, { readOnly: true }))
+      assert.deepStrictEqual([first, second], [Option.some("the old value"), Option.some("the old value")])
+      assert.notInclude(reader.received, "xxxxx")
+      assert.isBelow(reader.received.length, 1e6)
+      // It has arrived as the old value of the last commit, and not also as a new one.
+      assert.lengthOf(reader.received.match(/a passing value/g)!, 2)
+    })
+  )
+
   it.live("a live query, a change stream and an idle worker get nothing of another collection, and miss nothing", () =>
     Effect.gen(function* () {
       const shared = yield* place

@@ -10,6 +10,7 @@ const takingLong = [
   "packages/backends/test/file/flippedBits.test.ts",
   "packages/backends/test/file/flush.test.ts",
   "packages/backends/test/file/largeFiles.test.ts",
+  "packages/backends/test/raft/largeCommits.test.ts",
   "packages/backends/test/raft/machine.test.ts",
   "packages/backends/test/raft/raft.test.ts",
   "packages/backends/test/redis/quiet.test.ts",

@@ -16,7 +16,9 @@ import { serve } from "../../packages/server/test/support/served.ts"
 
 ReaderSuite.suite("on a file", {
   store: (limits) =>
-    Effect.map(memoryDirectory, (folder) => FileBackend.layer({ path: `${folder}/store.weft`, limits }))
+    Effect.map(memoryDirectory, (folder) =>
+      FileBackend.layer({ path: `${folder}/store.weft`, limits, maxLogBytes: 2 ** 26 })
+    )
 })
 
 ReaderSuite.suite("on a server", {

@@ -24,7 +24,7 @@ import { rules } from "@weft/domain/core/commits/Apply"
 import type { Change, ReadRequest } from "@weft/domain/core/commits/Commit"
 import * as MachineLimits from "@weft/domain/core/commits/Limits"
 import * as Version from "@weft/domain/core/commits/Version"
-import { feed } from "@weft/domain/core/machine/MachineReads"
+import { feed, withProgress } from "@weft/domain/core/machine/MachineReads"
 import { ReadCacheBytes } from "@weft/domain/internal/client"
 import type * as StoreError from "@weft/domain/StoreError"
 import { Database, defaultWalPages } from "./internal/file/Database.ts"
@@ -390,7 +390,7 @@ const changes = (
 
 const nextChanges = (store: FileStore, request: ChangesRequest, from: Version.Version): ReadonlyArray<Change> => {
   // The keys of recent commits are in memory. While a stream waits, the writer reads what other processes commit.
-  if (!request.values && store.recent.remembers(from)) return feed(store.recent, request, from).elements
+  if (request.values === false && store.recent.remembers(from)) return feed(store.recent, request, from).elements
   store.database.begin()
   try {
     store.refresh()
@@ -403,11 +403,7 @@ const nextChanges = (store: FileStore, request: ChangesRequest, from: Version.Ve
     }
     if (from < store.lowWatermark) return [{ _tag: "Gap", from, to: version, reason: "trimmed" }]
     const { records, to } = store.commitsAfter(from, request)
-    const elements: Array<Change> = [...records]
-    const last = elements.at(-1)
-    if (last === undefined || (last._tag === "Commit" && last.version !== to))
-      elements.push({ _tag: "Progress", version: to })
-    return elements
+    return withProgress(records, { from, values: request.values }, to, store)
   } finally {
     store.database.rollback()
   }

@@ -93,7 +93,7 @@ export interface Options extends Omit<
 /** Default limits. A commit stays in the memory of each node until the next snapshot. */
 export const defaultLimits: Partial<Limits> = { valueBytes: 8 * 1024 * 1024, requestBytes: 16 * 1024 * 1024 }
 
-/** Bytes of the recent commits that each node remembers, and that each snapshot contains: 8 MiB. */
+/** Bytes of the recent commits that each snapshot contains: 8 MiB. For its streams, a node keeps more (`StreamLog.ts`). */
 const recentBytes = 8 * 1024 * 1024
 
 /**

@@ -4,6 +4,7 @@
  *
  * - Each result is that of a plain JavaScript model, in one state between the call's start and its end.
  * - No writer waits for a reader, and no reader takes priority.
+ * - Large commits, floods and drops in other collections end no reader, and at first cost it none of their values.
  * - A body runs at most 3 times, a long one at most twice, and one with `readOnly` once.
  *
  * ```ts
@@ -16,10 +17,11 @@
 import { strict as assert } from "node:assert"
 import * as Effect from "effect/Effect"
 import type * as Layer from "effect/Layer"
+import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
 import { describe, it } from "vitest"
 import type { Backend, Limits } from "../src/backend/Backend.ts"
-import { Tx } from "../src/index.ts"
+import { DMap, Migrations, Tx } from "../src/index.ts"
 import { largeMap, plainMap } from "./readers/keyedParts.ts"
 import { numbers, type Part } from "./readers/Part.ts"
 import { counterPart, parts } from "./readers/parts.ts"
@@ -44,21 +46,51 @@ const scale = isFullScale ? 20 : 1
 /** How many commits the log keeps in the test of a long snapshot. */
 const recentCommits = 40
 
+/** A stream that falls behind the log has a gap by right, so the writers let it keep up. */
+const awaitStream = Effect.fnUntraced(function* (world: World) {
+  const { needsStreams, streams } = world.tap
+  const increment = { ...counterPart.fill(world.random), part: counterPart }
+  let version = 0
+  const effect = Effect.map(Tx.versioned(increment.effect), (done) => (version = done.version))
+  yield* world.commit([{ ...increment, effect }], {})
+  const hasKeptUp = until(() => !needsStreams || streams.version >= version)
+  yield* world.orHangs(hasKeptUp, "No stream of changes follows the store")
+})
+
 const outlivesLog = Effect.fnUntraced(function* (world: World) {
   const after = parts.slice(0, 4)
   const ends = yield* Effect.forEach(modes, (mode) => startReport(world, { mode, before: [], after }))
-  const { needsStreams, streams } = world.tap
   for (let written = 0; written < 3 * recentCommits * scale; written += 5) {
-    // A stream that falls behind the log has a gap by right, so the writers let it keep up.
-    const increment = { ...counterPart.fill(world.random), part: counterPart }
-    let version = 0
-    const effect = Effect.map(Tx.versioned(increment.effect), (done) => (version = done.version))
-    yield* world.commit([{ ...increment, effect }], {})
-    const hasKeptUp = until(() => !needsStreams || streams.version >= version)
-    yield* world.orHangs(hasKeptUp, "No stream of changes follows the store")
+    yield* awaitStream(world)
     yield* world.writeMany(4, after)
   }
   yield* Effect.all(ends)
+})
+
+const files = DMap.make("files", { key: Schema.Int, value: Schema.Uint8Array })
+
+/** Replacing such a file takes 10 MB of a log. Most logs have 64 MiB. */
+const fileBytes = 5_000_000
+
+/** The reports first read most of their collections when the log has long forgotten the changes there. */
+const outlivesOtherCollections = Effect.fnUntraced(function* (world: World) {
+  const after = parts.slice(0, 4)
+  const { bytes } = world.tap
+  const upload = (round: number) =>
+    Effect.andThen(world.inOther(files.set(0, new Uint8Array(fileBytes).fill(round))), awaitStream(world))
+  yield* world.inOther(files.set(0, new Uint8Array(fileBytes)))
+  const ends = yield* Effect.forEach(modes, (mode) => startReport(world, { mode, before: [], after }))
+  for (const part of after) yield* world.writeMany(2, [part])
+  for (const round of [1, 2]) yield* upload(round)
+  assert.ok(bytes.before < fileBytes, "The reports have received the values of a collection that they never read")
+  for (let round = 3; round <= 9; round++) yield* upload(round)
+  for (const round of numbers(2 * scale)) {
+    yield* world.inOther(files.setMany(numbers(500).map((id) => [id + 1, Uint8Array.of(round)])))
+    yield* awaitStream(world)
+  }
+  yield* world.inOwn(Migrations.drop(files))
+  yield* Effect.all(ends)
+  assert.equal(bytes.after, 0, "The reports have received new values")
 })
 
 const shareOneStream = Effect.fnUntraced(function* (world: World) {
@@ -96,6 +128,11 @@ export const suite = (name: string, { rounds = 2, run = Effect.runPromise, store
       playRounds(world, [largeMap], scale * 2)
     )
     law("a snapshot outlives more commits than the log keeps", parts.slice(0, 4), outlivesLog, { recentCommits })
+    law(
+      "a snapshot outlives large commits, floods and a drop in another collection",
+      parts.slice(0, 4),
+      outlivesOtherCollections
+    )
     law("50 reports share one stream of changes, which ends with them", parts, shareOneStream)
   })
 }

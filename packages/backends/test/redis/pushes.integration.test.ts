@@ -50,7 +50,7 @@ withRedis("pushed changes", () => {
             (clients) => clients.match(/ sub=([3-9]|\d\d)/g)?.length === 4
           )
           const wide = ["", encode(["mails"])].map(
-            (channel) => keysOf("default")[1]! + nameOf({ channel, values: false })
+            (channel) => keysOf("default")[1]! + nameOf({ channel, detail: "keys" })
           )
           yield* untilSettled
           for (let n = 0; n < 10; n++) yield* run(n)

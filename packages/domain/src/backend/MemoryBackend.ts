@@ -7,7 +7,7 @@ import * as Stream from "effect/Stream"
 import { Backend, type Capabilities, type Limits } from "./Backend.ts"
 import { rules } from "../core/commits/Apply.ts"
 import { Machine } from "../core/machine/Machine.ts"
-import { feed, read } from "../core/machine/MachineReads.ts"
+import { feed, type Log, read } from "../core/machine/MachineReads.ts"
 import { type Wanted, WaitingStreams } from "../core/machine/WaitingStreams.ts"
 import type { ChangesRequest, Change } from "../core/commits/Commit.ts"
 import { epochOf, type Version } from "../core/commits/Version.ts"
@@ -70,7 +70,7 @@ const capabilities = (machine: Machine): Capabilities => ({
  * A source of recent commits: a `Machine`, or another store that remembers them. `watchKeys` calls the listener after each
  * new one.
  */
-export interface Recent extends Pick<Machine, "recent" | "record" | "remembers" | "version"> {
+export interface Recent extends Log, Pick<Machine, "recent"> {
   readonly watchKeys: (listener: () => void) => () => void
 }
 

@@ -34,14 +34,15 @@ class LiveReads implements Participant {
 
   afterTimedOperation(attempt: Attempt): void {
     const { engine, transaction } = attempt
-    const { position, version } = attempt.snapshot
+    const { hasMovedWhileHeld, position, version } = attempt.snapshot
+    if (holdsFromStart(transaction) && hasMovedWhileHeld !== true) return
     const last = this.moved ?? attempt.clockPoint!
     if (version > last.version || position > last.position)
       this.moved = { version, position, millis: storeMillis(engine.backend.capabilities, transaction.clock()) }
     if (this.moved === undefined || this.moved.millis < this.untilMillis) return
     if (this.restarts === maxExpiryRestarts || isRecordedReader(transaction)) return
     this.restarts++
-    // The next attempt of a reader holds its version, so its snapshot never moves.
+    // The next attempt of a reader holds its version, so its snapshot moves only if it is lost.
     if (!transaction.isWriter) transaction.keepsSnapshot = true
     attempt.abort({ _tag: "Restart", reason: "an entry that it had read had expired" })
   }
@@ -56,7 +57,8 @@ class LiveReads implements Participant {
 export const noteLiveRead = (tx: TxView, expiryMillis: number): void => {
   tx.wakeAt(expiryMillis)
   const { transaction } = asAttempt(tx)
-  if (expiryMillis === Number.POSITIVE_INFINITY || holdsFromStart(transaction)) return
+  if (expiryMillis === Number.POSITIVE_INFINITY || (transaction.options.readOnly === true && !transaction.isWriter))
+    return
   const reads = transaction.find(LiveReads.is) ?? transaction.join(new LiveReads())
   reads.untilMillis = Math.min(reads.untilMillis, expiryMillis)
 }

@@ -105,6 +105,31 @@ describe("UndoLog", () => {
     assert.deepEqual([evicted, log.bytes <= 10_000], [[], true])
   })
 
+  it("at its limit, the log looks at each cell equally often for 1 snapshot and for 30", () => {
+    const looksFor = (count: number) => {
+      const { commit, evicted, log, machine } = storeWithLog(100_000)
+      commit(...Array.from({ length: 1000 }, (_, i) => set(`k${i}`)))
+      let looks = 0
+      for (let i = 0; i < count; i++) log.open({ version: machine.version, mayRead: () => ++looks > 0 })
+      commit({ _tag: "DeleteRange", ...everything })
+      assert.deepEqual([evicted.length, log.bytes], [count, 0])
+      return looks
+    }
+    assert.equal(looksFor(30) - looksFor(1), 29)
+  })
+
+  it("at its limit, the log evicts only as many of the oldest snapshots as it must", () => {
+    const { commit, evicted, log, machine } = storeWithLog(10_000)
+    const open = Array.from({ length: 4 }, () => {
+      commit(set("key", "x".repeat(4000)))
+      const snapshot = { version: machine.version }
+      log.open(snapshot)
+      return snapshot
+    })
+    commit(remove("key"))
+    assert.deepEqual(evicted, open.slice(0, 2))
+  })
+
   it("keeps nothing of the keys that a scan has passed", () => {
     const { commit, log, machine } = storeWithLog()
     commit(set("a"), set("b"))

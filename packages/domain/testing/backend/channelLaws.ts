@@ -74,7 +74,13 @@ const isIn = (ranges: ReadonlyArray<FollowedRange>, key: Key): boolean =>
 /** What a stream must report of a commit. */
 const wanted = (change: Change, { ranges = [], values }: ChangesRequest): ReadonlyArray<Change> => {
   if (change._tag !== "Commit") return [change]
-  const changes = change.changes.filter(({ key }) => isIn(ranges, key)).map((one) => (values ? one : { key: one.key }))
+  const changes = change.changes
+    .filter(({ key }) => isIn(ranges, key))
+    .map(({ after, before, key }) => ({
+      key,
+      before: values ? before : undefined,
+      after: values === true ? after : undefined
+    }))
   return changes.length === 0 ? [] : [{ ...change, changes }]
 }
 
@@ -131,7 +137,12 @@ export const channelLaws: ReadonlyArray<Law> = [
           for (let step = 0; step < 4; step++) {
             const from = draw.chance(0.3) ? begin : yield* versionOf(store)
             const ranges = Array.from({ length: draw.between(1, 3) }, () => draw.pick(parts))
-            const request = { from, ranges, values: draw.chance(0.5) }
+            const request = {
+              from,
+              ranges,
+              values: draw.pick([false, "before", true] as const),
+              progress: draw.chance(0.3) || undefined
+            }
             // The last commit of a round sets all keys. Some streams end before it.
             const found = store.changes(request).pipe(
               Stream.filter((change) => change._tag !== "Progress"),

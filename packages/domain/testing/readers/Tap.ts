@@ -10,8 +10,10 @@ type Service = Backend["Service"]
 export class Tap {
   /** How often the process has asked for priority over other processes. */
   priorities = 0
-  /** Streams of changes with values: how many are open, how many were at most, and the last version that one has given. */
+  /** Streams of changes of snapshots: how many are open, how many were at most, and the last version that one has given. */
   readonly streams = { open: 0, maxOpen: 0, version: -1 }
+  /** The bytes of old and of new values that these streams have given. */
+  readonly bytes = { before: 0, after: 0 }
   /** Commits wait while `requests` is closed, and their replies while `replies` is. */
   readonly gates = { requests: Latch.makeUnsafe(true), replies: Latch.makeUnsafe(true) }
   /** Opens when a commit reaches a closed gate. */
@@ -33,7 +35,7 @@ export class Tap {
           return Effect.tap(backend.commit(requests), pass(this.gates.replies))
         }),
       changes: (request) =>
-        request.values === true ? this.#counted(backend.changes(request)) : backend.changes(request)
+        request.values === "before" ? this.#counted(backend.changes(request)) : backend.changes(request)
     }
   }
 
@@ -44,6 +46,10 @@ export class Tap {
       return changes.pipe(
         Stream.mapArray((all) => {
           for (const change of all) if (change._tag !== "Gap") streams.version = change.version
+          for (const { after, before } of all.flatMap((change) => (change._tag === "Commit" ? change.changes : []))) {
+            this.bytes.before += before?.value.size ?? 0
+            this.bytes.after += after?.value.size ?? 0
+          }
           return all
         }),
         Stream.ensuring(Effect.sync(() => streams.open--))

@@ -197,7 +197,8 @@ const readableChanges = (
           return !isOfRights || change.version <= version
         }
         // A snapshot undoes reads by this stream, and would take the changes that the rights have hidden for none.
-        const isIncomplete = request.onlyReadable === true && request.values && (stored === 0 || version > from)
+        const isIncomplete =
+          request.onlyReadable === true && request.values !== false && (stored === 0 || version > from)
         const gaps: ReadonlyArray<Change> = isIncomplete ? [{ _tag: "Gap", from, to: from, reason: "epoch" }] : []
         return backend.changes({ ...request, ranges }).pipe(
           Stream.takeWhile(isUpToDate),
@@ -227,6 +228,9 @@ const withoutEffect = (request: CommitRequest): CommitRequest => ({
 })
 
 const withoutKey = (change: Change, cell: Key): Change => {
+  // The rights may have changed in this gap, so nothing tells what the user has missed.
+  if (change._tag === "Gap" && change.collections?.some((prefix) => cell.startsWith(prefix)) === true)
+    return { ...change, collections: undefined }
   if (change._tag !== "Commit") return change
   const changes = change.changes.filter(({ key }) => key !== cell)
   return changes.length > 0 ? { ...change, changes } : { _tag: "Progress", version: change.version }

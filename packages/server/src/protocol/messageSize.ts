@@ -10,6 +10,7 @@ import * as Rpc from "effect/rpc/Rpc"
 import type { RpcSerialization } from "effect/rpc/RpcSerialization"
 import type { Cell, Change, CommitRequest, Range, Reply } from "@weft/domain/core/commits/Commit"
 import { sizeOf as bytesOfWrite } from "@weft/domain/core/commits/Writes"
+import { gapFor } from "@weft/domain/core/machine/MachineReads"
 import { limitExceeded } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 
@@ -80,9 +81,7 @@ const split = ([first, ...rest]: Changes): [Changes, ...Array<Changes>] => {
 }
 
 const orGap = (change: Change): Change =>
-  change._tag === "Commit" && sizeOfChange(change) > maxFrameBytes
-    ? { _tag: "Gap", from: change.version - 1, to: change.version, reason: "overrun" }
-    : change
+  change._tag === "Commit" && sizeOfChange(change) > maxFrameBytes ? gapFor(change) : change
 
 const sizeOfChange = (change: Change): number =>
   change._tag === "Commit"

@@ -9,6 +9,7 @@ import { describe, expect, it } from "vitest"
 import { Archive, DMap, Migrations, Store, Transaction, Tx } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import type { Change, CommitRequest, Write } from "@weft/domain/core/commits/Commit"
+import { collectionOf } from "@weft/domain/core/keys/Channels"
 import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
 import { encode, encodePart } from "@weft/domain/core/keys/KeyCodec"
 import { type CleanupAction, cleanupPrefix, cleanupValue, prefixes } from "@weft/domain/core/sessions/SessionCells"
@@ -234,6 +235,25 @@ describe("a user of a store", () => {
         yield* mayRead("prices")
         const seen = yield* Stream.runCollect(Stream.take(ada.changes({ from: 0, values: false }), 4))
         expect(keysOf(seen)).toEqual([])
+      })
+    ))
+
+  it("is told the collections of a gap only if the rights can't have changed in it", () =>
+    run(
+      Effect.gen(function* () {
+        const { adaOn, mayRead } = yield* served
+        yield* mayRead("prices")
+        // The last range of each request has the user's rights.
+        for (const hasRights of [false, true]) {
+          const ada = adaOn({
+            changes: ({ ranges = [] }) => {
+              const collections = [collectionOf(hasRights ? ranges.at(-1)!.start : price)]
+              return Stream.succeed({ _tag: "Gap", from: 0, to: 1, reason: "overrun", collections })
+            }
+          })
+          const [gap] = yield* Stream.runCollect(Stream.take(ada.changes({ from: 0, values: "before" }), 1))
+          expect(gap).toMatchObject({ collections: hasRights ? undefined : [encode(["prices"])] })
+        }
       })
     ))
 })

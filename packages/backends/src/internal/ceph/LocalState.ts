@@ -120,6 +120,10 @@ export class LocalState implements Apply.View {
     return this.outcomes.client(client)
   }
 
+  get expiring(): Version.Version | undefined {
+    return this.recent.expiring
+  }
+
   remembers(since: Version.Version): boolean {
     return this.recent.remembers(since)
   }

@@ -13,7 +13,7 @@ import type * as Commit from "@weft/domain/core/commits/Commit"
 import type { Key } from "@weft/domain/core/keys/Key"
 import type * as Limits from "@weft/domain/core/commits/Limits"
 import { Outcomes } from "@weft/domain/core/machine/Outcomes"
-import { RecentCommits } from "@weft/domain/core/machine/RecentCommits"
+import { expiringShare, RecentCommits } from "@weft/domain/core/machine/RecentCommits"
 import * as Version from "@weft/domain/core/commits/Version"
 import type { Database } from "./Database.ts"
 import type { LogPosition, LogRow } from "./LogRow.ts"
@@ -344,6 +344,13 @@ export class FileStore implements Apply.View {
     for (const row of database.logFrom(seq)) this.applyLogRow(row, row.seq > last.flushedTo ? "views" : "keys")
     if (this.seq < last.seq) database.refuseLogRow(this.seq + 1)
     this.isStale = false
+  }
+
+  /** As in `Progress`. Use it within a transaction. */
+  get expiring(): Version.Version | undefined {
+    const { log } = this
+    const isExpiring = (row: typeof log.first) => log.bytesFrom(row) > expiringShare * this.options.maxLogBytes
+    return isExpiring(log.first) ? log.newest(isExpiring)?.version : undefined
   }
 
   /** Returns the next commits after `from`, and the version they reach. Call it within a transaction. */

@@ -17,9 +17,10 @@ import { makeEntry } from "@weft/domain/core/commits/shortLived"
 import { turnName, turnUseOf } from "@weft/domain/core/commits/Turns"
 import { epochOf, type Version } from "@weft/domain/core/commits/Version"
 import { type Channel, channelsOf } from "@weft/domain/core/keys/Channels"
+import { expiringShare } from "@weft/domain/core/machine/RecentCommits"
 import { closedError, commitUnknown } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
-import type { Interest, LogPage } from "../shared/ChangeReader.ts"
+import { channelsWith, type Interest, type LogPage } from "../shared/ChangeReader.ts"
 import { arrayText, bytesOf, cellOf, channelParams, keyOf, commitKeysOf } from "./columns.ts"
 import { commitResults, decodeReplies, encodeBatch, type RepliesRow, settingFields } from "./commitCodec.ts"
 import { type Response, type Server, withRealClock } from "./connections/Server.ts"
@@ -116,6 +117,7 @@ interface CellsRow extends Update {
 /** A result of `read_log`. */
 interface LogRow extends Stamp {
   readonly log_start: Version
+  readonly expiring: Version | null
   readonly last_version: Version
   readonly clients: Column<Uint8Array>
   readonly sequences: ReadonlyArray<number>
@@ -464,14 +466,16 @@ export class PostgresStore {
 
   /** Returns the next commits after `from` that meet an interest, if the log has them. */
   readLog(from: Version, interests: ReadonlyArray<Interest>): Effect.Effect<LogPage, StoreError> {
-    const channels = [interests, interests.filter(({ values }) => values)].flatMap((some) =>
-      channelParams(some.map(({ channel }) => channel))
+    const channels = (["keys", "before", "values"] as const).flatMap((detail) =>
+      channelParams(channelsWith(interests, detail))
     )
-    return this.call("read_log", [String(from), ...channels], (rows: ReadonlyArray<LogRow>) => {
-      const { last_version: upTo, log_start: trimmedTo, store_version: version } = rows.at(-1)!
+    const isForSnapshot = interests.some(({ detail }) => detail === "before")
+    const safeBytes = isForSnapshot ? Math.floor(expiringShare * this.options.recentBytes) : Number.MAX_SAFE_INTEGER
+    return this.call("read_log", [String(from), ...channels, String(safeBytes)], (rows: ReadonlyArray<LogRow>) => {
+      const { expiring, last_version: upTo, log_start: trimmedTo, store_version: version } = rows.at(-1)!
       const logStart = Math.max(trimmedTo, version - this.options.limits.recentCommits)
       this.note(rows.at(-1)!)
-      return { version, logStart, upTo, records: rows.flatMap(recordsOf) }
+      return { version, logStart, expiring: expiring ?? undefined, upTo, records: rows.flatMap(recordsOf) }
     })
   }
 

@@ -15,6 +15,7 @@ import type { ChunkRestore, StateMachine } from "@weft/raft"
 import { Reader, Writer } from "../shared/msgpack.ts"
 import { readRequests, writeRequests } from "./requestCodec.ts"
 import { encode, SnapshotRestore, type Settings } from "./snapshotCodec.ts"
+import { StreamLog } from "./StreamLog.ts"
 import { withEpoch } from "@weft/domain/core/StoreIdentity"
 
 /**
@@ -60,6 +61,7 @@ export class StoreMachine implements StateMachine, Recent {
   epochBounds: ReadonlyArray<Version.Version> = [Version.none]
   /** Empty until this replica has applied the creation of the store. A restored snapshot replaces it. */
   machine: Machine = new Machine()
+  private log = new StreamLog(this.machine)
   private settings: Settings | undefined
   private closeSnapshot = (): void => {}
   /** Identifies this run of this node in the log. */
@@ -82,15 +84,23 @@ export class StoreMachine implements StateMachine, Recent {
   }
 
   get recent(): RecentCommits {
-    return this.machine.recent
+    return this.log.recent
+  }
+
+  get expiring(): Version.Version | undefined {
+    return this.recent.expiring
   }
 
   remembers(since: Version.Version): boolean {
-    return this.machine.remembers(since)
+    return this.recent.remembers(since)
   }
 
   record(version: Version.Version): CommitRecord {
-    return this.machine.record(version)
+    return this.recent.record(version)
+  }
+
+  lacksValues(version: Version.Version): boolean {
+    return this.log.lacksValues(version)
   }
 
   /** Calls `listener` after each command and each restored snapshot. Returns a function that removes it. */
@@ -138,13 +148,20 @@ export class StoreMachine implements StateMachine, Recent {
   private create(settings: Settings): void {
     if (this.isCreated) return
     this.settings = settings
-    this.machine = new Machine(settings)
+    this.use(new Machine(settings))
+  }
+
+  private use(machine: Machine): void {
+    this.machine = machine
+    this.log = new StreamLog(machine)
+    machine.watch((record) => this.log.add(record))
   }
 
   private raiseEpoch(first: Version.Version): void {
     if (Version.epochOf(this.version) >= Version.epochOf(first)) return
     this.epochBounds = withEpoch(this.epochBounds, this.version, first)
     this.machine.raiseEpoch(first)
+    this.log = new StreamLog(this.machine)
   }
 
   private notifyListeners(): void {
@@ -162,7 +179,7 @@ export class StoreMachine implements StateMachine, Recent {
 
   restoreChunks(): ChunkRestore {
     return new SnapshotRestore((restored) => {
-      this.machine = restored.machine
+      this.use(restored.machine)
       this.settings = restored.settings
       this.notifyListeners()
     })

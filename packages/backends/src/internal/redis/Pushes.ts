@@ -6,7 +6,7 @@ import { createHash } from "node:crypto"
 import { setTimeout as sleep } from "node:timers/promises"
 import type { CommitRecord, KeyChange } from "@weft/domain/core/commits/Commit"
 import type { Version } from "@weft/domain/core/commits/Version"
-import type { Interest, Listener } from "../shared/ChangeReader.ts"
+import { details, type Interest, type Listener } from "../shared/ChangeReader.ts"
 import { Reader } from "../shared/msgpack.ts"
 import type { Connection } from "./connections/Connection.ts"
 import { hashDigits } from "./lua/luaChanges.ts"
@@ -34,16 +34,18 @@ const readBytes = 1024 * 1024
 const common = ""
 
 /** The end of the name of the channel for an interest. */
-export const nameOf = ({ channel, values }: Interest): string =>
-  `:${values ? "v" : "k"}${createHash("sha1").update(channel, "latin1").digest("hex").slice(0, hashDigits)}`
+export const nameOf = ({ channel, detail }: Interest): string =>
+  `:${details.indexOf(detail)}${createHash("sha1").update(channel, "latin1").digest("hex").slice(0, hashDigits)}`
 
-/** Joins what several channels have of the same commits. A key may be on more than one, with or without its values. */
+/** Joins what several channels have of the same commits. A key may be on more than one, in different detail. */
 const merge = (parts: ReadonlyArray<CommitRecord>): ReadonlyArray<CommitRecord> =>
   [...Map.groupBy(parts, ({ version }) => version).values()]
     .map((same) => {
       const byKey = new Map<string, KeyChange>()
-      for (const change of same.flatMap(({ changes }) => changes))
-        if (!byKey.has(change.key) || (change.before ?? change.after) !== undefined) byKey.set(change.key, change)
+      for (const { after, before, key } of same.flatMap(({ changes }) => changes)) {
+        const other = byKey.get(key)
+        byKey.set(key, { key, before: before ?? other?.before, after: after ?? other?.after })
+      }
       return { ...same[0]!, changes: [...byKey.values()].sort((a, b) => (a.key < b.key ? -1 : 1)) }
     })
     .sort((a, b) => a.version - b.version)
@@ -125,7 +127,7 @@ export class Pushes {
     if (message.length === 0) return this.listener.lose()
     const from = new Reader(message)
     from.array()
-    const [history, unpublished, version] = [from.text(), from.number(), from.number()]
+    const [history, unpublished, version, expiring] = [from.text(), from.number(), from.number(), from.number()]
     const later = Array.from({ length: from.array() }, () => from.text())
     if (this.open?.version !== version) this.miss(this.open?.version)
     if (from.isAtEnd || history !== this.server.history) return this.miss(version)
@@ -134,7 +136,12 @@ export class Pushes {
     if (later.some((name) => this.names.has(name))) return
     this.open = undefined
     this.quiet.refresh()
-    this.listener.push(unpublished, version, parts.length === 1 ? parts[0]! : merge(parts.flat()))
+    this.listener.push(
+      unpublished,
+      version,
+      parts.length === 1 ? parts[0]! : merge(parts.flat()),
+      expiring || undefined
+    )
   }
 
   /** Makes the follower read the commits up to a version from the log. */

@@ -15,7 +15,7 @@ import * as Stream from "effect/Stream"
 import type { Change, ChangesRequest, CommitRecord } from "@weft/domain/core/commits/Commit"
 import { epochOf, type Version } from "@weft/domain/core/commits/Version"
 import { type Channel, channelOf, everything } from "@weft/domain/core/keys/Channels"
-import { feed, select } from "@weft/domain/core/machine/MachineReads"
+import { feed, select, withProgress } from "@weft/domain/core/machine/MachineReads"
 import { WaitingStreams } from "@weft/domain/core/machine/WaitingStreams"
 import { closedError } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -24,11 +24,21 @@ import { SparseLog } from "./SparseLog.ts"
 /** A subscription outlasts its last stream by this time, in milliseconds. The next stream may then need no call. */
 const lingerMillis = 1000
 
-/** The keys of a channel, with or without their values. */
+/**
+ * How much a process wants to know of a commit: only its version, also its keys, also the cells that it has replaced, or
+ * also the new ones. Each has all that those before it have.
+ */
+export const details = ["version", "keys", "before", "values"] as const
+
+/** The commits of a channel. Only the channel of all keys has the detail `version`. */
 export interface Interest {
   readonly channel: Channel
-  readonly values: boolean
+  readonly detail: (typeof details)[number]
 }
+
+/** Returns the channels of the interests that want at least a detail. */
+export const channelsWith = (interests: ReadonlyArray<Interest>, least: Interest["detail"]): ReadonlyArray<Channel> =>
+  interests.filter(({ detail }) => details.indexOf(detail) >= details.indexOf(least)).map(({ channel }) => channel)
 
 /** The commits after a version, up to `upTo`, as far as they meet some interests. */
 export interface LogPage {
@@ -36,6 +46,8 @@ export interface LogPage {
   readonly version: Version
   /** The log has every commit after this version. */
   readonly logStart: Version
+  /** As in `Progress`. May be left out unless an interest has the detail `before`. */
+  readonly expiring?: Version | undefined
   readonly upTo: Version
   readonly records: ReadonlyArray<CommitRecord>
 }
@@ -50,7 +62,7 @@ export interface Listener {
    * Hands over commits, which saves that read. `records` must have all that meet a confirmed subscription, after the
    * version `after` and up to `upTo`.
    */
-  readonly push: (after: Version, upTo: Version, records: ReadonlyArray<CommitRecord>) => void
+  readonly push: (after: Version, upTo: Version, records: ReadonlyArray<CommitRecord>, expiring?: Version) => void
   /** Ends the follower, because its subscriptions are lost. With an error, its streams fail instead of beginning anew. */
   readonly lose: (error?: StoreError) => void
 }
@@ -81,15 +93,17 @@ interface Cursor {
   hasStarted: boolean
 }
 
-const nameOf = ({ channel, values }: Interest): string => `${values ? "v" : "k"}${channel}`
+const nameOf = ({ channel, detail }: Interest): string => `${details.indexOf(detail)}${channel}`
 
-const interestOf = (name: string): Interest => ({ channel: name.slice(1), values: name.startsWith("v") })
+const interestOf = (name: string): Interest => ({ channel: name.slice(1), detail: details[Number(name[0])]! })
 
-const interestsOf = ({ progress, ranges = [], values }: ChangesRequest): ReadonlyArray<Interest> => [
-  ...[...new Set(ranges.length === 0 ? [everything] : ranges.map(channelOf))].map((channel) => ({ channel, values })),
-  // Only the channel of all keys has each version.
-  ...(progress === true && ranges.length > 0 ? [{ channel: everything, values: false }] : [])
-]
+const interestsOf = ({ progress, ranges = [], values }: ChangesRequest): ReadonlyArray<Interest> => {
+  const detail = values === "before" ? values : values ? "values" : "keys"
+  const channels = new Set(ranges.length === 0 ? [everything] : ranges.map(channelOf))
+  const interests = [...channels].map((channel): Interest => ({ channel, detail }))
+  const lacksVersions = progress === true && !channels.has(everything)
+  return lacksVersions ? [...interests, { channel: everything, detail: "version" }] : interests
+}
 
 /** Whether the log has the commits after a version. */
 const continues = ({ logStart, version }: LogPage, from: Version): boolean => from >= logStart && from <= version
@@ -100,7 +114,7 @@ const changesOf = (page: LogPage, { from, request }: Cursor): ReadonlyArray<Chan
   if (!continues(page, from))
     return [{ _tag: "Gap", from, to, reason: from > to || epochOf(from) !== epochOf(to) ? "epoch" : "trimmed" }]
   const found = records.flatMap((record) => (record.version > from ? (select(record, request) ?? []) : []))
-  return (found.at(-1)?.version ?? from) === upTo ? found : [...found, { _tag: "Progress", version: upTo }]
+  return withProgress(found, { from, values: request.values }, upTo, page)
 }
 
 class Follower implements Listener {
@@ -128,9 +142,10 @@ class Follower implements Listener {
 
   readonly wake = (): void => void this.isBehind.openUnsafe()
 
-  readonly push: Listener["push"] = (after, upTo, records) => {
+  readonly push: Listener["push"] = (after, upTo, records, expiring) => {
     const { log } = this
-    if (log !== undefined && Math.max(after, this.missedUpTo) <= log.version) return this.add(log, records, upTo)
+    if (log !== undefined && Math.max(after, this.missedUpTo) <= log.version)
+      return this.add(log, { records, upTo, expiring })
     this.missedUpTo = Math.max(this.missedUpTo, upTo)
     this.wake()
   }
@@ -203,15 +218,16 @@ class Follower implements Listener {
         const passedOver = [...this.subscriptions].filter((each) => !asked.has(each) && each.since < page.upTo)
         for (const each of passedOver) each.since = page.upTo
         if (passedOver.length > 0) this.waiting.wakeAll()
-        this.add(log, page.records, page.upTo)
+        this.add(log, page)
         if (log.version < page.version) this.wake()
       }
     })
   })
 
-  private add(log: SparseLog, records: ReadonlyArray<CommitRecord>, upTo: Version): void {
+  private add(log: SparseLog, { expiring, records, upTo }: Pick<LogPage, "expiring" | "records" | "upTo">): void {
     if (this.isLost || upTo <= log.version) return
     log.add(records, upTo)
+    log.expiring = expiring ?? log.expiring
     this.waiting.notify(log, records.length === 0 ? upTo : records[0]!.version - 1)
     log.trim()
   }

@@ -21,6 +21,8 @@ const skipped: CommitRecord = { _tag: "Commit", version: -1, id: { client: "", s
 export class SparseLog {
   /** The log is complete after `start`, up to `version`. */
   version: Version
+  /** As in `Progress`: of the store's log, and not of this one. */
+  expiring: Version | undefined = undefined
   private start: Version
   private readonly records = new Map<Version, CommitRecord>()
   private bytes = 0

@@ -309,7 +309,7 @@ export type Outcome =
   | { readonly _tag: "Rejected" }
   | { readonly _tag: "Forgotten" }
 
-/** The change of one key in a commit. `undefined`: absent. With `values: false`, both sides are left out. */
+/** The change of one key in a commit. `undefined`: absent. `ChangesRequest.values` may leave out sides. */
 export interface KeyChange {
   readonly key: Key
   readonly before?: Cell | undefined
@@ -330,6 +330,11 @@ export interface CommitRecord {
 export interface Progress {
   readonly _tag: "Progress"
   readonly version: Version
+  /**
+   * Only with `values: "before"`, from a store that limits the bytes of its log: the commits up to this version are in the
+   * oldest quarter of that limit, or forgotten. Such a `Progress` may repeat the version of the commit before it.
+   */
+  readonly expiring?: Version | undefined
 }
 
 /**
@@ -343,6 +348,8 @@ export interface Gap {
   readonly from: Version
   readonly to: Version
   readonly reason: "trimmed" | "epoch" | "overrun"
+  /** If set, only changes of keys with these prefixes are unknown (`collectionOf`). */
+  readonly collections?: ReadonlyArray<Key> | undefined
 }
 
 export type Change = CommitRecord | Progress | Gap
@@ -365,8 +372,8 @@ export interface ChangesRequest {
    * `values`, a change of the user's rights after `from` is a `Gap` with the reason `epoch`.
    */
   readonly onlyReadable?: boolean | undefined
-  /** `false`: report only the keys. Used to wait for a change. */
-  readonly values: boolean
+  /** `false`: report only the keys, to wait for a change. `"before"`: also the replaced cells, which a snapshot needs. */
+  readonly values: boolean | "before"
   /**
    * How the stream reports its `Progress`:
    * - `true`: each commit wakes the stream, so a `Progress` never comes late. For callers that wait for a version.

@@ -481,6 +481,11 @@ export class Journal {
     return reads
   }
 
+  /** Called when the snapshot moves. No check covers the cells that are known but no part of the read set. */
+  forgetUnread(): void {
+    for (const entry of this.entries) if (!entry.read) entry.known = false
+  }
+
   /**
    * Returns channels that together have the read set, and perhaps reads that were undone. In a busy store an attempt asks
    * after each of its round trips, so only the first call looks at all reads.

@@ -24,6 +24,9 @@ export type Channel = string
 /** The channel of all keys. */
 export const everything: Channel = ""
 
+/** Returns the channel of a key's collection, or of its kind if it is one of Weft's own cells. */
+export const collectionOf = (key: Key): Channel => key.slice(0, key.indexOf("\0") + 1)
+
 /** Returns the narrowest channel that a key begins with. */
 export const prefixOf = (key: Key): Channel => {
   const first = key.indexOf("\0") + 1

@@ -71,6 +71,10 @@ export class Machine implements Apply.View {
     return this.outcomes.versionWatermark
   }
 
+  get expiring(): Version.Version | undefined {
+    return this.recent.expiring
+  }
+
   /** Number of present keys. */
   get size(): number {
     return this.cells.size

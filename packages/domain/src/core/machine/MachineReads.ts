@@ -2,8 +2,8 @@
  * Reads a store in memory as of an older version, and streams its changes. Both need the recent commits, which the
  * store remembers.
  */
-import type { Change, ChangesRequest, CommitRecord, KeyChange, ReadReply, ReadRequest } from "../commits/Commit.ts"
-import { isFollowed } from "../keys/Channels.ts"
+import type { Change, ChangesRequest, CommitRecord, Gap, KeyChange, ReadReply, ReadRequest } from "../commits/Commit.ts"
+import { collectionOf, isFollowed } from "../keys/Channels.ts"
 import type { Machine } from "./Machine.ts"
 import { MachineSnapshot } from "./MachineSnapshot.ts"
 import * as Version from "../commits/Version.ts"
@@ -39,17 +39,43 @@ export interface Feed {
   readonly resume: Version.Version
 }
 
+/** The commits that a store remembers. */
+export interface Log extends Pick<Machine, "record" | "remembers" | "version"> {
+  /** As in `Progress`. */
+  readonly expiring?: Version.Version | undefined
+  /** Whether `record` has only the keys of a commit. */
+  readonly lacksValues?: (version: Version.Version) => boolean
+}
+
+/** Returns what a stream reports instead of a commit whose values it can't have. */
+export const gapFor = ({ changes, version }: CommitRecord): Gap => ({
+  _tag: "Gap",
+  from: version - 1,
+  to: version,
+  reason: "overrun",
+  collections: [...new Set(changes.map(({ key }) => collectionOf(key)))]
+})
+
+/** Returns the elements of a stream from `from` to `to`, with the `Progress` that they need at their end. */
+export const withProgress = (
+  elements: ReadonlyArray<CommitRecord | Gap>,
+  { from, values }: Pick<ChangesRequest, "from" | "values">,
+  to: Version.Version,
+  log: Pick<Log, "expiring">
+): ReadonlyArray<Change> => {
+  const expiring = values === "before" && to > from ? log.expiring : undefined
+  if (expiring !== undefined) return [...elements, { _tag: "Progress", version: to, expiring }]
+  const last = elements.at(-1)
+  const reached = last === undefined ? from : last._tag === "Gap" ? last.to : last.version
+  return reached === to ? elements : [...elements, { _tag: "Progress", version: to }]
+}
+
 /**
  * Returns the next part of a change stream, from a limited number of commits. Adds a `Progress` if the last commit
  * did not match. Returns a `Gap` if commits after `from` are no longer kept. `started`: whether the stream has already
  * reached the kept commits.
  */
-export const feed = (
-  machine: Pick<Machine, "record" | "remembers" | "version">,
-  request: ChangesRequest,
-  from: Version.Version,
-  started = true
-): Feed => {
+export const feed = (machine: Log, request: ChangesRequest, from: Version.Version, started = true): Feed => {
   const to = machine.version
   if (from === to) return { elements: [], resume: from }
   if (!machine.remembers(from)) {
@@ -60,16 +86,14 @@ export const feed = (
     }
   }
   const resume = Math.min(to, from + (request.progress === true ? maxCatchUpCommits : maxFeedCommits))
-  const elements: Array<Change> = []
-  let matched = from
+  const { values } = request
+  const elements: Array<CommitRecord | Gap> = []
   for (let version = from + 1; version <= resume; version++) {
     const record = select(machine.record(version), request)
     if (record === undefined) continue
-    elements.push(record)
-    matched = version
+    elements.push(values !== false && machine.lacksValues?.(version) === true ? gapFor(record) : record)
   }
-  if (matched !== resume) elements.push({ _tag: "Progress", version: resume })
-  return { elements, resume }
+  return { elements: withProgress(elements, { from, values }, resume, machine), resume }
 }
 
 /** Returns the part of a commit that a subscriber asked for, or `undefined` if none of its keys match. */
@@ -79,6 +103,7 @@ export const select = (record: CommitRecord, { ranges, values }: ChangesRequest)
     changes = changes.filter(({ key }) => ranges.some((range) => isFollowed(range, key)))
     if (changes.length === 0) return undefined
   }
-  if (!values) changes = changes.map(({ key }): KeyChange => ({ key }))
+  if (values === false) changes = changes.map(({ key }): KeyChange => ({ key }))
+  if (values === "before") changes = changes.map(({ before, key }): KeyChange => ({ key, before }))
   return changes === record.changes ? record : { ...record, changes }
 }

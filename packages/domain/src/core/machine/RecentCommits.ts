@@ -20,6 +20,9 @@ const minSize = 256
 /** Default limit of the bytes of keys and values in the kept commits: 64 MiB. */
 export const defaultRecentBytes = 64 * 1024 * 1024
 
+/** A commit is *expiring* once it and the later ones fill this share of a log's limit of bytes (`Progress.expiring`). */
+export const expiringShare = 3 / 4
+
 /** The changes of a commit: for each key in order, the key, the value and version before, and the value after. */
 export type Changes = ReadonlyArray<Key | Version | Value | undefined>
 export const changeWidth = 4
@@ -36,7 +39,9 @@ export class RecentCommits {
   private readonly maxBytes: number
   /** Bytes of the kept commits. */
   bytes = 0
-  private sizes: Array<number> = []
+  /** Bytes of all commits so far, and for each kept commit those up to and including it. */
+  private totalBytes = 0
+  private totals: Array<number> = []
   private readonly maxSize: number
   private size = minSize
   /** Index of the next commit. */
@@ -176,7 +181,7 @@ export class RecentCommits {
   private forgetOldest(): void {
     this.lowWatermark++
     const i = this.indexOf(this.lowWatermark)
-    this.bytes -= this.sizes[i]!
+    this.bytes = this.totalBytes - this.totals[i]!
     this.setRow(i, undefined, undefined, undefined)
   }
 
@@ -195,6 +200,19 @@ export class RecentCommits {
     while (low < high) {
       const middle = (low + high) >>> 1
       if (this.deletedAt[middle]! <= version) low = middle + 1
+      else high = middle
+    }
+    return low
+  }
+
+  /** The newest commit that is expiring, if any. Cost: O(log commits). */
+  get expiring(): Version | undefined {
+    const safeBytes = expiringShare * this.maxBytes
+    if (this.bytes <= safeBytes) return undefined
+    let [low, high] = [this.lowWatermark + 1, this.version]
+    while (low < high) {
+      const middle = low + Math.floor((high - low) / 2)
+      if (this.totalBytes - this.totals[this.indexOf(middle)]! > safeBytes) low = middle + 1
       else high = middle
     }
     return low
@@ -307,7 +325,7 @@ export class RecentCommits {
     this.clients[i] = id.client
     this.sequences[i] = id.sequence
     this.atMillis[i] = atMillis
-    this.sizes[i] = bytes
+    this.totals[i] = this.totalBytes += bytes
     return i
   }
 
@@ -323,7 +341,7 @@ export class RecentCommits {
     this.clients = rotate(this.clients)
     this.sequences = rotate(this.sequences)
     this.atMillis = rotate(this.atMillis)
-    this.sizes = rotate(this.sizes)
+    this.totals = rotate(this.totals)
     this.keys = rotate(this.keys)
     this.before = rotate(this.before)
     this.beforeVersions = rotate(this.beforeVersions)

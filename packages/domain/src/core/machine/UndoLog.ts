@@ -11,13 +11,16 @@
 import type { Cell, CommitRecord, Entry, Range } from "../commits/Commit.ts"
 import { readPartOf } from "../commits/Reads.ts"
 import type { Version } from "../commits/Version.ts"
-import type { Key } from "../keys/Key.ts"
+import { collectionOf } from "../keys/Channels.ts"
+import { type Key, prefixEnd } from "../keys/Key.ts"
 import { OrderedKeys } from "../keys/OrderedKeys.ts"
 
 export interface OpenSnapshot {
   readonly version: Version
   /** Whether the snapshot may still read a key. Default: yes. */
   readonly mayRead?: ((key: Key) => boolean) | undefined
+  /** What the snapshot is reading. The log keeps other keys only in case it reads them later. Default: all keys. */
+  readonly ranges?: ReadonlyArray<Range> | undefined
 }
 
 /** A cell, and the version of the commit that has replaced it. */
@@ -64,6 +67,15 @@ const cellAt = ({ replaced }: Chain, version: Version): Cell | undefined => {
 
 const sees = (snapshot: OpenSnapshot, key: Key, { cell, until }: Replaced): boolean =>
   cell.version <= snapshot.version && snapshot.version < until && snapshot.mayRead?.(key) !== false
+
+const needs = (snapshot: OpenSnapshot, key: Key, replaced: Replaced): boolean =>
+  sees(snapshot, key, replaced) && snapshot.ranges?.some(({ end, start }) => start <= key && key < end) !== false
+
+export const allKeys: Range = { start: "", end: "\u0100" }
+
+/** Returns the keys of a collection, or all keys for the empty prefix. */
+export const keysOfCollection = (prefix: Key): Range =>
+  prefix === "" ? allKeys : { start: prefix, end: prefixEnd(prefix) }
 
 export class UndoLog<S extends OpenSnapshot> {
   readonly snapshots = new Set<S>()
@@ -112,27 +124,70 @@ export class UndoLog<S extends OpenSnapshot> {
     return false
   }
 
-  private keepsCellsFor(snapshot: S): boolean {
-    let isKept = false
-    this.chains.forEach("", "\u0100", ({ key, replaced }) => {
-      isKept = replaced.some((each) => sees(snapshot, key, each))
-      return !isKept
+  /** Whether a cell in a range passes a test. */
+  private has({ end, start }: Range, test: (key: Key, replaced: Replaced) => boolean): boolean {
+    let isFound = false
+    this.chains.forEach(start, end, ({ key, replaced }) => !(isFound = replaced.some((each) => test(key, each))))
+    return isFound
+  }
+
+  private forEach(visit: (key: Key, replaced: Replaced) => void): void {
+    this.chains.forEach(allKeys.start, allKeys.end, ({ key, replaced }) => {
+      for (const each of replaced) visit(key, each)
+      return true
     })
-    return isKept
   }
 
   /**
-   * Keeps the log near `maxBytes`. While the open snapshots need more, calls `evict` with the oldest one that needs any cell.
-   * `evict` must close that. Call this after `add`. Amortized cost: O(1) for each added cell.
+   * Keeps the log near `maxBytes`. Call this after `add`. Amortized cost: O(1) for each added cell.
+   *
+   * If the snapshots need more for their `ranges`, calls `evict` with the oldest ones that need any cell. It must close them.
+   * If the log is still too large, calls `evict` with the largest collections that are kept only in case. The snapshot must
+   * then stop seeing that range.
    */
-  trim(evict: (oldest: S) => void): void {
+  trim(evict: (snapshot: S, unread?: Range) => void): void {
     if (this.bytes <= this.sweepAtBytes) return
     this.sweep()
-    while (this.bytes > this.maxBytes) {
-      const oldestFirst = [...this.snapshots].sort((a, b) => a.version - b.version)
-      evict(oldestFirst.find((snapshot) => this.keepsCellsFor(snapshot))!)
-      this.sweep()
+    if (this.bytes > this.maxBytes) this.evictOldest(evict)
+    if (this.bytes > this.maxBytes) this.evictUnread(evict)
+  }
+
+  /** Many snapshots may need the same cells. A cell is freed with the newest of them, so one pass tells how many must end. */
+  private evictOldest(evict: (snapshot: S) => void): void {
+    const oldestFirst = [...this.snapshots].sort((a, b) => a.version - b.version)
+    const freedBytes = oldestFirst.map(() => 0)
+    this.forEach((key, replaced) => {
+      const newest = oldestFirst.findLastIndex((snapshot) => needs(snapshot, key, replaced))
+      if (newest >= 0) freedBytes[newest]! += bytesOf(key, replaced.cell)
+    })
+    let neededBytes = freedBytes.reduce((sum, bytes) => sum + bytes, 0)
+    if (neededBytes <= this.maxBytes) return
+    for (let i = 0; neededBytes > this.maxBytes; neededBytes -= freedBytes[i++]!) {
+      const snapshot = oldestFirst[i]!
+      const { ranges = [allKeys] } = snapshot
+      if (ranges.some((range) => this.has(range, (key, replaced) => sees(snapshot, key, replaced)))) evict(snapshot)
     }
+    this.sweep()
+  }
+
+  private evictUnread(evict: (snapshot: S, unread: Range) => void): void {
+    const snapshots = [...this.snapshots]
+    const unreadBytes = new Map<Key, number>()
+    this.forEach((key, replaced) => {
+      if (snapshots.some((snapshot) => needs(snapshot, key, replaced))) return
+      const collection = collectionOf(key)
+      unreadBytes.set(collection, (unreadBytes.get(collection) ?? 0) + bytesOf(key, replaced.cell))
+    })
+    let excessBytes = this.bytes - this.maxBytes
+    for (const [collection, bytes] of [...unreadBytes].sort((a, b) => b[1] - a[1])) {
+      const range = keysOfCollection(collection)
+      for (const snapshot of snapshots) {
+        const isReading = snapshot.ranges?.some(({ end, start }) => start < range.end && range.start < end) !== false
+        if (!isReading && this.has(range, (key, replaced) => sees(snapshot, key, replaced))) evict(snapshot, range)
+      }
+      if ((excessBytes -= bytes) <= 0) break
+    }
+    this.sweep()
   }
 
   /** Drops the cells that no open snapshot can see. */
@@ -141,7 +196,7 @@ export class UndoLog<S extends OpenSnapshot> {
     this.chains = new OrderedKeys()
     this.bytes = 0
     if (this.snapshots.size > 0)
-      all.forEach("", "\u0100", (chain) => {
+      all.forEach(allKeys.start, allKeys.end, (chain) => {
         const { key } = chain
         chain.replaced = chain.replaced.filter(({ cell, until }) => this.isVisible(key, cell, until))
         if (chain.replaced.length > 0) this.chains.insert(key, chain)

@@ -32,6 +32,8 @@ export class Snapshot implements ReadPoint {
   private ownLineage: object | undefined = undefined
   /** Only while `held`, and if known: a monotonic time at which the version was not outdated yet, in milliseconds. */
   declare heldSinceMillis: number | undefined
+  /** Set once the attempt has lost a version that it held, and has gone on at a newer one. */
+  declare hasMovedWhileHeld: true | undefined
 
   get state(): SnapshotState {
     return this.ownState

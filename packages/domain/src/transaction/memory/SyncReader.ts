@@ -3,6 +3,7 @@ import type { SyncLane } from "../../backend/Backend.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { Entry, Range } from "../../core/commits/Commit.ts"
 import type { Journal, JournalEntry } from "../../core/commits/Journal.ts"
+import { rangeOf } from "../../core/commits/Reads.ts"
 import { isSame } from "../../core/commits/sameReads.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
@@ -14,8 +15,9 @@ import type { Attempt } from "../kernel/Attempt.ts"
 import { conflictOn, type Loss } from "../kernel/Ending.ts"
 import type { Reader } from "../kernel/EngineParts.ts"
 import { Snapshot } from "../kernel/Snapshot.ts"
-import { endAfterLoss, type EngineWithPast } from "../past/afterLoss.ts"
+import { endAfterLoss, type EngineWithPast, mayCheckReads } from "../past/afterLoss.ts"
 import type { HeldVersion } from "../past/HeldVersion.ts"
+import type { SnapshotLoss } from "../past/snapshotErrors.ts"
 
 const readCount = ({ entries, ranges = [] }: Journal): number =>
   entries.filter(({ read }) => read).length + ranges.reduce((sum, range) => sum + range.entries.length + 1, 0)
@@ -50,7 +52,7 @@ export class SyncReader implements Reader {
   }
 
   range(attempt: SyncAttempt, range: Range): ReadonlyArray<Entry> {
-    const held = this.beginRead(attempt, range.reverse === true ? range.end : range.start)
+    const held = this.beginRead(attempt, range.reverse === true ? range.end : range.start, range)
     return held === undefined ? this.sync.range(range) : held.rangeIn(this.sync, range)
   }
 
@@ -65,18 +67,30 @@ export class SyncReader implements Reader {
   }
 
   /** Takes the attempt's snapshot, or moves it forward if necessary. Returns its version if that is not the present one. */
-  private beginRead(attempt: SyncAttempt, first: Key): HeldVersion | undefined {
+  private beginRead(attempt: SyncAttempt, first: Key, range?: Range): HeldVersion | undefined {
     const { snapshot } = attempt
     if (snapshot.state === "empty") this.takeSnapshot(attempt, first)
     else if (snapshot.state !== "held" && this.sync.version !== snapshot.version) this.moveForward(attempt)
-    if (this.sync.version === snapshot.version) return undefined
+    if (snapshot.state !== "held") return undefined
     const held = snapshot.held!
+    const part = held.partFor(range ?? rangeOf(first))
+    if (this.sync.version === snapshot.version) return undefined
     this.engine.past.catchUp(held)
-    if (held.loss === undefined) return held
-    if (!attempt.transaction.isWriter) throw endAfterLoss(attempt, held.loss)
-    // A writer can commit only if its reads still hold, so it needs no old version.
-    this.closeSnapshot(snapshot)
-    return this.beginRead(attempt, first)
+    const loss = held.loss ?? part.loss
+    if (loss === undefined) return held
+    this.engine.past.close(held, loss)
+    this.goOnAfter(attempt, loss)
+    return this.beginRead(attempt, first, range)
+  }
+
+  /** A writer can commit only if its reads still hold, so it needs no old version. A reader moves on if they do. */
+  private goOnAfter(attempt: SyncAttempt, loss: SnapshotLoss): void {
+    const { snapshot, transaction } = attempt
+    if (transaction.isWriter) return this.closeSnapshot(snapshot)
+    if (!mayCheckReads(attempt, loss) || this.isChanged(attempt)) throw endAfterLoss(attempt, loss)
+    attempt.journal.forgetUnread()
+    snapshot.hasMovedWhileHeld = true
+    this.hold(attempt, this.sync.version, monotonicMillis(this.engine.clock))
   }
 
   private takeSnapshot(attempt: SyncAttempt, first: Key): void {
@@ -89,8 +103,8 @@ export class SyncReader implements Reader {
     attempt.snapshot.moveToStored(this.sync.version, -1)
   }
 
-  private hold({ snapshot, transaction }: SyncAttempt, version: Version, sinceMillis?: number): void {
-    snapshot.held = this.engine.past.open(version, { name: transaction.label })
+  private hold({ journal, snapshot, transaction }: SyncAttempt, version: Version, sinceMillis?: number): void {
+    snapshot.held = this.engine.past.open(version, { name: transaction.label, channels: journal.readChannels() })
     snapshot.hold(version, sinceMillis)
     if (!transaction.isWriter) transaction.contender?.releaseKeys()
   }
@@ -102,7 +116,7 @@ export class SyncReader implements Reader {
       return goesOn ? this.hold(attempt, attempt.version) : attempt.abandon(conflict)
     }
     const { journal } = attempt
-    for (const entry of journal.entries) if (!entry.read) entry.known = false
+    journal.forgetUnread()
     // Each move compares all reads, so a long transaction beside a writer would cost O(n^2).
     if (!attempt.hasBodyEnded && readCount(journal) > maxShortReads) this.hold(attempt, this.sync.version)
     else attempt.snapshot.moveToStored(this.sync.version, -1)

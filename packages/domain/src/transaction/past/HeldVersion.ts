@@ -1,14 +1,17 @@
 /** One version of a store that stays readable until it is closed, whatever others commit. `Past.ts` opens it. */
 import * as Effect from "effect/Effect"
+import { constVoid } from "effect/Function"
 import * as Schedule from "effect/Schedule"
 import type { Backend } from "../../backend/Backend.ts"
 import { isTooLarge } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Cell, Entry, Range, ReadReply } from "../../core/commits/Commit.ts"
-import { noReads, type Reads } from "../../core/commits/Reads.ts"
+import { noReads, rangeOf, type Reads } from "../../core/commits/Reads.ts"
 import { epochOf, type Version } from "../../core/commits/Version.ts"
+import type { Channel } from "../../core/keys/Channels.ts"
 import type { Key } from "../../core/keys/Key.ts"
-import { isOfVersion, type OpenSnapshot, type UndoLog } from "../../core/machine/UndoLog.ts"
+import { isOfVersion, keysOfCollection, type OpenSnapshot, type UndoLog } from "../../core/machine/UndoLog.ts"
+import { type Part, Parts } from "./Parts.ts"
 import { lostInEpoch, type SnapshotLoss } from "./snapshotErrors.ts"
 
 /** The stream of changes waits out an outage, but a read must not. So a read that waits for it asks the store so often. */
@@ -23,10 +26,12 @@ export type Source = Pick<Backend["Service"], "read">
 /** Who holds a snapshot, and what it will read. */
 export interface Interest {
   readonly name: string | undefined
-  /** Default: all keys. */
+  /** All that it will read. Default: any key. */
   readonly ranges?: ReadonlyArray<Range> | undefined
+  /** Without `ranges`: the channels that it has read so far. */
+  readonly channels?: Iterable<Channel> | undefined
   readonly mayRead?: OpenSnapshot["mayRead"]
-  /** Starts the stream of changes without waiting whether the snapshot needs it. */
+  /** Follows all keys from the start, without waiting whether the snapshot needs them. */
   readonly followsAtOnce?: boolean | undefined
 }
 
@@ -35,37 +40,57 @@ export interface Owner {
   readonly log: UndoLog<HeldVersion>
   /** Whether reads may miss the latest commits. */
   readonly mayLag: boolean
-  /** Waits until `knownUpTo` of the snapshot has reached a version, or the snapshot is lost. */
-  awaitChanges(snapshot: HeldVersion, version: Version): Effect.Effect<void>
+  /** Called when a snapshot has got a new part. */
+  serve(part: Part): void
+  /** Waits until `knownUpTo` of some parts has reached a version, or the snapshot or one of them is lost. */
+  awaitChanges(snapshot: HeldVersion, parts: ReadonlyArray<Part>, version: Version): Effect.Effect<void>
   close(snapshot: HeldVersion, loss?: SnapshotLoss): void
 }
 
 export class HeldVersion implements OpenSnapshot {
   readonly version: Version
-  readonly ranges: Interest["ranges"]
-  readonly mayRead: Interest["mayRead"]
-  /** The log has all that this snapshot needs of the commits up to this version. */
-  knownUpTo: Version
+  readonly parts: Parts
+  readonly interest: Interest
   /** Set when the log no longer keeps anything for this snapshot, although its reader has not closed it. */
   loss: SnapshotLoss | undefined = undefined
   /** Called once, when it is closed or lost. */
   onEnd: ((error: StoreError | undefined) => void) | undefined = undefined
   private readonly owner: Owner
 
-  constructor(owner: Owner, version: Version, { mayRead, ranges }: Interest) {
+  constructor(owner: Owner, version: Version, interest: Interest) {
     this.owner = owner
-    this.knownUpTo = this.version = version
-    this.ranges = ranges
-    this.mayRead = mayRead
+    this.version = version
+    this.interest = interest
+    this.parts = new Parts(version, interest.ranges)
+    for (const channel of interest.channels ?? []) this.parts.of(keysOfCollection(channel), constVoid)
+  }
+
+  get ranges(): ReadonlyArray<Range> {
+    return this.parts.read
+  }
+
+  mayRead(key: Key): boolean {
+    return this.interest.mayRead?.(key) !== false && this.parts.serves(key)
+  }
+
+  /** Returns the part that serves a range. From now on, the stream of changes follows its collection. */
+  partFor(range: Range): Part {
+    return this.parts.of(range, (part) => this.loss === undefined && this.owner.serve(part))
+  }
+
+  /** The same for all of some reads. */
+  partsFor({ keys, ranges }: Reads): ReadonlyArray<Part> {
+    return [...new Set([...keys.map(rangeOf), ...ranges].map((range) => this.partFor(range)))]
   }
 
   close(): void {
     this.owner.close(this)
   }
 
-  /** Whether `cell` and `rangeIn` can undo what was read at a version. */
-  canUndo(version: Version): boolean {
-    return version === this.version || (this.version < version && version <= this.knownUpTo && this.loss === undefined)
+  /** Whether `cell` and `rangeIn` can undo what was read of a part at a version. */
+  canUndo({ knownUpTo, loss }: Part, version: Version): boolean {
+    const isLost = this.loss !== undefined || loss !== undefined
+    return version === this.version || (this.version < version && version <= knownUpTo && !isLost)
   }
 
   cell(key: Key, present: Cell | undefined): Cell | undefined {
@@ -85,10 +110,11 @@ export class HeldVersion implements OpenSnapshot {
   undo(source: Source, reads: Reads, given: ReadReply): Effect.Effect<ReadReply, StoreError> {
     const { version } = this
     const { keys, ranges } = reads
+    this.partsFor(reads)
     return Effect.flatMap(this.unlessOlder(source, reads, given), (reply) => {
-      if (reply.version === version || (ranges.length === 0 && reply.cells.every((cell) => isOfVersion(cell, version))))
-        return Effect.succeed({ ...reply, version })
-      return this.whenKnown(source, reply.version, () => {
+      if (reply.version === version) return Effect.succeed({ ...reply, version })
+      const inDoubt = { keys: keys.filter((_, i) => !isOfVersion(reply.cells[i], version)), ranges }
+      return this.whenKnown(source, inDoubt, reply.version, () => {
         const cells = keys.map((key, i) => this.cell(key, reply.cells[i]))
         const undone = ranges.map((range, i) =>
           this.undoRange(source, range, reply.ranges[i]!, range.limit ?? Infinity)
@@ -99,7 +125,7 @@ export class HeldVersion implements OpenSnapshot {
   }
 
   /** Reads at this version or a later one. */
-  private readPresent(source: Source, reads: Reads): Effect.Effect<ReadReply, StoreError> {
+  readPresent(source: Source, reads: Reads): Effect.Effect<ReadReply, StoreError> {
     return Effect.flatMap(source.read(reads), (reply) => this.unlessOlder(source, reads, reply))
   }
 
@@ -135,9 +161,10 @@ export class HeldVersion implements OpenSnapshot {
    */
   private readRest(source: Source, rest: Range, wanted: number): Effect.Effect<ReadonlyArray<Entry>, StoreError> {
     const { limit = wanted } = rest
-    return Effect.matchEffect(this.readPresent(source, { keys: [], ranges: [rest] }), {
+    const reads = { keys: [], ranges: [rest] }
+    return Effect.matchEffect(this.readPresent(source, reads), {
       onSuccess: ({ ranges, version }) =>
-        this.whenKnown(source, version, () => this.undoRange(source, rest, ranges[0]!, wanted)),
+        this.whenKnown(source, reads, version, () => this.undoRange(source, rest, ranges[0]!, wanted)),
       onFailure: (error) =>
         isTooLarge(error) && limit > wanted
           ? this.readRest(source, { ...rest, limit: Math.max(wanted, Math.ceil(limit / 4)) }, wanted)
@@ -145,18 +172,22 @@ export class HeldVersion implements OpenSnapshot {
     })
   }
 
-  /** Calls `next` in the very step in which the log can undo a version. At a later one, the snapshot might be lost. */
+  /** Calls `next` in the very step in which the log can undo some reads. At a later one, the snapshot might be lost. */
   private whenKnown<A>(
     source: Source,
+    reads: Reads,
     version: Version,
     next: () => Effect.Effect<A, StoreError>
   ): Effect.Effect<A, StoreError> {
-    if (this.canUndo(version)) return next()
+    const parts = this.partsFor(reads)
+    if (parts.every((part) => this.canUndo(part, version))) return next()
+    const loss = parts.find((part) => part.loss !== undefined)?.loss
+    if (loss !== undefined) this.owner.close(this, loss)
     if (this.loss !== undefined) return Effect.fail(this.loss.error)
-    const known = Effect.timeoutOrElse(this.owner.awaitChanges(this, version), {
+    const known = Effect.timeoutOrElse(this.owner.awaitChanges(this, parts, version), {
       duration: probeMillis,
       orElse: () => this.readPresent(source, noReads)
     })
-    return Effect.flatMap(known, () => this.whenKnown(source, version, next))
+    return Effect.flatMap(known, () => this.whenKnown(source, reads, version, next))
   }
 }

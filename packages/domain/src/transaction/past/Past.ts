@@ -6,6 +6,9 @@
  * All snapshots of a process share that log, and the one stream of changes that fills it. The stream runs only while a
  * snapshot is open. A store in memory needs none, because it tells of each commit at once.
  *
+ * The stream has only old values, and only of the collections that the snapshots read (`Parts.ts`). For a further collection,
+ * it starts anew at the snapshot's version. So before the store forgets that version, the stream begins to follow all keys.
+ *
  * Measured in simulated time, beside 200 transfers a second: a report over 1,500 accounts delays a write by 3 ms. With
  * priority instead of a snapshot, it was 2,675 ms.
  */
@@ -20,20 +23,24 @@ import type { Backend, SyncLane } from "../../backend/Backend.ts"
 import { closedError, unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { inBackground } from "../../backend/time/timers.ts"
-import type { Cell, Change, CommitRecord, Gap } from "../../core/commits/Commit.ts"
+import type { Cell, Change, CommitRecord, Gap, Range } from "../../core/commits/Commit.ts"
 import { epochOf, type Version } from "../../core/commits/Version.ts"
-import { UndoLog } from "../../core/machine/UndoLog.ts"
+import { keysOfCollection, UndoLog } from "../../core/machine/UndoLog.ts"
 import { Value } from "../../core/values/Value.ts"
 import { defaultSnapshotBytes } from "../client/StoreClient.ts"
 import { FollowedChanges } from "./FollowedChanges.ts"
 import { HeldVersion, type Interest, type Owner } from "./HeldVersion.ts"
+import type { Part } from "./Parts.ts"
 import { lostAtLimit, lostInEpoch, lostInGap, type SnapshotLoss } from "./snapshotErrors.ts"
 
 /**
  * A short reader seldom needs the stream. A long one must follow it before the store forgets its version. So the stream
- * starts when a read needs it, or when a snapshot has been open for one to two such intervals.
+ * starts when a read needs it, or when a part has waited for one to two such intervals.
  */
 const checkMillis = 50
+
+/** The stream drops ranges this long after their last snapshot has ended. Until then, the next one can join it. */
+const lingerMillis = 1000
 
 export interface PastOptions {
   readonly backend: Backend["Service"]
@@ -64,9 +71,12 @@ export class Past implements Owner {
   private followed: FollowedChanges | undefined = undefined
   /** The fiber of the latest stream, which may still be ending. */
   private fiber: Fiber.Fiber<unknown> | undefined = undefined
-  /** The snapshots that the stream does not serve yet, and whether `check` has seen them. */
-  private readonly unfollowed = new Map<HeldVersion, boolean>()
+  /** The parts that wait for the stream to serve them, and whether `check` has seen them. */
+  private readonly unfollowed = new Map<Part, boolean>()
   private isChecking = false
+  private isLingering = false
+  /** The store may soon forget the commits up to this version. */
+  private expiring: Version = -1
   /** Each wakes a read that waits for the stream, if the read can go on. */
   private readonly waiters = new Set<() => void>()
 
@@ -84,7 +94,7 @@ export class Past implements Owner {
   open(version: Version, interest: Interest): HeldVersion {
     const snapshot = new HeldVersion(this, version, interest)
     snapshot.onEnd = this.options.onOpen?.(interest.name)
-    if (this.sync === undefined) this.openFollowing(snapshot, interest)
+    if (this.sync === undefined) this.openFollowing(snapshot)
     else this.openInMemory(snapshot, this.sync)
     return snapshot
   }
@@ -95,16 +105,20 @@ export class Past implements Owner {
     snapshot.loss = loss ?? hasEnded
     snapshot.onEnd?.(loss?.error)
     this.log.close(snapshot)
-    this.unfollowed.delete(snapshot)
-    if (this.log.snapshots.size === this.unfollowed.size) this.stop()
+    for (const part of snapshot.parts.live) this.unfollowed.delete(part)
+    if (this.log.snapshots.size === 0) this.stop()
+    else if (this.followed !== undefined) this.narrowLater()
     for (const wake of this.waiters) wake()
   }
 
-  awaitChanges(snapshot: HeldVersion, version: Version): Effect.Effect<void> {
+  awaitChanges(snapshot: HeldVersion, parts: ReadonlyArray<Part>, version: Version): Effect.Effect<void> {
     return Effect.callback((resume) => {
       if (this.sync !== undefined) this.catchUp(snapshot)
-      else if (this.unfollowed.has(snapshot)) this.follow()
-      const isOver = () => snapshot.knownUpTo >= version || snapshot.loss !== undefined
+      else if (parts.some((part) => this.unfollowed.has(part))) this.follow()
+      const isOver = () =>
+        snapshot.loss !== undefined ||
+        parts.some(({ loss }) => loss !== undefined) ||
+        parts.every(({ knownUpTo }) => knownUpTo >= version)
       if (isOver()) return resume(Effect.void)
       // The reader yields, so that it does not run in the middle of a method of this class.
       const wake = () => isOver() && this.waiters.delete(wake) && resume(Effect.yieldNow)
@@ -115,11 +129,20 @@ export class Past implements Owner {
 
   private add(record: CommitRecord): void {
     this.log.add(record)
-    this.log.trim((oldest) => this.close(oldest, lostAtLimit(this.log.bytes, this.options.maxBytes)))
+    this.log.trim((snapshot, unread) => {
+      const loss = lostAtLimit(this.log.bytes, this.options.maxBytes)
+      if (unread === undefined) this.close(snapshot, loss)
+      else this.loseRange(snapshot, unread, loss)
+    })
   }
 
-  private closeAll(loss: SnapshotLoss, isLost: (snapshot: HeldVersion) => boolean = () => true): void {
-    for (const snapshot of this.log.snapshots) if (isLost(snapshot)) this.close(snapshot, loss)
+  private loseRange(snapshot: HeldVersion, range: Range, loss: SnapshotLoss, after?: Version): void {
+    snapshot.parts.loseRange(range, loss, after)
+    if (snapshot.parts.live.length === 0) this.close(snapshot, loss)
+  }
+
+  private closeAll(loss: SnapshotLoss): void {
+    for (const snapshot of this.log.snapshots) this.close(snapshot, loss)
   }
 
   private stop(): void {
@@ -145,7 +168,7 @@ export class Past implements Owner {
   /** Lets a snapshot undo the present of a store in memory. A watcher before ours may have resumed its reader. */
   catchUp(snapshot: HeldVersion): void {
     this.addNewCommits(this.sync!)
-    snapshot.knownUpTo = this.sync!.version
+    for (const part of snapshot.parts.live) part.knownUpTo = this.sync!.version
   }
 
   private addNewCommits(sync: SyncLane): void {
@@ -157,26 +180,61 @@ export class Past implements Owner {
 
   // The stream of changes --------------------------------------------------------------------------------------------
 
-  private openFollowing(snapshot: HeldVersion, { followsAtOnce }: Interest): void {
+  private openFollowing(snapshot: HeldVersion): void {
     this.log.open(snapshot)
-    const missed = this.followed?.missedBy(snapshot)
-    if (missed !== undefined) {
-      snapshot.knownUpTo = Math.max(snapshot.version, this.followed!.version)
-      for (const record of missed) this.add(record)
-      return
-    }
-    if (followsAtOnce === true) return this.follow()
-    this.unfollowed.set(snapshot, false)
+    for (const part of snapshot.parts.live) this.tryToJoin(part)
+    const unserved = this.wantedOf(snapshot).filter((part) => !part.isFollowed)
+    if (snapshot.interest.followsAtOnce === true && unserved.length > 0) this.follow()
+    else for (const part of unserved) this.serve(part)
+  }
+
+  serve(part: Part): void {
+    if (this.sync !== undefined || this.tryToJoin(part)) return
+    this.unfollowed.set(part, false)
     if (this.isChecking) return
     this.isChecking = true
     this.options.fork(inBackground(Effect.repeat(Effect.sleep(checkMillis), { while: () => this.check() })))
   }
 
-  /** Follows the snapshots that the previous call has seen already. Returns whether there are others. */
+  /** Returns whether the running stream serves a part from now on. */
+  private tryToJoin(part: Part): boolean {
+    if (part.isFollowed) return true
+    const { followed } = this
+    const missed = followed?.missedBy(part)
+    if (missed === undefined) return false
+    part.isFollowed = true
+    part.knownUpTo = Math.max(part.knownUpTo, followed!.version)
+    for (const record of missed) this.add(record)
+    return true
+  }
+
+  /** Returns the parts that the stream must serve. The reserve is among them once the store's log can't replace it. */
+  private wantedOf({ interest, parts, version }: HeldVersion): ReadonlyArray<Part> {
+    return version < this.expiring || interest.followsAtOnce === true || parts.read.length === 0
+      ? parts.live
+      : parts.read
+  }
+
+  private get wanted(): ReadonlyArray<Part> {
+    return [...this.log.snapshots].flatMap((snapshot) => this.wantedOf(snapshot))
+  }
+
+  /** Follows the parts that the previous call has seen already. Returns whether there are others. */
   private check(): boolean {
     if ([...this.unfollowed.values()].includes(true)) this.follow()
-    for (const snapshot of this.unfollowed.keys()) this.unfollowed.set(snapshot, true)
+    for (const part of this.unfollowed.keys()) this.unfollowed.set(part, true)
     return (this.isChecking = this.unfollowed.size > 0)
+  }
+
+  /** Snapshots may overlap for ever. Their stream must not keep the ranges of all that it has ever served. */
+  private narrowLater(): void {
+    if (this.isLingering) return
+    this.isLingering = true
+    const narrow = Effect.sync(() => {
+      this.isLingering = false
+      if (this.followed?.isWiderThan(this.wanted) === true) this.follow()
+    })
+    this.options.fork(inBackground(Effect.delay(narrow, lingerMillis)))
   }
 
   /** Replaces the stream by one that serves all open snapshots. */
@@ -185,9 +243,11 @@ export class Past implements Owner {
     this.stop()
     this.unfollowed.clear()
     if (this.log.snapshots.size === 0) return
-    const followed = (this.followed = new FollowedChanges([...this.log.snapshots]))
+    const followed = (this.followed = new FollowedChanges(this.wanted))
+    for (const { parts } of this.log.snapshots)
+      for (const part of parts.live) part.isFollowed = followed.missedBy(part) !== undefined
     const { ranges, version: from } = followed
-    const changes = this.options.changes({ from, ranges, values: true, progress: true, onlyReadable: true })
+    const changes = this.options.changes({ from, ranges, values: "before", progress: true, onlyReadable: true })
     const run = Stream.runForEachArray(changes, (all) => Effect.sync(() => this.receive(followed, all)))
     const end = (cause: Cause.Cause<StoreError>) =>
       Effect.sync(() => this.followed === followed && this.closeAll({ error: errorOf(cause) }))
@@ -201,21 +261,41 @@ export class Past implements Owner {
     let gap: Gap | undefined
     for (const change of changes) {
       if (this.followed !== followed) return
-      if (change._tag === "Gap") {
+      if (change._tag === "Gap" && change.collections === undefined) {
         gap = change
         break
       }
       followed.add(change)
       if (change._tag === "Commit") this.add(change)
+      else if (change._tag === "Gap") this.loseCollections(change)
+      else this.expiring = Math.max(this.expiring, change.expiring ?? -1)
     }
-    for (const snapshot of this.log.snapshots)
-      if (!this.unfollowed.has(snapshot)) snapshot.knownUpTo = Math.max(snapshot.knownUpTo, followed.version)
-    if (gap !== undefined) {
-      // A newer snapshot may need none of the commits that are missing.
-      this.closeAll(gap.reason === "epoch" ? lostInEpoch() : lostInGap(), (each) => each.knownUpTo <= followed.version)
-      this.follow()
-    }
+    if (this.followed !== followed) return
+    const halfOfLog = Math.ceil(this.options.backend.capabilities.limits.recentCommits / 2)
+    this.expiring = Math.max(this.expiring, followed.version - halfOfLog + 1)
+    let isTooNarrow = false
+    for (const { parts, version } of this.log.snapshots)
+      for (const part of parts.live) {
+        if (part.isFollowed) part.knownUpTo = Math.max(part.knownUpTo, followed.version)
+        else isTooNarrow ||= version < this.expiring
+      }
+    if (gap !== undefined) this.loseAfter(followed.version, gap.reason === "epoch" ? lostInEpoch() : lostInGap())
+    if (gap !== undefined || isTooNarrow) this.follow()
     for (const wake of this.waiters) wake()
+  }
+
+  private loseCollections({ collections = [], from }: Gap): void {
+    const loss = lostInGap()
+    for (const snapshot of this.log.snapshots)
+      for (const collection of collections) this.loseRange(snapshot, keysOfCollection(collection), loss, from)
+  }
+
+  /** A newer snapshot may need none of the commits that are missing, and neither may a part that was followed earlier. */
+  private loseAfter(version: Version, loss: SnapshotLoss): void {
+    for (const snapshot of this.log.snapshots) {
+      snapshot.parts.loseAfter(version, loss)
+      if (snapshot.parts.live.length === 0) this.close(snapshot, loss)
+    }
   }
 }
 

@@ -16,9 +16,14 @@ const lostSnapshot: Restart = { _tag: "Restart", reason: "it had lost its snapsh
 /** Whether the previous attempt has lost its version. This one then follows the changes from its start. */
 export const followsLoss = ({ transaction }: Attempt): boolean => transaction.lastEnding === lostSnapshot
 
+/** Whether the attempt can go on at a newer version, provided that its reads are unchanged. `readOnly` keeps no read set. */
+export const mayCheckReads = ({ transaction }: Attempt, loss: SnapshotLoss): boolean =>
+  transaction.options.readOnly !== true && loss.cause !== "other store"
+
 /**
- * Aborts the attempt if the next one has a better chance, and returns what its operation must throw. That is so if the
- * attempt has begun to hold its version only after a while, when the store may have forgotten it already.
+ * For an attempt that can't go on. Aborts it if the next one has a better chance, and returns what its operation must throw.
+ * That is so if the attempt has begun to hold its version only after a while, when the store may have forgotten it already.
+ * A writer always starts over, because it needs no snapshot.
  *
  * A transaction also outlives a move or a new epoch, and one gap, because a very busy store may forget a version before the
  * stream of changes has begun. That is not so if its caller has asked for one snapshot by `readOnly`.
@@ -26,9 +31,10 @@ export const followsLoss = ({ transaction }: Attempt): boolean => transaction.la
 export const endAfterLoss = (attempt: Attempt, loss: SnapshotLoss): StoreError | TransactionSignal => {
   const { transaction } = attempt
   const mayOutlive = loss.cause === "other store" || (loss.cause === "gap" && !followsLoss(attempt))
-  const startsOver = !transaction.keepsSnapshot || (mayOutlive && transaction.options.readOnly !== true)
+  const { isWriter, keepsSnapshot, options } = transaction
+  const startsOver = isWriter || !keepsSnapshot || (mayOutlive && options.readOnly !== true)
   if (!startsOver) return loss.error
-  transaction.keepsSnapshot = !transaction.isWriter
+  transaction.keepsSnapshot = !isWriter
   attempt.abort(lostSnapshot)
   return restart
 }

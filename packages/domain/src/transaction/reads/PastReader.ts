@@ -1,21 +1,34 @@
 /**
  * Answers the reads of one attempt that holds its version, whatever others commit (`past/Past.ts`). The attempt neither
  * queues for keys nor reads pending commits. If it writes after all, its commit is validated as any other.
+ *
+ * If the snapshot is lost, the attempt holds a newer version, and goes on there if all its reads are unchanged.
  */
 import * as Effect from "effect/Effect"
+import * as Semaphore from "effect/Semaphore"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { Cell, Entry, Range, ReadReply } from "../../core/commits/Commit.ts"
-import { concat, distinct, noReads, rangeName, readPartOf, type Reads, sizeOf } from "../../core/commits/Reads.ts"
-import { epochOf } from "../../core/commits/Version.ts"
-import { channelOf } from "../../core/keys/Channels.ts"
+import {
+  concat,
+  distinct,
+  noReads,
+  rangeName,
+  rangeOf,
+  readPartOf,
+  type Reads,
+  sizeOf
+} from "../../core/commits/Reads.ts"
+import { epochOf, type Version } from "../../core/commits/Version.ts"
+import { channelOf, channelsOfReads } from "../../core/keys/Channels.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { isOfVersion } from "../../core/machine/UndoLog.ts"
 import type { GroupCommit } from "../commits/GroupCommit.ts"
 import { isBatchRefused } from "../commits/PendingCommit.ts"
-import { endAfterLoss, type EngineWithPast, followsLoss } from "../past/afterLoss.ts"
+import { endAfterLoss, type EngineWithPast, followsLoss, mayCheckReads } from "../past/afterLoss.ts"
+import { areUnchanged } from "../past/areUnchanged.ts"
 import type { HeldVersion, Source } from "../past/HeldVersion.ts"
-import { lostInEpoch } from "../past/snapshotErrors.ts"
+import { lostInEpoch, type SnapshotLoss } from "../past/snapshotErrors.ts"
 import type { AsyncAttempt, HeldReads } from "./AsyncSnapshot.ts"
 
 /** An attempt without a read set forgets what it has fetched when that has more bytes than this. */
@@ -28,12 +41,18 @@ const maxRefreshedBytes = 256 * 1024
 /** Estimated memory of a fetched cell or range besides its key and value, in bytes. */
 const cellBytes = 400
 
+/** Each check costs the whole read set. An attempt that has lost so many snapshots stops checking, so that it surely ends. */
+const maxChecks = 256
+
 export class PastReader implements HeldReads {
   private readonly engine: EngineWithPast
   private readonly groupCommit: GroupCommit
   private readonly attempt: AsyncAttempt
   /** `undefined` until the first reply has fixed the version. */
   private held: HeldVersion | undefined = undefined
+  /** Set from the loss of a snapshot until the reads are confirmed at a newer version. Meanwhile, no fiber reads. */
+  private lost: { readonly loss: SnapshotLoss; readonly oneCheck: Semaphore.Semaphore } | undefined = undefined
+  private checks = 0
   private isClosed = false
   private readonly cells = new Map<Key, Cell | undefined>()
   private readonly ranges = new Map<string, ReadonlyArray<Entry>>()
@@ -45,16 +64,26 @@ export class PastReader implements HeldReads {
     this.engine = engine
     this.groupCommit = groupCommit
     this.attempt = attempt
-    if (attempt.snapshot.state !== "empty") this.hold()
+    if (attempt.snapshot.state !== "empty") this.hold(this.open(attempt.snapshot.version, noReads))
   }
 
-  private hold(): void {
-    const { label, snapshot } = this.attempt
-    this.held = this.engine.past.open(snapshot.version, { name: label, followsAtOnce: followsLoss(this.attempt) })
-    snapshot.hold(snapshot.version, snapshot.currentMillis)
+  private open(version: Version, reads: Reads): HeldVersion {
+    const { attempt } = this
+    const channels = [...attempt.journal.readChannels(), ...channelsOfReads(reads)]
+    this.held?.close()
+    return (this.held = this.engine.past.open(version, {
+      name: attempt.label,
+      channels,
+      followsAtOnce: followsLoss(attempt)
+    }))
+  }
+
+  private hold({ version }: HeldVersion): void {
+    const { snapshot } = this.attempt
+    snapshot.hold(version, snapshot.currentMillis)
     // If the attempt writes, its reads must be compared with each commit of this process that the version lacks.
-    const position = this.groupCommit.speculativeReads.positionAt(snapshot.version)
-    snapshot.include({ version: snapshot.version, position })
+    const position = this.groupCommit.speculativeReads.positionAt(version)
+    snapshot.include({ version, position })
   }
 
   close(): void {
@@ -73,16 +102,23 @@ export class PastReader implements HeldReads {
   }
 
   prefetch(keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>): void {
-    const { attempt } = this
+    const { attempt, held, lost } = this
     // In a new epoch, the Schemas that this process knows may not be those of the held version.
-    if (this.held !== undefined && attempt.opened !== this.engine.opened) throw endAfterLoss(attempt, lostInEpoch())
+    if (held !== undefined && this.engine.epoch > epochOf(attempt.version)) throw endAfterLoss(attempt, lostInEpoch())
+    if (lost !== undefined) {
+      const check = Effect.suspend(() => (this.lost === lost ? this.check(lost.loss, { keys, ranges }) : Effect.void))
+      attempt.suspend(lost.oneCheck.withPermit(check))
+    }
     const missing = { keys: keys.filter((key) => !this.hasCell(key)), ranges: ranges.filter((r) => !this.hasRange(r)) }
     if (sizeOf(missing) > 0) attempt.suspend(Effect.suspend(() => this.fetch(missing)))
   }
 
   /** Called between operations. While one runs again and again, it needs all that it has fetched. */
   trim(): void {
-    if (this.keptBytes <= maxKeptBytes) return
+    if (this.keptBytes > maxKeptBytes) this.forget()
+  }
+
+  private forget(): void {
     this.cells.clear()
     this.ranges.clear()
     this.keptBytes = 0
@@ -98,7 +134,9 @@ export class PastReader implements HeldReads {
     const version = readCache.version()
     if (version < held.version || epochOf(version) !== epochOf(held.version)) return false
     const present = readCache.cell(key)
-    if (present === "unknown" || !(isOfVersion(present, held.version) || held.canUndo(version))) return false
+    if (present === "unknown") return false
+    const part = held.partFor(rangeOf(key))
+    if (!isOfVersion(present, held.version) && !held.canUndo(part, version)) return false
     this.keepCell(key, held.cell(key, present))
     return true
   }
@@ -118,6 +156,7 @@ export class PastReader implements HeldReads {
     const { end, start } = readPartOf(range, entries)
     const commits = isSame ? [[]] : (readCache.recentKeys?.(held.version, version, [channelOf(range)]) ?? [])
     if (commits.length === 0 || commits.some((keys) => keys.some((key) => start <= key && key < end))) return false
+    held.partFor(range)
     this.keepRange(range, entries)
     return true
   }
@@ -136,21 +175,69 @@ export class PastReader implements HeldReads {
 
   /** Also fetches what earlier attempts have read, unless the store then refuses the request. */
   private fetch(missing: Reads): Effect.Effect<void, StoreError> {
-    const { attempt } = this
+    const { attempt, checks } = this
+    if (this.lost !== undefined) return Effect.void
     const { fetched } = attempt.snapshot
     const ahead = distinct(fetched.expected, missing)
     const reads = concat(missing, ahead)
     fetched.expected = noReads
     const read = this.held === undefined ? this.readFirst(reads) : this.held.read(this.source, reads)
     return Effect.matchEffect(read, {
-      onSuccess: (reply) => Effect.sync(() => reply && this.keep(reads, reply)),
+      onSuccess: (reply) => Effect.sync(() => reply?.version === attempt.version && this.keep(reads, reply)),
       onFailure: (error) => {
         const loss = this.held?.loss
-        if (this.isClosed) return Effect.void
+        if (this.isClosed || this.checks !== checks) return Effect.void
         if (loss?.error !== error) return sizeOf(ahead) > 0 && isBatchRefused(error) ? Effect.void : Effect.fail(error)
-        // If the attempt is aborted, its operation ends when it runs again.
-        return endAfterLoss(attempt, loss) === error ? Effect.fail(error) : Effect.void
+        if (!mayCheckReads(attempt, loss)) return this.end(loss)
+        this.lost ??= { loss, oneCheck: Semaphore.makeUnsafe(1) }
+        return Effect.void
       }
+    })
+  }
+
+  /** If the attempt is aborted, its operation ends when it runs again. */
+  private end(loss: SnapshotLoss): Effect.Effect<void, StoreError> {
+    return endAfterLoss(this.attempt, loss) === loss.error ? Effect.fail(loss.error) : Effect.void
+  }
+
+  /**
+   * Moves the attempt to the present, if its reads are unchanged there. The first reply fixes the new version. That request
+   * also has the `wanted` reads, so an attempt gets on even if it loses each snapshot at once.
+   */
+  private check(loss: SnapshotLoss, wanted: Reads): Effect.Effect<void, StoreError> {
+    const { attempt, source } = this
+    const { journal, snapshot } = attempt
+    if (this.isClosed || attempt.ending !== undefined) return Effect.void
+    if (++this.checks > maxChecks) return this.end(loss)
+    journal.forgetUnread()
+    const last = this.held!
+    const position = this.groupCommit.settledPosition
+    snapshot.requestMillis = monotonicMillis(this.engine.clock)
+    let fetched: readonly [Reads, ReadReply] | undefined
+    const readFirst = (reads: Reads) =>
+      Effect.map(last.readPresent(source, reads), (reply) => {
+        if (!this.isClosed) this.open(reply.version, reads)
+        fetched = [reads, reply]
+        return reply
+      })
+    const read = (reads: Reads) =>
+      this.held === last
+        ? Effect.catchIf(readFirst(concat(reads, wanted)), isBatchRefused, () => readFirst(reads))
+        : this.held!.read(source, reads)
+    return Effect.matchEffect(areUnchanged(journal, read), {
+      onSuccess: (isUnchanged) => {
+        if (this.isClosed) return Effect.void
+        if (!isUnchanged) return this.end(loss)
+        snapshot.moveToStored(this.held!.version, position)
+        snapshot.hasMovedWhileHeld = true
+        this.hold(this.held!)
+        this.lost = undefined
+        this.forget()
+        this.keep(...fetched!)
+        return Effect.void
+      },
+      // If the new snapshot is lost, too, the operation runs again and starts another check.
+      onFailure: (error) => (this.isClosed || error === this.held!.loss?.error ? Effect.void : Effect.fail(error))
     })
   }
 
@@ -163,12 +250,12 @@ export class PastReader implements HeldReads {
     snapshot.firstReadMillis ??= monotonicMillis(this.engine.clock)
     const position = groupCommit.settledPosition
     return Effect.flatMap(this.request(reads), (reply) => {
-      if (this.isClosed) return Effect.undefined
+      if (this.isClosed || this.lost !== undefined) return Effect.undefined
       // The reply to another fiber of the attempt has come first.
       if (this.held !== undefined) return this.held.undo(this.source, reads, reply)
       attempt.checkEpoch()
       snapshot.moveToStored(reply.version, position)
-      this.hold()
+      this.hold(this.open(reply.version, reads))
       return Effect.succeed(reply)
     })
   }

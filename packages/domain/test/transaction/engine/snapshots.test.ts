@@ -4,11 +4,14 @@ import { Array, Clock, Effect, Exit, Fiber, Number, Option, Schedule, Schema, ty
 import type { Backend } from "../../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import type { StoreError } from "../../../src/backend/StoreError.ts"
+import type { KeyChange } from "../../../src/core/commits/Commit.ts"
 import { DMap, DQueue, Migrations, type Store, Tx } from "../../../src/index.ts"
+import { noteLiveRead } from "../../../src/store/liveReads.ts"
 import type { StoreOptions } from "../../../src/store/Store.ts"
 import { attemptOf } from "../../../src/transaction/run/currentAttempt.ts"
 import { openProcess, remote } from "../../../testing/FarStore.ts"
 import { Sim } from "../../../testing/Sim.ts"
+import { raw } from "../support.ts"
 
 type Service = Backend["Service"]
 
@@ -17,6 +20,7 @@ const test = (name: string, body: () => Generator<Effect.Effect<any, any, Scope.
 
 const accounts = DMap.make("accounts", { key: Schema.Int, value: Schema.Int })
 const logins = DMap.make("logins", { key: Schema.Int, value: Schema.Int })
+const files = DMap.make("files", { key: Schema.Int, value: Schema.String })
 const ids = Array.range(0, 99)
 const total = 100 * ids.length
 
@@ -32,15 +36,18 @@ const far = (server: Service): Service =>
 
 const stores = { "in memory": (server: Service) => server, "far away": far }
 
-/** An office that reads, and a bank that writes. The store remembers at most 256 commits. */
-const setUp = Effect.fnUntraced(function* (connect: typeof far, options?: StoreOptions) {
-  const server = MemoryBackend.make({ limits: { recentCommits: 64, batchRequests: 128 } })
-  const streams = { begun: 0, open: 0, areBroken: false }
+/** An office that reads, and a bank that writes. By default, the store remembers at most 256 commits. */
+const setUp = Effect.fnUntraced(function* (connect: typeof far, options?: StoreOptions, recentCommits = 64) {
+  const server = MemoryBackend.make({ limits: { recentCommits, batchRequests: 128 } })
+  const streams = { begun: 0, open: 0, areBroken: false, received: Array.empty<KeyChange>() }
   const changes: Service["changes"] = (request) =>
     Stream.suspend(() => {
       streams.begun++
       streams.open++
-      const stalled = Stream.tap(server.changes(request), () => Effect.sleep(streams.areBroken ? 1000 : 0))
+      const stalled = Stream.tap(server.changes(request), (change) => {
+        if (change._tag === "Commit") streams.received.push(...change.changes)
+        return Effect.sleep(streams.areBroken ? 1000 : 0)
+      })
       return Stream.ensuring(
         stalled,
         Effect.sync(() => streams.open--)
@@ -234,6 +241,51 @@ for (const [where, connect] of Object.entries(stores))
       assert.strictEqual(office.engine.past.log.bytes, 0)
     })
 
+    test("what others replace in a collection that a report never reads does not end it at that limit", function* () {
+      const { bank, office, transfer } = yield* setUp(connect, { maxSnapshotBytes: 20_000 })
+      yield* bank.run(Effect.all([files.setMany(ids.map((id) => [id, "x".repeat(1000)])), logins.set(0, 0)]))
+      const replaceAll = Effect.forEach(ids, (id) => Effect.delay(files.set(id, ""), 5))
+      const others = Tx.outside(bank.run(Effect.all([transfer, logins.set(0, 1), replaceAll])))
+      const body = Effect.all([accounts.get(0), others, report(), logins.get(0), Effect.flip(files.get(0))])
+      const [, , { sum }, login, { reason }] = yield* office.run(Tx.transactWith(body, { readOnly: true }))
+      assert.deepStrictEqual([sum, login], [total, Option.some(0)])
+      assert.deepInclude(reason, { _tag: "LimitExceeded", limit: "maxSnapshotBytes" })
+    })
+
+    for (const isExpired of [false, true])
+      test(`a reader moves to a newer version only if what it has read is alive there: ${!isExpired}`, function* () {
+        const { bank, office } = yield* setUp(connect, { maxSnapshotBytes: 20_000 })
+        const fill = (text: string) => bank.run(files.setMany(ids.map((id) => [id, text.repeat(1000)])))
+        yield* fill("a")
+        // The cleanup would remove a real entry, and so change a read.
+        const expiryMillis = (yield* Clock.currentTimeMillis) + (isExpired ? 500 : 5000)
+        const isAlive = raw.run((tx) => {
+          if (tx.nowMillis() < expiryMillis) noteLiveRead(tx, expiryMillis)
+          return tx.nowMillis() < expiryMillis
+        })
+        let attempts = 0
+        const body = Effect.gen(function* () {
+          const wasAlive = yield* isAlive
+          // Two losses make the third attempt hold its version from the start.
+          yield* accounts.get(++attempts)
+          if (attempts <= 2) yield* Tx.outside(bank.run(accounts.setMany([attempts, 50].map((id) => [id, 0]))))
+          if (attempts <= 2) yield* accounts.get(50)
+          if (attempts === 3) yield* Tx.outside(Effect.delay(fill("b"), 1000))
+          return [wasAlive, Option.getOrThrow(yield* files.get(attempts))[0]]
+        })
+        assert.deepStrictEqual([yield* office.run(Tx.transact(body)), attempts], [[!isExpired, "b"], isExpired ? 4 : 3])
+      })
+
+    for (const process of ["bank", "office"] as const)
+      test(`a report outlives a drop of another collection by the ${process}`, function* () {
+        const world = yield* setUp(connect)
+        yield* world.keepWriting()
+        yield* world.bank.run(logins.set(0, 0))
+        const dropping = yield* Effect.forkChild(Effect.delay(world[process].run(Migrations.drop(logins)), 200))
+        assert.deepStrictEqual(yield* world.office.run(report({ readOnly: true })), { attempts: 1, sum: total })
+        assert.isDefined(dropping.pollUnsafe())
+      })
+
     test("an older snapshot for which nothing is kept outlives that limit", function* () {
       const { bank, office } = yield* setUp(connect, { maxSnapshotBytes: 5000 })
       yield* bank.run(logins.setMany(Array.makeBy(3000, (id) => [id, id])))
@@ -317,8 +369,69 @@ describe("a commit of the reader's process is on its way", () => {
 })
 
 describe("the stream of changes", () => {
+  const longLog = 10_000
+
+  test("has only old values, and only of the collections that are read", function* () {
+    const { bank, keepWriting, office, streams } = yield* setUp(far, {}, longLog)
+    yield* keepWriting()
+    yield* Effect.forkScoped(bank.run(Effect.forever(Effect.delay(files.set(0, "text"), 2))))
+    for (const options of [{}, { readOnly: true }]) assert.strictEqual((yield* office.run(report(options))).sum, total)
+    assert.isAbove(streams.received.length, 100)
+    assert.isEmpty(streams.received.filter(({ after, key }) => after !== undefined || !key.includes("accounts")))
+  })
+
+  for (const [when, recentCommits] of [
+    ["within", longLog],
+    ["beyond", 64]
+  ] as const)
+    test(`a collection that is first read late is of the same version, ${when} the store's log`, function* () {
+      const { bank, office, streams } = yield* setUp(far, {}, recentCommits)
+      yield* bank.run(logins.set(0, 0))
+      const raise = bank.run(Effect.replicateEffect(Effect.delay(logins.update(0, Number.increment), 5), 300))
+      const body = Effect.all([accounts.get(0), Tx.outside(raise), logins.get(0)])
+      assert.deepStrictEqual((yield* office.run(Tx.transactWith(body, { readOnly: true })))[2], Option.some(0))
+      assert.strictEqual(streams.begun, 2)
+    })
+
+  test("drops a collection after its last reader, although other snapshots overlap for ever", function* () {
+    const { bank, keepWriting, office, streams } = yield* setUp(far, {}, longLog)
+    yield* keepWriting()
+    yield* Effect.forkScoped(bank.run(Effect.forever(Effect.delay(files.set(0, "text"), 20))))
+    yield* Effect.forkScoped(
+      Effect.forever(Effect.delay(Effect.forkScoped(office.run(report({ readOnly: true }))), 300))
+    )
+    yield* office.run(Tx.transactWith(Effect.andThen(files.get(0), Effect.sleep(1000)), { readOnly: true }))
+    const hasFiles = () => streams.received.splice(0).some(({ key }) => key.includes("files"))
+    assert.isTrue(yield* Effect.delay(Effect.sync(hasFiles), 1100))
+    assert.deepStrictEqual([yield* Effect.delay(Effect.sync(hasFiles), 500), streams.open], [false, 1])
+  })
+
+  for (const saves of [false, true])
+    test(`a ${saves ? "writer" : "reader"} whose reads are unchanged runs once, however often it loses its snapshot`, function* () {
+      const { bank, office, streams } = yield* setUp(far)
+      yield* bank.run(logins.setMany(Array.makeBy(20_000, (id) => [id, 1])))
+      streams.areBroken = true
+      let attempts = 0
+      const flood = Tx.outside(bank.run(Effect.replicateEffect(files.set(0, "text"), 100)))
+      const body = Effect.gen(function* () {
+        let sum = 0
+        attempts++
+        // One request would be too large for all of these.
+        for (let from = 0; from < 20_000; from += 5000) {
+          sum += (yield* logins.values({ from, limit: 5000 })).length
+          streams.areBroken = from < 10_000
+          yield* flood
+        }
+        const halves = [accounts.values({ until: 50 }), accounts.values({ from: 50 })]
+        sum += Number.sumAll((yield* Effect.all(halves, { concurrency: 2 })).flat())
+        if (saves) yield* files.set(1, `${sum}`)
+        return sum
+      })
+      assert.deepStrictEqual([yield* office.run(Tx.transact(body)), attempts], [20_000 + total, 1])
+    })
+
   test("50 reports that begin at different times share one", function* () {
-    const { keepWriting, office, streams } = yield* setUp(far)
+    const { keepWriting, office, streams } = yield* setUp(far, {}, longLog)
     yield* keepWriting()
     const one = (i: number) => Effect.delay(office.run(report({ readOnly: true })), 7 * i)
     const all = yield* Effect.all(Array.makeBy(50, one), { concurrency: "unbounded" })
@@ -331,7 +444,7 @@ describe("the stream of changes", () => {
       const own = far(server)
       return { ...own, read: (request) => Effect.tap(own.read(request), () => Effect.sleep(9)) }
     }
-    const { keepWriting, office, streams } = yield* setUp(slow)
+    const { keepWriting, office, streams } = yield* setUp(slow, {}, longLog)
     yield* keepWriting()
     const halves = Effect.all([accounts.values({ until: 50 }), accounts.values({ from: 50 })])
     const sum = Effect.map(halves, (all) => all.flat().reduce((a, b) => a + b))
@@ -339,13 +452,13 @@ describe("the stream of changes", () => {
     // This snapshot is older than any write, so it needs none of the cells that the later ones need.
     yield* Effect.forkScoped(office.run(readOnly(Effect.andThen(accounts.get(0), Effect.never))))
     yield* Effect.sleep(2000)
-    const late = readOnly(Effect.andThen(logins.get(0), sum))
+    const late = readOnly(Effect.andThen(accounts.get(-1), sum))
     assert.deepStrictEqual(Array.dedupe(yield* office.run(Effect.replicateEffect(late, 20))), [total])
     assert.strictEqual(streams.begun, 1)
   })
 
   test("a report and a scan of another map have one at a time", function* () {
-    const { bank, keepWriting, office, streams } = yield* setUp(far)
+    const { bank, keepWriting, office, streams } = yield* setUp(far, {}, longLog)
     yield* bank.run(logins.setMany(Array.makeBy(3000, (id) => [id, 1])))
     yield* keepWriting()
     const scan = yield* Effect.forkChild(office.run(Stream.runSum(Stream.mapEffect(logins.stream(), slowly))))

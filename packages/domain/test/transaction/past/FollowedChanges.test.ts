@@ -1,16 +1,17 @@
 /** Which new snapshots a running stream of changes can serve, and which commits they have missed. */
 import { describe, expect, it } from "vitest"
 import type { CommitRecord, KeyChange, Range } from "../../../src/core/commits/Commit.ts"
+import { allKeys } from "../../../src/core/machine/UndoLog.ts"
 import { Value } from "../../../src/core/values/Value.ts"
 import { FollowedChanges } from "../../../src/transaction/past/FollowedChanges.ts"
-import type { HeldVersion } from "../../../src/transaction/past/HeldVersion.ts"
+import { Parts } from "../../../src/transaction/past/Parts.ts"
 
-/** "bd fh" stands for the ranges from b to d, and from f to h. */
-const rangesOf = (text: string): ReadonlyArray<Range> | undefined =>
-  text === "all" ? undefined : text.split(" ").map((pair) => ({ start: pair[0]!, end: pair[1]! }))
+/** "bd" stands for the keys from b to d. */
+const rangeOf = (text: string): Range => (text === "all" ? allKeys : { start: text[0]!, end: text[1]! })
 
-const snapshot = (version: number, ranges = "all", knownUpTo = version) =>
-  ({ version, knownUpTo, ranges: rangesOf(ranges) }) as HeldVersion
+const part = (knownUpTo: number, range = "all") => new Parts(knownUpTo, [rangeOf(range)]).read[0]!
+
+const streamFor = (ranges: string) => new FollowedChanges(ranges.split(" ").map((range) => part(1, range)))
 
 const commit = (version: number, change: KeyChange = { key: "c" }): CommitRecord => ({
   _tag: "Commit",
@@ -21,35 +22,52 @@ const commit = (version: number, change: KeyChange = { key: "c" }): CommitRecord
 })
 
 const missedAt = (followed: FollowedChanges, version: number) =>
-  followed.missedBy(snapshot(version))?.map((record) => record.version)
+  followed.missedBy(part(version))?.map((record) => record.version)
 
-it.for<[ReadonlyArray<string>, string, boolean]>([
-  [["all"], "all", true],
-  [["all"], "bd", true],
-  [["bd", "all"], "xz", true],
-  [["bd"], "all", false],
-  [["bd"], "bd", true],
-  [["be"], "cd", true],
-  [["bd"], "ad", false],
-  [["bd"], "be", false],
-  [["bd"], "ab", false],
-  [["bd"], "fh", false],
-  [["bd"], "bd fh", false],
-  [["bd fh"], "fh", true],
-  [["bd", "fh"], "fh bd", true],
-  [["bd", "fh"], "bh", false]
-])("a stream for the snapshots %j serves one of %j: %s", ([open, needed, isServed]) => {
-  const followed = new FollowedChanges(open.map((ranges) => snapshot(1, ranges)))
-  expect(followed.missedBy(snapshot(1, needed))).toEqual(isServed ? [] : undefined)
+it.for<[string, string, boolean]>([
+  ["all", "all", true],
+  ["all", "bd", true],
+  ["bd all", "xz", true],
+  ["bd", "all", false],
+  ["bd", "bd", true],
+  ["be", "cd", true],
+  ["bd", "ad", false],
+  ["bd", "be", false],
+  ["bd", "ab", false],
+  ["bd", "fh", false],
+  ["bd fh", "fh", true],
+  ["bd fh", "bh", false]
+])("a stream for the parts %j serves one of %j: %s", ([open, needed, isServed]) => {
+  expect(streamFor(open).missedBy(part(1, needed))).toEqual(isServed ? [] : undefined)
 })
 
-it("a stream of more than 64 ranges follows all keys", () => {
-  const rangesFor = (length: number) => new FollowedChanges(Array.from({ length }, () => snapshot(1, "bd"))).ranges
-  expect([rangesFor(64)?.length, rangesFor(65)]).toEqual([64, undefined])
+it.for<[string, string, boolean]>([
+  ["all", "all", false],
+  ["all", "bd", true],
+  ["bd", "all", false],
+  ["bd fh", "fh bd", false],
+  ["bd fh", "fh", true],
+  ["be", "cd", true]
+])("a stream for the parts %j is wider than one for %j: %s", ([open, needed, isWider]) => {
+  expect(streamFor(open).isWiderThan(needed.split(" ").map((range) => part(1, range)))).toBe(isWider)
 })
 
-it("a stream begins at the first commit that a snapshot lacks, and its version never falls", () => {
-  const followed = new FollowedChanges([snapshot(1, "all", 9), snapshot(2, "all", 5), snapshot(7)])
+it("a stream of more than 64 different ranges follows all keys", () => {
+  const rangesFor = (length: number, step: number) =>
+    new FollowedChanges(Array.from({ length }, (_, i) => part(1, String.fromCharCode(i * step, i * step + 1)))).ranges
+  expect([rangesFor(64, 1)?.length, rangesFor(65, 1), rangesFor(65, 0)?.length]).toEqual([64, undefined, 1])
+})
+
+it("a part can't join from before a gap", () => {
+  const followed = new FollowedChanges([part(10)])
+  followed.add(commit(11))
+  followed.add({ _tag: "Gap", from: 11, to: 12, reason: "overrun", collections: ["c"] })
+  followed.add(commit(13))
+  expect([missedAt(followed, 11), missedAt(followed, 12)]).toEqual([undefined, [13]])
+})
+
+it("a stream begins at the first commit that a part lacks, and its version never falls", () => {
+  const followed = new FollowedChanges([part(9), part(5), part(7)])
   expect(followed.version).toBe(5)
   followed.add({ _tag: "Progress", version: 8 })
   followed.add({ _tag: "Progress", version: 6 })
@@ -66,12 +84,12 @@ it.for<Case>([
   [13, []],
   [20, []]
 ])("in a stream from version 10, a snapshot of version %i has missed %j", ([version, missed]) => {
-  const followed = new FollowedChanges([snapshot(10)])
+  const followed = new FollowedChanges([part(10)])
   for (const change of [commit(11), commit(13), { _tag: "Progress", version: 15 } as const]) followed.add(change)
   expect(missedAt(followed, version)).toEqual(missed)
 })
 
-describe.for(["before", "after"])("each commit has 1 MiB in `%s`", (side) => {
+describe("each commit replaces 1 MiB", () => {
   const cell = { version: 0, value: new Value(new Uint8Array(1024 * 1024)) }
   it.for<[number, ...Case]>([
     [3, 0, [1, 2, 3]],
@@ -81,8 +99,8 @@ describe.for(["before", "after"])("each commit has 1 MiB in `%s`", (side) => {
     [6, 3, undefined],
     [6, 4, [5, 6]]
   ])("after %i commits, a snapshot of version %i has missed %j", ([count, version, missed]) => {
-    const followed = new FollowedChanges([snapshot(0)])
-    for (let next = 1; next <= count; next++) followed.add(commit(next, { key: "c", [side]: cell }))
+    const followed = new FollowedChanges([part(0)])
+    for (let next = 1; next <= count; next++) followed.add(commit(next, { key: "c", before: cell }))
     expect(missedAt(followed, version)).toEqual(missed)
   })
 })

@@ -41,7 +41,7 @@ export const readAt = ({ entries, version }: State, { keys, ranges }: Reads): Re
   })
 })
 
-const largeValue = new Value(new Uint8Array(1024 * 1024))
+const largeValue = new Value(new Uint8Array(2 * 1024 * 1024))
 
 export class ModelStore {
   readonly machine: Machine

@@ -13,6 +13,7 @@ import { epochOf } from "../../../src/core/commits/Version.ts"
 import { Tx } from "../../../src/index.ts"
 import { type KeySpan, scan } from "../../../src/store/scan.ts"
 import type { HeldVersion, Source } from "../../../src/transaction/past/HeldVersion.ts"
+import { attemptOf } from "../../../src/transaction/run/currentAttempt.ts"
 import { chooseSeed, Prng } from "../../../testing/Prng.ts"
 import { Sim } from "../../../testing/Sim.ts"
 import { Situations } from "../../../testing/Situations.ts"
@@ -33,7 +34,11 @@ const situations = new Situations([
   "newer keys use up the limit of a range",
   "the store shortens a page of a scan",
   "only the first key of a cached range has changed",
+  "a collection is caught up from the store's log",
+  "a collection is first read after the store has forgotten the version",
+  "a snapshot outlives the loss of a part",
   "a transaction runs again",
+  "a transaction goes on after the loss of its snapshot",
   "a reader fails by: small undo log",
   "a reader fails by: short store log",
   "a reader fails by: new epochs",
@@ -55,7 +60,10 @@ const drawSpans = (prng: Prng): readonly [KeySpan, ...Array<KeySpan>] => {
   return prng.chance(0.6) ? [first!] : [first!, second!]
 }
 
-const noteOpening = ({ streams }: World, { knownUpTo, ranges = spans, version }: HeldVersion): void => {
+const knownUpToOf = ({ parts }: HeldVersion) => Math.min(...parts.live.map(({ knownUpTo }) => knownUpTo))
+
+const noteOpening = ({ streams }: World, held: HeldVersion): void => {
+  const [{ version }, ranges, knownUpTo] = [held, held.interest.ranges ?? spans, knownUpToOf(held)]
   for (const [request, delivered] of streams) {
     const isCovered = ranges.every(({ start }) => request.ranges?.some((own) => own.start === start) ?? true)
     if (!isCovered) situations.note("a snapshot needs other ranges than the stream has")
@@ -67,7 +75,7 @@ const noteOpening = ({ streams }: World, { knownUpTo, ranges = spans, version }:
 
 /** Holds a recent version, as a reader does whose first reply was late. */
 const heldVersion = Effect.fnUntraced(function* (world: World) {
-  const { engine, model, prng } = world
+  const { engine, faults, model, prng } = world
   const state = model.drawState(prng, prng.pick([1, 4, 12]))
   const ranges = prng.chance(0.7) ? drawSpans(prng) : undefined
   const held = engine.past.open(state.version, { name: "held", ranges, followsAtOnce: prng.chance(0.3) })
@@ -75,11 +83,14 @@ const heldVersion = Effect.fnUntraced(function* (world: World) {
   noteOpening(world, held)
   let isLossNeedless = false
   let hasReadLaterEpoch = false
+  let parts = held.parts.live
   const { onEnd } = held
   held.onEnd = (error) => {
     onEnd?.(error)
     const isGap = error !== undefined && faultOf(error) === "short store log"
-    isLossNeedless = isGap && model.machine.remembers(held.knownUpTo)
+    const lost = parts.filter(({ loss }) => loss?.error === error)
+    isLossNeedless =
+      isGap && !faults.has("large commits") && lost.some(({ knownUpTo }) => model.machine.remembers(knownUpTo))
   }
   const source: Source = {
     read: Effect.fnUntraced(function* (request) {
@@ -88,13 +99,13 @@ const heldVersion = Effect.fnUntraced(function* (world: World) {
       const reply = yield* engine.backend.read(request)
       hasReadLaterEpoch ||= epochOf(reply.version) > epochOf(held.version)
       situations.note("a reply is of a later epoch", hasReadLaterEpoch)
-      const isKnown = held.version < reply.version && reply.version <= held.knownUpTo
+      const isKnown = held.version < reply.version && reply.version <= knownUpToOf(held)
       situations.note(
         "a snapshot is lost while a reply that it could undo is in flight",
         isKnown && held.loss !== undefined
       )
       situations.note("a reply is older than its snapshot", reply.version < held.version)
-      situations.note("a reply is ahead of the stream", reply.version > held.knownUpTo)
+      situations.note("a reply is ahead of the stream", reply.version > knownUpToOf(held))
       situations.note("newer keys use up the limit of a range", request.keys.length === 0 && request.ranges.length > 0)
       return reply
     })
@@ -105,7 +116,17 @@ const heldVersion = Effect.fnUntraced(function* (world: World) {
       keys: [drawKey(prng, span), drawKey(prng, span)],
       ranges: prng.chance(0.7) ? [drawRange(prng, span)] : []
     }
+    const count = held.ranges.length
+    parts = held.partsFor(reads)
+    const isLate = held.ranges.length > count && parts[0]!.knownUpTo < model.machine.version
+    situations.note("a collection is caught up from the store's log", isLate && !parts[0]!.isFollowed)
+    const isBeyondLog = !model.machine.remembers(held.version) && parts[0]!.isFollowed
+    situations.note("a collection is first read after the store has forgotten the version", isLate && isBeyondLog)
     const exit = yield* Effect.exit(held.read(source, reads))
+    situations.note(
+      "a snapshot outlives the loss of a part",
+      exit._tag === "Success" && !held.mayRead(drawKey(prng, prng.pick(ranges ?? spans)))
+    )
     ok(!isLossNeedless, "A gap has ended a snapshot that lacked none of its commits")
     deepStrictEqual(showReply(yield* exit), showReply(readAt(state, reads)))
     ok(!hasReadLaterEpoch, "A snapshot has trusted a later epoch, which may have lost its commits")
@@ -142,11 +163,15 @@ const noteCachedRange = ({ engine }: World, state: State, range: Range): void =>
   situations.note("only the first key of a cached range has changed", areOthersSame)
 }
 
+const quietKeys = Array.from({ length: 20 }, (_, i) => `quiet\0${i}`)
+
 /** Checks each read at once, so an attempt that is discarded later must see one state, too. */
 const transaction = Effect.fnUntraced(function* (world: World) {
   const { connection, model, prng, run } = world
   const [readOnly, steps, concurrency] = [prng.chance(0.5), prng.between(2, 12), prng.between(1, 2)]
   const versionAtStart = model.machine.version
+  // Epochs are shorter than a long reader, which would start over for ever.
+  const isLong = prng.chance(0.4) && !world.faults.has("new epochs")
   let hasMixedStates = false
   const body = Effect.gen(function* () {
     situations.note("a transaction runs again", (yield* Tx.attempt).number > 1)
@@ -170,7 +195,15 @@ const transaction = Effect.fnUntraced(function* (world: World) {
       hasMixedStates ||= newestMatch === undefined
       yield* pause(prng)
     })
+    // A long reader of keys that never change holds its version, and can move on after a loss.
+    if (isLong)
+      yield* Effect.andThen(
+        raw.run((tx) => quietKeys.map((key) => tx.get(key))),
+        Effect.sleep(60)
+      )
     yield* Effect.replicateEffect(step, steps, { concurrency })
+    const { snapshot } = yield* Effect.withFiber((fiber) => Effect.succeed(attemptOf(fiber)!))
+    situations.note("a transaction goes on after the loss of its snapshot", snapshot.hasMovedWhileHeld === true)
     return newestMatch
   })
   const exit = yield* Effect.exit(run(Tx.transactWith(body, { readOnly })))
@@ -184,7 +217,8 @@ type Reader = (world: World) => Effect.Effect<void, StoreError>
 const readThroughFaults = (world: World, reader: Reader) =>
   Effect.catch(reader(world), (error) => {
     const fault = faultOf(error)
-    if (fault === undefined || !world.faults.has(fault)) return Effect.fail(error)
+    const isDrawn = fault !== undefined && world.faults.has(fault)
+    if (!isDrawn && !(fault === "short store log" && world.faults.has("large commits"))) return Effect.fail(error)
     return Effect.sync(() => situations.note(`a reader fails by: ${fault}`))
   })
 
@@ -192,7 +226,6 @@ const play = Effect.fnUntraced(function* (seed: number) {
   const prng = new Prng(seed)
   const world = yield* makeWorld(prng, connections[seed % connections.length]!)
   const { engine, faults, model, streams } = world
-  // A transaction follows all keys. Streams of some ranges are common only without transactions.
   const readers = prng.pick<ReadonlyArray<Reader>>([
     [heldVersion, scanInPages],
     [transaction],

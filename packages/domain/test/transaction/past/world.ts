@@ -4,8 +4,9 @@ import type { Backend } from "../../../src/backend/Backend.ts"
 import { denied, unavailable } from "../../../src/backend/errors.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import type { StoreError } from "../../../src/backend/StoreError.ts"
-import type { ChangesRequest } from "../../../src/core/commits/Commit.ts"
+import type { ChangesRequest, CommitRecord } from "../../../src/core/commits/Commit.ts"
 import type { Version } from "../../../src/core/commits/Version.ts"
+import { gapFor } from "../../../src/core/machine/MachineReads.ts"
 import * as FarStore from "../../../testing/FarStore.ts"
 import type { Prng } from "../../../testing/Prng.ts"
 import { farStore } from "../verify/support/farStore.ts"
@@ -17,13 +18,13 @@ type Service = Backend["Service"]
 export const connections = ["in memory", "distant", "read cache", "replica", "lagging member"] as const
 
 /** What may end a snapshot. */
-export type Fault = "small undo log" | "short store log" | "new epochs" | "failing streams"
+export type Fault = "small undo log" | "short store log" | "large commits" | "new epochs" | "failing streams"
 
 /** The engine resumes a broken stream, but not a refused one. */
 const brokenStream = unavailable("The stream of changes has failed")
 const refusedStream = denied("This user may not follow changes")
 
-export const faultOf = (error: StoreError): Fault | undefined => {
+export const faultOf = (error: StoreError): Exclude<Fault, "large commits"> | undefined => {
   if (error === refusedStream) return "failing streams"
   if (error.reason._tag === "LimitExceeded" && error.reason.limit === "maxSnapshotBytes") return "small undo log"
   if (error.reason._tag !== "Unavailable" || error.reason.code !== "SnapshotLost") return undefined
@@ -73,7 +74,13 @@ const connect = (
 }
 
 export const makeWorld = Effect.fnUntraced(function* (prng: Prng, connection: (typeof connections)[number]) {
-  const possible: ReadonlyArray<Fault> = ["small undo log", "short store log", "new epochs", "failing streams"]
+  const possible: ReadonlyArray<Fault> = [
+    "small undo log",
+    "short store log",
+    "large commits",
+    "new epochs",
+    "failing streams"
+  ]
   const faults = new Set(possible.filter(() => prng.chance(0.25)))
   const model = new ModelStore(faults.has("short store log") ? prng.between(6, 16) : 10_000)
   const memory = MemoryBackend.of(model.machine)
@@ -87,7 +94,10 @@ export const makeWorld = Effect.fnUntraced(function* (prng: Prng, connection: (t
   const maxStreamMillis = prng.pick([0, 3, 40])
   const changes: Service["changes"] = (request) => {
     if (request.onlyReadable !== true) return server.changes(request)
+    // As on Raft, the stream lacks the values of some commits.
+    const isLarge = ({ version }: CommitRecord) => faults.has("large commits") && version % 7 === 0
     return server.changes(request).pipe(
+      Stream.map((change) => (change._tag === "Commit" && isLarge(change) ? gapFor(change) : change)),
       Stream.mapArrayEffect(
         Effect.fnUntraced(function* (all) {
           yield* Effect.sleep(prng.between(0, maxStreamMillis))

@@ -159,7 +159,7 @@ const Changes = wire<ChangesRequest>(
     from: Version,
     ranges: Schema.optional(Schema.Array(Schema.Struct({ ...Bounds, suffix: Schema.optional(Key) }))),
     onlyReadable: Schema.optional(Schema.Boolean),
-    values: Schema.Boolean,
+    values: Schema.Union([Schema.Boolean, Schema.Literal("before")]),
     progress: Schema.optional(Schema.Boolean)
   })
 )
@@ -174,11 +174,12 @@ const AnyChange = wire<OnWire<Change>>(
         Schema.Struct({ key: Key, before: Schema.optional(StoredCell), after: Schema.optional(StoredCell) })
       )
     }),
-    Schema.TaggedStruct("Progress", { version: Version }),
+    Schema.TaggedStruct("Progress", { version: Version, expiring: Schema.optional(Version) }),
     Schema.TaggedStruct("Gap", {
       from: Version,
       to: Version,
-      reason: Schema.Literals(["trimmed", "epoch", "overrun"])
+      reason: Schema.Literals(["trimmed", "epoch", "overrun"]),
+      collections: Schema.optional(Schema.Array(Key))
     })
   ])
 )

@@ -25,7 +25,10 @@ const isAlone = `head.durable = head.version
 
 const durableOnceVisible = "case when keeps_lock then current_version else head.durable end"
 
-/** Runs once in a sixteenth of each limit, so that few batches pay for it. The last row stays, and those that readers undo. */
+/**
+ * Runs once in a sixteenth of each limit, so that few batches pay for it. The last row stays, and those that readers undo. A
+ * large batch pushes out only commits that were expiring before it (`Progress.expiring`).
+ */
 const trimLog = (schema: string): string => `
     if ${crosses(16)} then${trimReceipts(schema)}
       with trimmed as (
@@ -33,7 +36,7 @@ const trimLog = (schema: string): string => `
         where store = head.id and version > head.log_start and version <= ${durableOnceVisible} and version < (
           select l.version from ${schema}.log l
           where l.store = head.id and l.version > greatest(head.log_start, current_version - ${setting.recentCommits})
-            and l.total_bytes > head.total_bytes + log_bytes - ${setting.recentBytes}
+            and l.total_bytes > head.total_bytes + least(log_bytes, ${setting.recentBytes} / 4) - ${setting.recentBytes}
           order by l.version limit 1
         )
         returning version, freed

@@ -197,15 +197,24 @@ begin
 end $$;
 `
 
+/** Finds the oldest batch after which the log has less than `safe_bytes`. That is mostly one of the first rows. */
+const findExpiring = (schema: string): string => `
+    if head.total_bytes > safe_bytes then
+      select l.version into expiring from ${schema}.log l
+      where l.store = head.id and l.version > head.log_start and l.total_bytes > head.total_bytes - safe_bytes
+      order by l.version limit 1;
+    end if;`
+
 const readLog = (schema: string): string => `
--- Returns one page of the log after a version: the keys on some channels, and the values on those of them that are also in
--- "value_channels". The last row has the version at which the page ends, and may have no commits.
+-- Returns one page of the log after a version: the keys on some channels, the old values on those that are also in
+-- "old_channels", and the new ones on those in "new_channels". The last row has the version at which the page ends, and may
+-- have no commits.
 create or replace function ${schema}.read_log(
   namespace text, seen bigint, seen_place text, after_version bigint, channels bytea[], signals bytea[],
-  value_channels bytea[], value_signals bytea[]
+  old_channels bytea[], old_signals bytea[], new_channels bytea[], new_signals bytea[], safe_bytes bigint
 )
 returns table (
-  store_version float8, is_overdue boolean, log_start float8, last_version float8,
+  store_version float8, is_overdue boolean, log_start float8, expiring float8, last_version float8,
   clients bytea[], sequences float8[], times float8[],
   keys bytea[], versions float8[], old_versions float8[], old_values bytea[], new_values bytea[]
 ) language plpgsql stable ${readSettings} as $$
@@ -219,7 +228,7 @@ begin
   if ${isIntact} then
     store_version := head.durable;
     is_overdue := ${isOverdue};
-    log_start := head.log_start;
+    log_start := head.log_start;${findExpiring(schema)}
   end if;
   if after_version >= log_start and after_version < store_version then
     for batch in
@@ -230,14 +239,15 @@ begin
     loop
       last_version := batch.version;
       select array_agg(c.key), array_agg(c.version), array_agg(c.old_version),
-        array_agg(case when c.has_values then c.old_value end), array_agg(case when c.has_values then c.new_value end)
+        array_agg(case when c.has_old then c.old_value end), array_agg(case when c.has_new then c.new_value end)
       into keys, versions, old_versions, old_values, new_values
       from (
-        select u.*, ${isFollowed("u.key", "value_channels", "value_signals")} as has_values
+        select u.*, ${isFollowed("u.key", "old_channels", "old_signals")} as has_old,
+          ${isFollowed("u.key", "new_channels", "new_signals")} as has_new
         from unnest(
           batch.keys, batch.versions, batch.old_versions,
-          case when cardinality(value_channels || value_signals) > 0 then batch.old_values end,
-          case when cardinality(value_channels || value_signals) > 0 then batch.new_values end
+          case when cardinality(old_channels || old_signals) > 0 then batch.old_values end,
+          case when cardinality(new_channels || new_signals) > 0 then batch.new_values end
         ) u(key, version, old_version, old_value, new_value)
         where ${isFollowed("u.key", "channels", "signals")}
       ) c;
@@ -261,8 +271,8 @@ begin
       end if;
     end loop;
   end if;
-  return query select store_version, is_overdue, log_start, store_version, null::bytea[], null::float8[], null::float8[],
-    null::bytea[], null::float8[], null::float8[], null::bytea[], null::bytea[];
+  return query select store_version, is_overdue, log_start, expiring, store_version, null::bytea[], null::float8[],
+    null::float8[], null::bytea[], null::float8[], null::float8[], null::bytea[], null::bytea[];
 end $$;
 `
 

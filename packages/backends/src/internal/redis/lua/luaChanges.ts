@@ -2,13 +2,14 @@
  * The Lua that gives a process the changes that it has asked for: the part of the commit script that publishes them, and a
  * script that reads them from the log.
  *
- * Each channel of the store (`core/keys/Channels.ts`) has two channels in Redis, one with values and one without. Their
- * names are CHANNEL, ":v" or ":k", and a hash. CHANNEL itself has no commits, only the version now and then. Every
+ * Each channel of the store (`core/keys/Channels.ts`) has a channel in Redis for each of the `details` of an interest.
+ * Their names are CHANNEL, a colon, the number of the detail, and a hash. CHANNEL itself has no commits, only the version now and then. Every
  * subscriber needs that channel, so one question tells whether there is any. PUBLISH is the command that publishes.
  *
- * A message has two parts. The first is { history, unpublished, version, later }:
+ * A message has two parts. The first is { history, unpublished, version, expiring, later }:
  * - `unpublished`: the last version that a user without the right to publish has committed
  * - `version`: that of the last commit of the batch
+ * - `expiring`: as in `Progress`
  * - `later`: the ends of the names of the channels on which this batch is published next. So a subscriber of several
  *   knows when it has all parts of a commit.
  *
@@ -56,17 +57,17 @@ local function channelsOf(k)
   local isSignal = #k > ${signalBytes} and find(k, '${luaBytes(signalMarker)}', -${signalBytes}, true) == #k - ${signalBytes - 1}
   return first and sub(k, 1, first) or false, second and sub(k, 1, second) or false, isSignal and sub(k, -${signalBytes})
 end
--- Adds the change at record[j] to a list of commits.
-local function addChange(list, record, j, hasValues)
+-- Adds the change at record[j] to a list of commits. The detail is 1 for its key, 2 with the old cell, 3 with both.
+local function addChange(list, record, j, detail)
   local last = list[#list]
   if not last or last[1] ~= record[1] then
     last = { unpack(record, 1, ${recordHeader}) }
     list[#list + 1] = last
   end
-  local n, after = #last, hasValues and record[j + 2]
+  local n, after = #last, detail > 2 and record[j + 2]
   -- The value was moved here from the key before, which the list may lack.
   if after == true then after = spack('>d', record[1]) .. sub(record[j - 2], ${versionBytes + 1}) end
-  last[n + 1], last[n + 2], last[n + 3] = record[j], hasValues and record[j + 1], after
+  last[n + 1], last[n + 2], last[n + 3] = record[j], detail > 1 and record[j + 1], after
 end
 `
 
@@ -74,12 +75,13 @@ end
 export const publishLua = String.raw`
 if (isNewHistory or version > versionBefore) and redis.pcall('PUBSUB', NUMSUB, CHANNEL)[2] ~= 0 then
 ${channelsLua}
-  -- Each channel of the batch has two names, at 2 * i - 1 and 2 * i.
-  local indexOf, names = {}, {}
+  -- The first name has only versions. The name of a channel with a detail is at indexOf[channel] + detail.
+  local indexOf, names = {}, { CHANNEL .. ':0' .. sub(redis.sha1hex(''), 1, ${hashDigits}) }
   local function addChannel(channel)
     if not channel or indexOf[channel] then return end
     local hash, n = sub(redis.sha1hex(channel), 1, ${hashDigits}), #names
-    names[n + 1], names[n + 2], indexOf[channel] = CHANNEL .. ':k' .. hash, CHANNEL .. ':v' .. hash, n / 2 + 1
+    names[n + 1], names[n + 2], names[n + 3] = CHANNEL .. ':1' .. hash, CHANNEL .. ':2' .. hash, CHANNEL .. ':3' .. hash
+    indexOf[channel] = n
   end
   addChannel('')
   for _, touched in ipairs(commits) do
@@ -96,11 +98,13 @@ ${channelsLua}
   for i = 1, #names do
     if counts[2 * i] ~= 0 then lists[i], followed[#followed + 1], ends[#ends + 1] = {}, i, sub(names[i], #CHANNEL + 1) end
   end
-  if #followed > (lists[2] and 1 or 0) then
+  if #followed > (lists[1] and 1 or 0) + (lists[4] and 1 or 0) then
     local function report(channel, record, j)
-      local i = channel and 2 * indexOf[channel]
-      if i and lists[i - 1] then addChange(lists[i - 1], record, j, false) end
-      if i and i > 2 and lists[i] then addChange(lists[i], record, j, true) end
+      local i = channel and indexOf[channel]
+      if not i then return end
+      for detail = 1, i == 1 and 2 or 3 do
+        if lists[i + detail] then addChange(lists[i + detail], record, j, detail) end
+      end
     end
     for _, record in ipairs(records) do
       for j = ${recordHeader + 1}, #record, ${changeElements} do
@@ -115,15 +119,15 @@ ${channelsLua}
   -- A subscriber whose channels are quiet must learn the version before the log forgets the last one that it knows.
   local step = math.ceil(RECENT_COMMITS / 4)
   local isLong = #followed > ${maxListedChannels}
-  local tellsAll = isLong or isNewHistory or ${meta.halfVersion} == version or floor(version / step) > floor(versionBefore / step)
+  local tellsAll = isLong or isNewHistory or endsSegment or floor(version / step) > floor(versionBefore / step)
   if tellsAll then ends[#ends + 1] = '' end
   local function publish(name, later, batch)
-    local message = mpack({ history, ${meta.unpublished}, version, later }) .. (#batch <= ${maxPushedBytes} and batch or '')
+    local message = mpack({ history, ${meta.unpublished}, version, ${meta.expiring}, later }) .. (#batch <= ${maxPushedBytes} and batch or '')
     if type(redis.pcall(PUBLISH, name, message)) == 'table' then ${meta.unpublished} = version end
   end
   for n, i in ipairs(followed) do
-    -- The second channel has all keys with their values.
-    publish(names[i], isLong and { '' } or { unpack(ends, n + 1) }, i == 2 and entry or mpack({ history, lists[i] }))
+    -- The fourth name has all keys with their values.
+    publish(names[i], isLong and { '' } or { unpack(ends, n + 1) }, i == 4 and entry or mpack({ history, lists[i] }))
   end
   if tellsAll then publish(CHANNEL, {}, mpack({ history, {} })) end
 end
@@ -132,34 +136,31 @@ end
 /**
  * Reads one page of the log. Writes nothing.
  *
- * Arguments: those of `luaOpen.ts`. The `payload` is { from, channel, hasValues, channel, hasValues, ... }.
- * Response: status, time, server, history, version, kept, and the version at which the page ends. Batches follow.
+ * Arguments: those of `luaOpen.ts`. The `payload` is { from, channel, detail, channel, detail, ... }.
+ * Response: status, time, server, history, version, kept, the version at which the page ends, and expiring. Batches follow.
  */
 export const logScriptText = `${openLua("local payload = VALUES[nextValue]")}${String.raw`
 ${channelsLua}
 local history, version, kept = ${meta.history}, ${meta.version}, ${meta.kept}
-local from, wanted, withValues = payload[1], {}, {}
-for j = 2, #payload, 2 do
-  wanted[payload[j]] = true
-  if payload[j + 1] then withValues[payload[j]] = true end
-end
-local function isOn(channels, k)
-  if channels[''] then return true end
+local from, wanted = payload[1], { [''] = 0 }
+for j = 2, #payload, 2 do wanted[payload[j]] = max(wanted[payload[j]] or 0, payload[j + 1]) end
+local function detailOf(k)
   local whole, part, signal = channelsOf(k)
-  return channels[whole] or channels[part] or channels[signal] or false
+  return max(wanted[''], wanted[whole] or 0, wanted[part] or 0, wanted[signal] or 0)
 end
 local function isWanted(touched)
   for _, commit in ipairs(touched) do
-    for j = 2, #commit do if isOn(wanted, commit[j]) then return true end end
+    for j = 2, #commit do if detailOf(commit[j]) > 0 then return true end end
   end
   return false
 end
 local function wantedPart(entry)
-  if withValues[''] then return entry end
+  if wanted[''] == 3 then return entry end
   local list = {}
   for _, record in ipairs(munpack(entry)[2]) do
     for j = ${recordHeader + 1}, #record, ${changeElements} do
-      if isOn(wanted, record[j]) then addChange(list, record, j, isOn(withValues, record[j])) end
+      local detail = detailOf(record[j])
+      if detail > 0 then addChange(list, record, j, detail) end
     end
   end
   return mpack({ history, list })
@@ -186,5 +187,5 @@ while from >= kept and upTo < version and not isFull do
     if isFull then break end
   end
 end
-return mpack({ ${status.done}, now, server, history, version, kept, upTo }) .. table.concat(batches)
+return mpack({ ${status.done}, now, server, history, version, kept, upTo, ${meta.expiring} }) .. table.concat(batches)
 `}`

@@ -33,7 +33,7 @@ if isNewHistory then
     ${meta.versionWatermark}, ${meta.uses}, ${meta.clients} = 0, 0, 0
     ${meta.place} = format('%s %.0f %.0f', ${meta.history}, now, first)
   end
-  ${meta.version}, ${meta.kept}, ${meta.halfVersion}, ${meta.unpublished}, ${meta.bytes} = first, first, first, first, 0
+  ${meta.version}, ${meta.kept}, ${meta.expiring}, ${meta.unpublished}, ${meta.bytes} = first, first, first, first, 0
   ${meta.priorityVersion}, ${meta.tickets} = first, 0
 end
 local history, versionBefore, version = ${meta.history}, ${meta.version}, ${meta.version}

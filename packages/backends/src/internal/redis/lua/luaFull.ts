@@ -27,7 +27,7 @@ local full
 if ${argument.isFull} and meta then
   call('XTRIM', CHANGES, 'MAXLEN', 0)
   call('XTRIM', TOUCHED, 'MAXLEN', 0)
-  ${meta.kept}, ${meta.halfVersion}, ${meta.bytes} = ${meta.version}, ${meta.version}, 0
+  ${meta.kept}, ${meta.expiring}, ${meta.bytes} = ${meta.version}, ${meta.version}, 0
   call('HSET', META, '', ${packedMeta})
   local memory = call('INFO', 'memory')
   local function field(name) return tonumber(string.match(memory, '\n' .. name .. ':(%d+)')) or 0 end

@@ -94,7 +94,7 @@ if ${argument.deadline} > 0 and (now > ${argument.deadline} or server ~= ${argum
 -- - server, history: the name of the server on which it was written last, and the name of its epoch
 -- - place: its name, the time of its creation and its epochBounds (StoreIdentity.ts), with spaces between them
 -- - version, versionWatermark: as in Apply.ts
--- - kept, halfVersion, bytes: which recent commits it keeps (luaWrite.ts)
+-- - kept, expiring, bytes: which recent commits it keeps (luaWrite.ts)
 -- - uses, clients: how many outcomes were recorded in all, and how many clients have a record (luaClients.ts)
 -- - usedReserve: the bytes that were added while the server was full (luaFull.ts)
 -- - unpublished: the last version that subscribers may not have heard of (luaChanges.ts)

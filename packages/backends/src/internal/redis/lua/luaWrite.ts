@@ -58,23 +58,35 @@ ${callInParts("ZADD", "ORDER", "added")}
 ${callInParts("ZREM", "ORDER", "removed")}
 `
 
+/** The log is forgotten in so many segments of equal size. The commits of the oldest two are `expiring`. */
+const logSegments = 8
+
+/** The name of a field of META. No client has so long a name. */
+const segmentsField = String.raw`string.rep('\254', 256)`
+
 /**
- * Adds the batch to both streams. The store keeps the commits after the version `kept`. Whenever `bytes` reaches half of
- * RECENT_BYTES, it forgets those up to `halfVersion`, which is the version at which this happened before.
+ * Adds the batch to both streams. The store keeps the commits after the version `kept`. `bytes` counts those of the newest
+ * segment. `segmentsField` has the versions at which the others end, the newest first. A large batch fills
+ * several segments, but pushes out only commits that were expiring before it.
  */
 const logLua = String.raw`
 ${meta.bytes} = ${meta.bytes} + #entry
 if version - RECENT_COMMITS > kept then kept = version - RECENT_COMMITS end
-if ${meta.bytes} > RECENT_BYTES / 2 then
-  kept = max(kept, ${meta.halfVersion})
-  ${meta.halfVersion}, ${meta.bytes} = version, 0
+endsSegment = ${meta.bytes} > RECENT_BYTES / ${logSegments}
+if endsSegment then
+  local size, stored = math.ceil(RECENT_BYTES / ${logSegments}), call('HGET', META, ${segmentsField})
+  local ends = stored and munpack(stored) or {}
+  for _ = 1, min(max(floor(${meta.bytes} / size), 1), ${logSegments - 1}) do table.insert(ends, 1, version) end
+  kept = max(kept, min(ends[${logSegments}] or 0, ${meta.expiring}))
+  ${meta.expiring}, ${meta.bytes} = ends[${logSegments - 2}] or 0, ${meta.bytes} % size
+  call('HSET', META, ${segmentsField}, mpack({ unpack(ends, 1, min(#ends, ${logSegments - 1})) }))
 end
 local id = ${digitsOf("version")}
 call('XADD', CHANGES, id, '', entry)
 call('XADD', TOUCHED, id, '', touchedEntry)
 if find(touchedEntry, ${priorityChannel}, 1, true) then ${meta.priorityVersion} = version end
 -- Redis trims in blocks of up to 100 entries, so most commits would find nothing to trim.
-if ${meta.halfVersion} == version or version - version % ${versionsPerTrim} > versionBefore then
+if endsSegment or version - version % ${versionsPerTrim} > versionBefore then
   local oldest = ${digitsOf("kept + 1")}
   call('XTRIM', CHANGES, 'MINID', '~', oldest)
   call('XTRIM', TOUCHED, 'MINID', '~', oldest)
@@ -94,6 +106,7 @@ if isNewHistory then
   call('XADD', CHANGES, format('%.0f-1', versionBefore), '', mpack({ history, {} }))
   call('XADD', TOUCHED, format('%.0f-1', versionBefore), '', mpack({}))
 end
+local endsSegment = false
 if version > versionBefore then ${cellsLua}${logLua} end
 ${publishLua}
 if isNewHistory or ${meta.uses} > usesBefore then

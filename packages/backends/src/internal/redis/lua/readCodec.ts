@@ -12,7 +12,7 @@ import type {
 import type { Version } from "@weft/domain/core/commits/Version"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { Value } from "@weft/domain/core/values/Value"
-import type { Interest, LogPage } from "../../shared/ChangeReader.ts"
+import { details, type Interest, type LogPage } from "../../shared/ChangeReader.ts"
 import type { Reader, Writer } from "../../shared/msgpack.ts"
 import type { ScriptResponse } from "../Server.ts"
 import { capEnd } from "./commitCodec.ts"
@@ -69,14 +69,14 @@ export const writeLogRequest =
   (from: Version, interests: ReadonlyArray<Interest>) =>
   (to: Writer): void => {
     to.array(1 + 2 * interests.length).number(from)
-    for (const { channel, values } of interests) to.text(channel).boolean(values)
+    for (const { channel, detail } of interests) to.text(channel).number(details.indexOf(detail))
   }
 
 export const readLogPage = ({ kept, rest, version }: ScriptResponse): LogPage => {
-  const upTo = rest.number()
+  const [upTo, expiring] = [rest.number(), rest.number()]
   const batches: Array<ReadonlyArray<CommitRecord>> = []
   while (!rest.isAtEnd) batches.push(readBatch(rest).records)
-  return { version, logStart: kept, upTo, records: batches.flat() }
+  return { version, logStart: kept, expiring: expiring || undefined, upTo, records: batches.flat() }
 }
 
 /** Reads the commits of one write. `history` is a random name that changes when acknowledged commits may have been lost. */

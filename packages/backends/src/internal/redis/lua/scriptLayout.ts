@@ -32,7 +32,7 @@ export const meta = fieldsOf(
     "version",
     "versionWatermark",
     "kept",
-    "halfVersion",
+    "expiring",
     "bytes",
     "uses",
     "clients",
