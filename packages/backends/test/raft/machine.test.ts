@@ -120,8 +120,8 @@ describe("replicas of a Raft store", () => {
       .range({ start: "", end: "\xff" })
       .map(({ cell, key }) => [key, cell.version, ...cell.value.bytes.subarray(0, 4)])
 
-  /** Only its watch of the machine keeps the old values of a snapshot in memory. */
-  const watchersOf = ({ machine }: StoreMachine) => machine["listeners"].length
+  /** Only its watch of the machine keeps the old values of a snapshot in memory. The first watcher is the log of streams. */
+  const watchersOf = ({ machine }: StoreMachine) => machine["listeners"].length - 1
 
   it("a snapshot has the state of its beginning, whatever is written meanwhile", () => {
     const replica = new StoreMachine()

@@ -29,7 +29,7 @@ it("changes are sent in several, and a commit that is too long by itself is a ga
     [5],
     [6, 7]
   ])
-  expect(messages[1]![1]).toEqual({ _tag: "Gap", from: 3, to: 4, reason: "overrun" })
+  expect(messages[1]![1]).toEqual({ _tag: "Gap", from: 3, to: 4, reason: "overrun", collections: [""] })
 })
 
 it("a stream ends on both sides if its next part is too long", async () => {
