@@ -69,16 +69,17 @@ const outlivesLog = Effect.fnUntraced(function* (world: World) {
 
 const files = DMap.make("files", { key: Schema.Int, value: Schema.Uint8Array })
 
-/** Replacing such a file takes 10 MB of a log. Most logs have 64 MiB. */
-const fileBytes = 5_000_000
+const fileBytes = 2_500_000
+
+/** Replacing both files takes 10 MB of a log. Most logs have 64 MiB. */
+const setFiles = (round: number) => files.setMany([-1, 0].map((id) => [id, new Uint8Array(fileBytes).fill(round)]))
 
 /** The reports first read most of their collections when the log has long forgotten the changes there. */
 const outlivesOtherCollections = Effect.fnUntraced(function* (world: World) {
   const after = parts.slice(0, 4)
   const { bytes } = world.tap
-  const upload = (round: number) =>
-    Effect.andThen(world.inOther(files.set(0, new Uint8Array(fileBytes).fill(round))), awaitStream(world))
-  yield* world.inOther(files.set(0, new Uint8Array(fileBytes)))
+  const upload = (round: number) => Effect.andThen(world.inOther(setFiles(round)), awaitStream(world))
+  yield* world.inOther(setFiles(0))
   const ends = yield* Effect.forEach(modes, (mode) => startReport(world, { mode, before: [], after }))
   for (const part of after) yield* world.writeMany(2, [part])
   for (const round of [1, 2]) yield* upload(round)
