@@ -3,11 +3,11 @@
  * set. If the Schema may not return it as it was written, it is also read back then, and refused if it differs.
  *
  * A decoded value is cached beside its bytes, so it is not decoded again. It is shared between readers only if nobody
- * can modify it: primitives, and frozen copies of plain structs and arrays. Objects passed in by the caller are never
- * frozen or kept.
+ * can modify it: primitives, and frozen copies of plain structs and arrays. Each reader gets its own dates, instances
+ * and mutable parts. Objects passed in by the caller are never frozen or kept.
  *
- * Numbers, strings, booleans and bigints have short formats of their own. Everything else uses `SchemaBinary`, which
- * takes half the space and time of JSON.
+ * Numbers, strings, booleans and bigints have short formats of their own. Everything else has the format of
+ * `SchemaBinary`, which takes half the space and time of JSON. `fast/FastCodec.ts` writes and reads it for most Schemas.
  */
 import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
@@ -18,15 +18,16 @@ import * as SchemaBinary from "effect/encoding/SchemaBinary"
 import { hasMetadata, withoutMetadata } from "../core/values/ValueMetadata.ts"
 import type { Key } from "../core/keys/Key.ts"
 import { format, formatEntry } from "../core/keys/KeyDecode.ts"
+import { FastCodec } from "./fast/FastCodec.ts"
+import { quickTestOf } from "./fast/quickTests.ts"
 import { type Orderer, ordererOf } from "./fieldOrder.ts"
 import { findLoss, formatLoss, mayLose } from "./readBack.ts"
 import { withStrictRecords } from "./strictRecords.ts"
 import * as Shape from "../core/values/Shape.ts"
 import { Layouts } from "../core/values/ShapeLayout.ts"
-import { type Encoder, encoderOf, quickTestOf } from "../core/values/PlainCodec.ts"
 import { type LateEncoder, Value } from "../core/values/Value.ts"
 import * as Bytes from "../core/values/ValueCodec.ts"
-import { type Copier, copierOf, deepFreeze, isShareable } from "../core/values/Sharing.ts"
+import { deepFreeze, isShareable } from "../core/values/Sharing.ts"
 import { hasReplacementCharacter, findLoneSurrogate } from "../core/values/WellFormed.ts"
 import { invalidInput, undecodable } from "../backend/errors.ts"
 import { StoreError } from "../backend/StoreError.ts"
@@ -77,10 +78,8 @@ export class Codec<A> implements LateEncoder {
    * itself must decide, and gives the error message.
    */
   readonly #passesQuickTest: ((input: unknown) => boolean) | undefined
-  /** Fast encoder for plain structs. */
-  readonly #structEncoder: Encoder | undefined
+  readonly #fast: FastCodec | undefined
   readonly #format: Format
-  readonly #copy: Copier | undefined
   readonly #order: Orderer | undefined
   readonly #isShareable: boolean
   readonly #isPrimitive: boolean
@@ -119,7 +118,7 @@ export class Codec<A> implements LateEncoder {
     this.#hasRightType = isUsual ? typeTestOf(schema.ast) : undefined
     const encodable = this.#format.schema as Schema.Codec<unknown, unknown, never, never>
     this.#passesQuickTest = isUsual ? quickTestOf(schema.ast) : undefined
-    this.#structEncoder = isUsual ? encoderOf(schema.ast) : undefined
+    this.#fast = this.#format.fromBytes === binaryBody ? FastCodec.of(schema.ast, this) : undefined
     this.#decode = this.#hasRightType === undefined ? (Schema.decodeUnknownEffect(encodable) as RunSchema) : undefined
     const encode = this.#hasRightType === undefined ? (Schema.encodeUnknownEffect(encodable) as RunSchema) : undefined
     this.#encode =
@@ -130,7 +129,6 @@ export class Codec<A> implements LateEncoder {
     this.#isStoredAsIs = this.#isPrimitive && !hasTransformation(schema.ast, new Set())
     this.#isNumber = this.#isStoredAsIs && this.#format.toBytes === Bytes.encodeNumber
     this.#isText = this.#isStoredAsIs && this.#format.toBytes === Bytes.encodeString
-    this.#copy = copierOf(schema.ast)
     this.#order = hasTransformation(schema.ast, new Set()) ? undefined : ordererOf(schema.ast)
     this.#isShareable = this.#isPrimitive || isShareable(schema.ast)
   }
@@ -153,8 +151,8 @@ export class Codec<A> implements LateEncoder {
       return this.#toValue(input, input, schemaNumber, key)
     }
     if (this.#passesQuickTest?.(input) === true) return this.#toValue(input, input, schemaNumber, key)
-    const plain = this.#structEncoder?.encode(input, schemaNumber, this)
-    if (plain !== undefined) return plain
+    const value = this.#fast?.encode(input, schemaNumber)
+    if (value !== undefined) return value
     const exit = this.#runSync(this.#encode!(input))
     if (Exit.isFailure(exit)) throw this.refuse(key, reasonOf(exit), input)
     return this.#toValue(input, exit.value, schemaNumber, key)
@@ -169,16 +167,13 @@ export class Codec<A> implements LateEncoder {
     return invalid(key, isClass && isPlain ? `${why}, an instance made by \`new\`, not a plain object` : why, input)
   }
 
-  /**
-   * Makes the bytes of a struct later. For plain structs `encode` returns a value without bytes, because a store in
-   * memory never needs them.
-   */
+  /** The fast codec returns a value without bytes, because a store in memory never needs them. This makes them later. */
   bytesOf(decoded: unknown, schemaNumber: number): Uint8Array {
-    return this.#structEncoder!.bytesOf(decoded, schemaNumber)
+    return this.#fast!.bytesOf(decoded, schemaNumber)
   }
 
   writeTo(decoded: unknown, schemaNumber: number, target: Uint8Array, at: number): void {
-    this.#structEncoder!.writeTo(decoded, schemaNumber, target, at)
+    this.#fast!.writeTo(decoded, schemaNumber, target, at)
   }
 
   /** Finishes `encode` with the result of a `NeedsEffect`. */
@@ -204,19 +199,23 @@ export class Codec<A> implements LateEncoder {
     }
     // The value is cached beside its bytes only if it is known to read back the same. A transformation may return
     // something else than was passed in, so such a value is decoded from its bytes at the first read.
-    if (this.#isStoredAsIs) return new Value(bytes, this, input)
-    return this.#copy === undefined ? new Value(bytes) : new Value(bytes, this, this.#copy(input))
+    return this.#isStoredAsIs ? new Value(bytes, this, input) : new Value(bytes)
   }
 
-  /** Decodes a value, and caches it if it can be shared. Throws `StoreError` (`Undecodable`) or `NeedsEffect`. */
+  /**
+   * Returns a reader's own copy of a value that is cached but can't be shared, such as one with a date. After
+   * `undefined`, call `decode`.
+   */
+  copyOf(value: Value): A | undefined {
+    return this.#fast?.copyOf(value) as A | undefined
+  }
+
+  /** Decodes a value, and caches it if that is safe. Throws `StoreError` (`Undecodable`) or `NeedsEffect`. */
   decode(value: Value, key: Key): A {
     if (value.codec === this) return value.decoded as A
+    const decoded = this.copyOf(value) ?? this.#fast?.decode(value)
+    if (decoded !== undefined) return decoded as A
     const { bytes } = value
-    const plain = this.#isShareable ? this.#structEncoder?.decode(bytes) : undefined
-    if (plain !== undefined) {
-      value.cache(this, plain, hasMetadata(bytes))
-      return plain as A
-    }
     let raw: unknown
     try {
       raw = this.#format.fromBytes(hasMetadata(bytes) ? withoutMetadata(bytes) : bytes)

@@ -122,8 +122,7 @@ export class CodecEffects {
    */
   decode(codec: Codec<any>, value: Value, key: Key, decodeNow: () => unknown): unknown {
     const decoded = this.#kept?.of(codec).decoded
-    const bytes = fromBytes(value.bytes)
-    const known = decoded?.get(bytes)
+    const known = decoded === undefined || decoded.size === 0 ? undefined : decoded.get(fromBytes(value.bytes))
     if (known?._tag === "Failure") throw undecodableValue(key, known.failure)
     if (known !== undefined) return known.success
     try {
@@ -131,7 +130,9 @@ export class CodecEffects {
     } catch (error) {
       if (!NeedsEffect.is(error) || decoded === undefined) throw error
       const effect = Effect.mapError(error.effect, ({ message }) => message)
-      throw new PendingCodec(Effect.map(Effect.result(effect), (result) => void decoded.set(bytes, result)))
+      throw new PendingCodec(
+        Effect.map(Effect.result(effect), (result) => void decoded.set(fromBytes(value.bytes), result))
+      )
     }
   }
 

@@ -254,6 +254,8 @@ export class CollectionValues<A> {
    */
   decode(tx: TxView, value: Value, key: Key, codec: Codec<any> | undefined = this.#codec): A {
     if (codec === undefined || value.codec === codec) return value.decoded as A
+    const copy: A | undefined = codec.copyOf(value)
+    if (copy !== undefined) return copy
     const reading = this.readingOf(tx, schemaNumberOf(value.bytes))
     const decoded = this.#decodeByReading(tx, reading, value, key, codec)
     if (mayHideParts(reading)) this.#note(tx, value, key, codec)
@@ -264,7 +266,10 @@ export class CollectionValues<A> {
   decodeUntracked(tx: TxView, value: Value, key: Key): A {
     const codec = this.#codec
     if (codec === undefined || value.codec === codec) return value.decoded as A
-    return this.#decodeByReading(tx, this.readingOf(tx, schemaNumberOf(value.bytes)), value, key, codec)
+    return (
+      codec.copyOf(value) ??
+      this.#decodeByReading(tx, this.readingOf(tx, schemaNumberOf(value.bytes)), value, key, codec)
+    )
   }
 
   /** Like `decodeUntracked`, but returns an `Undecodable` error. Throws all other errors. */

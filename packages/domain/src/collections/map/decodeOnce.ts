@@ -1,6 +1,6 @@
 /**
- * Lets all indexes of a map share one decoded entry. A value with a date, a class or a migration has no cached form, because
- * its reader could change it. Decoding such a value for each index would cost more than the rest of the index.
+ * Lets all indexes of a map share one decoded entry. A value with a migration, a map or a byte array has no cached form.
+ * Decoding such a value for each index would cost more than the rest of the index.
  */
 import * as Result from "effect/Result"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -24,6 +24,8 @@ export const decodeOnce = <V>(
 ): Result.Result<V, StoreError> => {
   // The casts are right, because the codec of `base` has decoded the value.
   if (value.codec === base.codec) return Result.succeed(value.decoded as V)
+  const copy = base.codec?.copyOf(value)
+  if (copy !== undefined) return Result.succeed(copy)
   let own = known.get(tx)
   if (own?.base === base && own.values.has(value)) return Result.succeed(own.values.get(value) as V)
   const read = base.values.decodeOrError(tx, value, cellKey)

@@ -1,11 +1,11 @@
 /**
- * A stored value: its bytes, and a cached decoded form if readers can share it.
+ * A stored value: its bytes, and for most Schemas a cached decoded form.
  *
  * The first byte names the codec, the next two the schema number (`ValueCodec.ts`). A value is encoded and validated
- * once, when it is set. The decoded form is cached only if it is a primitive or deeply frozen, so nobody can modify
- * stored data through it.
+ * once, when it is set. Readers get the cached form only if it is a primitive or deeply frozen, and otherwise a copy. So
+ * nobody can modify stored data through it.
  *
- * The bytes of numbers, ASCII strings and plain structs are made only when needed. The store in memory never needs
+ * The bytes of numbers, ASCII strings and most structs are made only when needed. The store in memory never needs
  * them, and a log can copy a string directly (`ascii`). This saves a byte array, which takes 232 bytes of heap for the
  * 11 bytes of a number. Above 64 bytes, making one takes about 300 ns.
  */
@@ -39,7 +39,7 @@ export class Value {
   constructor(bytes: Uint8Array, codec?: object, decoded?: unknown)
   /** For a number or an ASCII text. Its bytes are made when needed. */
   constructor(bytes: undefined, codec: object, decoded: number | string, schema: number)
-  /** For a frozen object of `size` bytes, at most `maxLateBytes`. */
+  /** For an object of `size` bytes, at most `maxLateBytes`. */
   constructor(bytes: undefined, codec: LateEncoder, decoded: object, schema: number, size: number)
   constructor(bytes: Uint8Array | undefined, codec?: object, decoded?: unknown, schema = 0, size = 0) {
     this.encoded = bytes

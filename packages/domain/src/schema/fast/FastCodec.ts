@@ -1,0 +1,142 @@
+/**
+ * A fast codec for the Schemas that people write: primitives, dates, options, structs, classes, arrays, tuples and tagged
+ * unions. It turns each node of a Schema into a few closures (`Part.ts`), and generates no code.
+ *
+ * Law: its bytes are those of `SchemaBinary` (`docs/internals/VALUES.md`), and a reader gets what `SchemaBinary` would
+ * decode. It may decline any Schema, value or bytes. The caller then uses `SchemaBinary`, which also says what is wrong.
+ * `test/core/fastCodec.test.ts` compares both on generated Schemas, values and corrupt bytes.
+ *
+ * A value has a *cached form*, which stays beside its bytes or replaces them: a validated copy of its encoded side. The
+ * readonly structs and arrays in that form are frozen, and all readers share them. A reader gets its own copy of the
+ * rest: each date, instance and mutable part, and the structs and arrays around these.
+ */
+import type * as SchemaAST from "effect/SchemaAST"
+import { type LateEncoder, maxLateBytes, Value } from "../../core/values/Value.ts"
+import { codecBytes, headerBytes } from "../../core/values/ValueCodec.ts"
+import { codecByteOf, contentEnd, hasMetadata } from "../../core/values/ValueMetadata.ts"
+import { mayLose } from "../readBack.ts"
+import { arrayPart } from "./arrays.ts"
+import { declaredPart, transformedPart } from "./declarations.ts"
+import { decline, type Part, type PartOf, withChecks } from "./Part.ts"
+import { primitivePart } from "./primitives.ts"
+import { Reader } from "./Reader.ts"
+import { structPart } from "./structs.ts"
+import { unionPart } from "./unions.ts"
+import { Writer } from "./Writer.ts"
+
+/** `SchemaBinary` begins each value with its size and this byte. */
+const envelopeByte = 0x20
+
+/** For up to so many bytes, a loop copies faster than making a view. */
+const maxLoopBytes = 96
+
+let sharedWriter: Writer | undefined
+
+export class FastCodec implements LateEncoder {
+  /** Returns `undefined` if any part of the Schema is not supported. `owner` is the `Codec` of the Schema. */
+  static of(ast: SchemaAST.AST, owner: LateEncoder): FastCodec | undefined {
+    try {
+      return mayLose(ast) ? undefined : new FastCodec(partOf(ast, "alone"), owner)
+    } catch {
+      return undefined
+    }
+  }
+
+  readonly #part: Part
+  /**
+   * The `codec` of the values that this has cached. Whoever finds the owner there takes the cached form as it is. So
+   * the owner stands there only if readers can share that form.
+   */
+  readonly #cachedBy: LateEncoder
+
+  private constructor(part: Part, owner: LateEncoder) {
+    this.#part = part
+    this.#cachedBy = part.handOut === undefined ? owner : this
+  }
+
+  /** Validates and copies a value. Its bytes are made when a store needs them. Returns `undefined` if it declines. */
+  encode(input: unknown, schemaNumber: number): Value | undefined {
+    try {
+      const cached = this.#part.copy(input)
+      const { at: size, bytes } = this.#write(cached, schemaNumber)
+      return typeof cached === "object" && cached !== null && size <= maxLateBytes
+        ? new Value(undefined, this.#cachedBy, cached, schemaNumber, size)
+        : new Value(bytes.slice(0, size), this.#cachedBy, cached)
+    } catch {
+      return undefined
+    }
+  }
+
+  /** Decodes and validates the bytes of a value, and caches the result in the value. Returns `undefined` if it declines. */
+  decode(value: Value): unknown {
+    const { bytes } = value
+    try {
+      const reader = new Reader(bytes, headerBytes)
+      const end = reader.endOf(reader.varint())
+      if (codecByteOf(bytes) !== codecBytes.binary || end !== contentEnd(bytes) || reader.byte() !== envelopeByte)
+        return undefined
+      const cached = reader.upTo(end, this.#part)
+      const decoded = this.#part.handOut === undefined ? cached : this.#part.handOut(cached)
+      value.cache(this.#cachedBy, cached, hasMetadata(bytes))
+      return decoded
+    } catch {
+      return undefined
+    }
+  }
+
+  /** Returns a reader's own copy of a value whose cached form can't be shared, or else `undefined`. */
+  copyOf(value: Value): unknown {
+    if (value.codec !== this) return undefined
+    try {
+      return this.#part.handOut!(value.decoded)
+    } catch {
+      return undefined
+    }
+  }
+
+  bytesOf(cached: unknown, schemaNumber: number): Uint8Array {
+    const { at: size, bytes } = this.#write(cached, schemaNumber)
+    return bytes.slice(0, size)
+  }
+
+  writeTo(cached: unknown, schemaNumber: number, target: Uint8Array, at: number): void {
+    const { at: size, bytes } = this.#write(cached, schemaNumber)
+    if (size > maxLoopBytes) target.set(bytes.subarray(0, size), at)
+    else for (let i = 0; i < size; i++) target[at + i] = bytes[i]!
+  }
+
+  /** Returns a writer that has the bytes of a value, until the next call. */
+  #write(cached: unknown, schemaNumber: number, writer = (sharedWriter ??= new Writer(64 * 1024))): Writer {
+    writer.at = 0
+    writer.byte(codecBytes.binary)
+    writer.byte(schemaNumber >> 8)
+    writer.byte(schemaNumber)
+    const mark = writer.beginSized()
+    writer.byte(envelopeByte)
+    this.#part.write(writer, cached)
+    writer.endSized(mark)
+    return writer.at <= writer.bytes.length ? writer : this.#write(cached, schemaNumber, new Writer(writer.at))
+  }
+}
+
+const partOf: PartOf = (ast, position) => {
+  if ("encodingChecks" in ast && ast.encodingChecks !== undefined) return decline()
+  if (ast.encoding === undefined) return withChecks(uncheckedPartOf(ast, position), ast)
+  return ast._tag === "Declaration" ? transformedPart(ast, position, partOf) : decline()
+}
+
+const uncheckedPartOf: PartOf = (ast, position) => {
+  switch (ast._tag) {
+    case "Objects":
+      return structPart(ast, position, partOf)
+    case "Arrays":
+      return arrayPart(ast, position, partOf)
+    case "Union":
+    case "Enum":
+      return unionPart(ast, position, partOf)
+    case "Declaration":
+      return declaredPart(ast, partOf)
+    default:
+      return primitivePart(ast)
+  }
+}

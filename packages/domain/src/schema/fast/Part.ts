@@ -1,0 +1,95 @@
+/** What the fast codec makes of each node of a Schema. `FastCodec.ts` has the design. */
+import { identity } from "effect/Function"
+import type * as SchemaAST from "effect/SchemaAST"
+import type { Reader } from "./Reader.ts"
+import type { RowTable } from "./RowTable.ts"
+import type { Writer } from "./Writer.ts"
+
+/** How `SchemaBinary` writes a part. The encoded side of the Schema decides that. */
+export type Layout =
+  | "boolean"
+  | "null"
+  | "undefined"
+  | "number"
+  | "int"
+  | "string"
+  | "bigint"
+  | "date"
+  | "struct"
+  | "array"
+  | "option"
+  | "union"
+
+/**
+ * Where a part stands, because its bytes depend on that. A struct in an array is a row, and a struct in a union leaves
+ * out its tags. An array in a field of a row shares its strings with the other rows.
+ */
+export type Position = "alone" | "element" | "member" | "rowField"
+
+/** Each function may throw, which declines the whole value. */
+export interface Part {
+  readonly layout: Layout
+  /** `SchemaBinary` shares no literal strings between rows, and packs no literal numbers in an array. */
+  readonly isLiteral: boolean
+  /** Validates a value of the caller, and returns its cached form. Reads each property once. */
+  readonly copy: (input: unknown) => unknown
+  /** Writes a cached form, without its size. Runs no code of the application, so all calls can share one buffer. */
+  readonly write: (writer: Writer, cached: any, table?: RowTable) => void
+  /** Reads a cached form, and validates the parts in it. `end` is the offset after its bytes, if its size was stored. */
+  readonly read: (reader: Reader, end: number, table?: RowTable) => unknown
+  /** Runs the part's own checks on a cached form that was read, and returns that form. */
+  readonly validate: (cached: any) => unknown
+  /** Makes a reader's own value from a cached form. `undefined` if that form is deeply frozen, so that readers share it. */
+  readonly handOut: ((cached: any) => unknown) | undefined
+}
+
+/** Fills in what most parts have in common. */
+export const makePart = (layout: Layout, given: Pick<Part, "copy" | "write" | "read"> & Partial<Part>): Part => {
+  const { copy, handOut, isLiteral = false, read, validate = identity, write } = given
+  return { layout, isLiteral, copy, write, read, validate, handOut }
+}
+
+/** Makes the part of a node below the current one. */
+export type PartOf = (ast: SchemaAST.AST, position: Position) => Part
+
+/** Made once, because nobody reads its stack. */
+const declined = new Error("The fast codec leaves this to SchemaBinary")
+
+/** Leaves a Schema, a value or some bytes to `SchemaBinary`. */
+export const decline = (): never => {
+  throw declined
+}
+
+export const parseOptions: SchemaAST.ParseOptions = {}
+
+const filtersOf = (checks: ReadonlyArray<SchemaAST.Check<any>>): ReadonlyArray<SchemaAST.Filter<unknown>> =>
+  checks.flatMap((check) => (check._tag === "Filter" ? [check] : filtersOf(check.checks)))
+
+/** Returns a test that runs the checks of a node, or `undefined` if the node has none. */
+export const checksOf = (ast: SchemaAST.AST): ((value: unknown) => boolean) | undefined => {
+  if (ast.checks === undefined) return undefined
+  const filters = filtersOf(ast.checks)
+  return (value) => {
+    for (let i = 0; i < filters.length; i++) if (filters[i]!.run(value, ast, parseOptions) !== undefined) return false
+    return true
+  }
+}
+
+/** Adds the checks of a node to its part. A check gets what a reader would get, so no check can change a cached form. */
+export const withChecks = (part: Part, ast: SchemaAST.AST): Part => {
+  const passes = checksOf(ast)
+  if (passes === undefined) return part
+  const checked = (value: unknown) => (passes(value) ? value : decline())
+  const { copy, handOut, validate } = part
+  if (handOut === undefined)
+    return { ...part, copy: (input) => checked(copy(input)), validate: (cached) => checked(validate(cached)) }
+  return {
+    ...part,
+    copy: (input) => {
+      const cached = copy(input)
+      checked(handOut(cached))
+      return cached
+    },
+    handOut: (cached) => checked(handOut(cached))
+  }
+}

@@ -1,0 +1,106 @@
+/** Reads what `Writer.ts` writes. Declines all other bytes. */
+import { powers, toSigned } from "./numbers.ts"
+import { decline, type Part } from "./Part.ts"
+import type { RowTable } from "./RowTable.ts"
+
+const utf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true })
+const scratch = new DataView(new ArrayBuffer(8))
+
+/** For a string of up to so many bytes, `String.fromCharCode` is faster than `TextDecoder`. */
+const maxLoopBytes = 48
+
+/** The arguments of `String.fromCharCode`, by their number. One call makes a flat string, whereas `+=` makes pieces. */
+const codesByLength: Array<Array<number> | undefined> = []
+
+/** A part may read beyond its end. `at` never goes back, so the part around it then declines (`upTo`). */
+export class Reader {
+  private readonly bytes: Uint8Array
+  at: number
+
+  constructor(bytes: Uint8Array, at: number) {
+    this.bytes = bytes
+    this.at = at
+  }
+
+  byte(): number {
+    return this.at < this.bytes.length ? this.bytes[this.at++]! : decline()
+  }
+
+  /**
+   * Skips a tag or an id if it comes next, before `end`. Returns the bits of its first byte that `kindBits` selects, or
+   * -1 if other bytes come next.
+   */
+  skipIfNext(expected: ReadonlyArray<number>, end: number, kindBits: number): number {
+    const { at, bytes } = this
+    if (at + expected.length > end || (bytes[at]! & ~kindBits) !== expected[0]) return -1
+    for (let i = 1; i < expected.length; i++) if (bytes[at + i] !== expected[i]) return -1
+    this.at += expected.length
+    return bytes[at]! & kindBits
+  }
+
+  varint(): number {
+    let byte = this.byte()
+    if (byte < 0x80) return byte
+    let n = byte & 0x7f
+    for (let scale = 0x80; byte >= 0x80; scale *= 0x80) {
+      byte = scale <= 2 ** 49 ? this.byte() : decline()
+      n += (byte & 0x7f) * scale
+    }
+    return n <= Number.MAX_SAFE_INTEGER ? n : decline()
+  }
+
+  integer(): number {
+    return toSigned(this.varint())
+  }
+
+  /** The size of a number tells its form. */
+  number(end: number): number {
+    if (end - this.at >= 8) return this.float64()
+    const n = this.integer()
+    return this.at === end ? n : n / this.divisor()
+  }
+
+  /** Reads the scale of a decimal. */
+  divisor(): number {
+    const scale = this.byte()
+    return scale > 0 && scale < powers.length ? powers[scale]! : decline()
+  }
+
+  float64(): number {
+    for (let i = 0; i < 8; i++) scratch.setUint8(i, this.byte())
+    return scratch.getFloat64(0, true)
+  }
+
+  int32(): number {
+    return this.byte() | (this.byte() << 8) | (this.byte() << 16) | (this.byte() << 24)
+  }
+
+  string(end: number): string {
+    const { at, bytes } = this
+    const length = end >= at ? end - at : decline()
+    this.at = end
+    if (length <= maxLoopBytes) {
+      const codes = (codesByLength[length] ??= Array.from({ length }, () => 0))
+      let all = 0
+      for (let i = 0; i < length; i++) all |= codes[i] = bytes[at + i]!
+      if (all < 0x80) return String.fromCharCode.apply(null, codes)
+    }
+    return utf8.decode(bytes.subarray(at, end))
+  }
+
+  /** Returns the offset `size` bytes further on. */
+  endOf(size: number): number {
+    return Number.isInteger(size) && this.at + size <= this.bytes.length ? this.at + size : decline()
+  }
+
+  /** Reads and validates a part that must end exactly at `end`. */
+  upTo(end: number, part: Part, table?: RowTable): unknown {
+    const cached = part.read(this, end, table)
+    return this.at === end ? part.validate(cached) : decline()
+  }
+
+  /** Reads a size, and the part of that size. */
+  sized(part: Part, table?: RowTable): unknown {
+    return this.upTo(this.endOf(this.varint()), part, table)
+  }
+}

@@ -1,0 +1,58 @@
+/**
+ * What the earlier rows of an array of structs contained, so that a later row can refer to it by its number. The table
+ * of the array has the rows' sets of fields. The table of each field has that field's strings.
+ */
+import { decline, type Part } from "./Part.ts"
+import type { Reader } from "./Reader.ts"
+import type { Writer } from "./Writer.ts"
+
+/** `SchemaBinary` stops looking for repeats in a field whose first so many strings all differ. */
+const maxWithoutRepeat = 64
+
+/** Up to so many values, a search is faster than a `Map`. */
+const maxSearched = 16
+
+export class RowTable {
+  readonly values: Array<unknown> = []
+  private numbers: Map<unknown, number> | undefined = undefined
+  private fields: Array<RowTable | undefined> | undefined = undefined
+  private hasRepeat = false
+
+  ofField(index: number): RowTable {
+    return ((this.fields ??= [])[index] ??= new RowTable())
+  }
+
+  /** Returns the number of an earlier value. Otherwise adds the value, and returns -1. */
+  findOrAdd(value: unknown): number {
+    const { numbers, values } = this
+    const found = numbers === undefined ? values.indexOf(value) : (numbers.get(value) ?? -1)
+    if (found >= 0) return found
+    numbers?.set(value, values.length)
+    if (values.push(value) === maxSearched) this.numbers = new Map(values.map((each, i) => [each, i]))
+    return -1
+  }
+
+  /** Writes `2 * size` and the string, or an odd number that refers to an earlier string. */
+  writeString(writer: Writer, text: string): void {
+    const found = this.hasRepeat || this.values.length <= maxWithoutRepeat ? this.findOrAdd(text) : -1
+    if (found >= 0) {
+      this.hasRepeat = true
+      writer.varint(2 * found + 1)
+    } else {
+      const mark = writer.beginSized()
+      writer.string(text)
+      writer.endSized(mark, 2)
+    }
+  }
+
+  readString(reader: Reader, part: Part): unknown {
+    const code = reader.varint()
+    if (code % 2 === 1) return this.values[(code - 1) / 2] ?? decline()
+    const text = reader.upTo(reader.endOf(code / 2), part)
+    this.values.push(text)
+    return text
+  }
+}
+
+/** Whether rows share the values of a part. */
+export const isSharedByRows = ({ isLiteral, layout }: Part): boolean => layout === "string" && !isLiteral

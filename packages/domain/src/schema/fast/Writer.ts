@@ -1,0 +1,106 @@
+/** Writes the varints, strings and sizes of `SchemaBinary` into a buffer. */
+import { isShortInteger, PayloadKind, powers, scaleOf, toUnsigned } from "./numbers.ts"
+import { decline } from "./Part.ts"
+
+const utf8 = new TextEncoder()
+const scratch = new DataView(new ArrayBuffer(8))
+
+/** For a string of up to so many characters, a loop is faster than `TextEncoder`. */
+const maxLoopLength = 48
+
+/**
+ * A typed array ignores a write beyond its end, so no method tests for room. If `at` ends up beyond the buffer, the
+ * bytes are incomplete, and a buffer of `at` bytes is large enough.
+ */
+export class Writer {
+  readonly bytes: Uint8Array
+  at = 0
+
+  constructor(capacityBytes: number) {
+    this.bytes = new Uint8Array(capacityBytes)
+  }
+
+  byte(byte: number): void {
+    this.bytes[this.at++] = byte
+  }
+
+  /** Writes a few bytes, such as a tag. */
+  append(few: ReadonlyArray<number>): void {
+    const { at, bytes } = this
+    for (let i = 0; i < few.length; i++) bytes[at + i] = few[i]!
+    this.at = at + few.length
+  }
+
+  varint(n: number): void {
+    for (; n >= 0x80; n = n < 0x8000_0000 ? n >>> 7 : Math.floor(n / 0x80)) this.byte((n & 0x7f) | 0x80)
+    this.byte(n)
+  }
+
+  /** Declines an integer whose double is not exact. */
+  integer(n: number): void {
+    this.varint(Math.abs(n) < 2 ** 52 ? toUnsigned(n) : decline())
+  }
+
+  /** Writes a number in its shortest form. Returns the `PayloadKind` of that form. */
+  number(n: number): number {
+    if (isShortInteger(n)) {
+      this.integer(n)
+      return PayloadKind.varint
+    }
+    const scale = scaleOf(n)
+    if (scale === 0) {
+      this.float64(n)
+      return PayloadKind.float64
+    }
+    this.integer(Math.round(n * powers[scale]!))
+    this.byte(scale)
+    return PayloadKind.decimal
+  }
+
+  float64(n: number): void {
+    scratch.setFloat64(0, n, true)
+    for (let i = 0; i < 8; i++) this.byte(scratch.getUint8(i))
+  }
+
+  /** Writes the lowest 32 bits of an integer. */
+  int32(n: number): void {
+    for (let shift = 0; shift < 32; shift += 8) this.byte(n >> shift)
+  }
+
+  /** Declines a string with a lone surrogate, which UTF-8 would change. */
+  string(text: string): void {
+    const { at, bytes } = this
+    const { length } = text
+    let ascii = 0
+    for (let code; length <= maxLoopLength && ascii < length && (code = text.charCodeAt(ascii)) < 0x80; ascii++)
+      bytes[at + ascii] = code
+    if (ascii === length) this.at += length
+    else if (!text.isWellFormed()) decline()
+    else if (at + 3 * length > bytes.length) this.at += 3 * length
+    else this.at += utf8.encodeInto(text, bytes.subarray(at)).written
+  }
+
+  /** Leaves one byte for the size of what follows. Pass the result to `endSized`. */
+  beginSized(): number {
+    return this.at++
+  }
+
+  /** Stores the size of what was written since `beginSized`, times `factor`. Moves those bytes if the size needs room. */
+  endSized(mark: number, factor = 1): void {
+    const size = this.at - mark - 1
+    const code = size * factor
+    if (code < 0x80) {
+      this.bytes[mark] = code
+      return
+    }
+    const codeBytes = Math.ceil((32 - Math.clz32(code)) / 7)
+    this.bytes.copyWithin(mark + codeBytes, mark + 1, this.at)
+    this.at = mark
+    this.varint(code)
+    this.at += size
+  }
+}
+
+/** Returns the bytes of a varint. */
+export const varintOf = (n: number): ReadonlyArray<number> =>
+  n < 0x80 ? [n] : [(n % 0x80) | 0x80, ...varintOf(Math.floor(n / 0x80))]

@@ -1,0 +1,132 @@
+/** The parts of arrays, of arrays that are not empty, and of tuples of a fixed length. */
+import * as SchemaAST from "effect/SchemaAST"
+import { isShortInteger, maxMantissa, NumbersMode, powers, scaleOf, toSigned, toUnsigned } from "./numbers.ts"
+import { decline, makePart, type Part, type PartOf, type Position } from "./Part.ts"
+import type { Reader } from "./Reader.ts"
+import { isSharedByRows, RowTable } from "./RowTable.ts"
+import type { Writer } from "./Writer.ts"
+
+/** Writes and reads the elements of an array, without their count. */
+interface Elements {
+  readonly write: (writer: Writer, items: ReadonlyArray<any>, table: RowTable | undefined) => void
+  readonly read: (reader: Reader, count: number, table: RowTable | undefined) => ReadonlyArray<unknown>
+}
+
+export const arrayPart = (ast: SchemaAST.Arrays, position: Position, partOf: PartOf): Part => {
+  const { elements, rest } = ast
+  if (elements.some((each) => SchemaAST.isOptional(each) || SchemaAST.isOptional(SchemaAST.toEncoded(each)))) decline()
+  const isTuple = rest.length === 0
+  if (!isTuple && (rest.length > 1 || elements.some((each) => each !== rest[0]))) decline()
+  const parts = isTuple ? elements.map((each) => partOf(each, "alone")) : [partOf(rest[0]!, "element")]
+  const partAt = (i: number) => parts[isTuple ? i : 0]!
+  const isShared =
+    !ast.isMutable &&
+    parts.every(({ handOut }) => handOut === undefined) &&
+    elements.every(({ context }) => !context?.isMutable)
+  const finish = (items: ReadonlyArray<unknown>) => (isShared ? Object.freeze(items) : items)
+  const checkCount = (count: number) =>
+    count === elements.length || (count > elements.length && !isTuple) ? count : decline()
+  const { read, write } = elementsOf(ast, position, partAt)
+  const handOut = (items: ReadonlyArray<unknown>) =>
+    items.map((item, i) => {
+      const own = partAt(i).handOut
+      return own === undefined ? item : own(item)
+    })
+  return makePart("array", {
+    copy: (input) => {
+      if (!Array.isArray(input)) return decline()
+      return finish(arrayOf(checkCount(input.length), (i) => partAt(i).copy(input[i])))
+    },
+    write: (writer, items: ReadonlyArray<unknown>, table) => {
+      if (!isTuple) writer.varint(items.length)
+      write(writer, items, table)
+    },
+    read: (reader, end, table) => {
+      const count = isTuple ? elements.length : checkCount(reader.varint())
+      // A corrupt count must not allocate more than the bytes can fill.
+      return isTuple || count <= end - reader.at ? finish(read(reader, count, table)) : decline()
+    },
+    handOut: isShared ? undefined : handOut
+  })
+}
+
+/** Takes a tenth of the time of `Array.from`. Unlike `push`, it leaves no unused room in a cached array. */
+const arrayOf = (length: number, itemAt: (i: number) => unknown): ReadonlyArray<unknown> => {
+  const items = Array<unknown>(length)
+  for (let i = 0; i < length; i++) items[i] = itemAt(i)
+  return items
+}
+
+const elementsOf = (
+  { elements, rest }: SchemaAST.Arrays,
+  position: Position,
+  partAt: (i: number) => Part
+): Elements => {
+  if (rest.length === 0) return oneByOne(partAt, false)
+  const part = partAt(0)
+  if (elements.length === 0 && part.layout === "number" && !part.isLiteral) return packedNumbers(part)
+  if (elements.length === 0 && position === "rowField" && isSharedByRows(part)) return sharedStrings(part)
+  return oneByOne(partAt, part.layout === "struct")
+}
+
+/** The elements of these layouts have no size before them, because their bytes tell where they end. */
+const isUnsized = ({ layout }: Part): boolean =>
+  layout === "int" || layout === "boolean" || layout === "date" || layout === "null" || layout === "undefined"
+
+const oneByOne = (partAt: (i: number) => Part, areRows: boolean): Elements => ({
+  write: (writer, items) => {
+    const table = areRows ? new RowTable() : undefined
+    for (let i = 0; i < items.length; i++) {
+      const part = partAt(i)
+      const mark = isUnsized(part) ? undefined : writer.beginSized()
+      part.write(writer, items[i], table)
+      if (mark !== undefined) writer.endSized(mark)
+    }
+  },
+  read: (reader, count) => {
+    const table = areRows ? new RowTable() : undefined
+    return arrayOf(count, (i) => {
+      const part = partAt(i)
+      return isUnsized(part) ? part.validate(part.read(reader, reader.at)) : reader.sized(part, table)
+    })
+  }
+})
+
+const sharedStrings = (part: Part): Elements => ({
+  write: (writer, items, table) => items.forEach((text) => table!.writeString(writer, text)),
+  read: (reader, count, table) => arrayOf(count, () => table!.readString(reader, part))
+})
+
+const isShortDecimal = (n: number): boolean => (Number.isInteger(n) ? Math.abs(n) <= maxMantissa : scaleOf(n) > 0)
+
+const writeDecimal = (writer: Writer, n: number): void => {
+  const scale = Number.isInteger(n) ? 0 : scaleOf(n)
+  writer.varint(toUnsigned(Math.round(n * powers[scale]!)) * 16 + scale)
+}
+
+const readDecimal = (reader: Reader): number => {
+  const code = reader.varint()
+  return toSigned(Math.floor(code / 16)) / (powers[code % 16] ?? decline())
+}
+
+/** All numbers of an array have the shortest form that fits each of them. */
+const packedNumbers = (part: Part): Elements => ({
+  write: (writer, numbers: ReadonlyArray<number>) => {
+    const { decimal, float64, varint } = NumbersMode
+    const mode = numbers.every(isShortInteger) ? varint : numbers.every(isShortDecimal) ? decimal : float64
+    writer.byte(mode)
+    for (const n of numbers) {
+      if (mode === varint) writer.integer(n)
+      else if (mode === decimal) writeDecimal(writer, n)
+      else writer.float64(n)
+    }
+  },
+  read: (reader, count) => {
+    const { decimal, float64, varint } = NumbersMode
+    const mode = reader.byte()
+    if (mode !== varint && mode !== decimal && mode !== float64) decline()
+    return arrayOf(count, () =>
+      part.validate(mode === varint ? reader.integer() : mode === decimal ? readDecimal(reader) : reader.float64())
+    )
+  }
+})

@@ -1,0 +1,90 @@
+/** The parts of strings, numbers, booleans, bigints, `null`, `undefined` and literals. */
+import type * as SchemaAST from "effect/SchemaAST"
+import { fixedWidthOf } from "../../core/values/Shape.ts"
+import { decline, makePart, type Part } from "./Part.ts"
+
+const primitive = (layout: Part["layout"], write: Part["write"], read: Part["read"]): Part => {
+  const type = layout === "int" ? "number" : layout
+  const copy = (input: unknown) => ((input === null ? "null" : typeof input) === type ? input : decline())
+  return makePart(layout, { copy, write, read })
+}
+
+const writeNothing = () => {}
+
+/** Zigzag, in a varint of any length. */
+const writeBigint: Part["write"] = (writer, n: bigint) => {
+  let rest = n < 0n ? -2n * n - 1n : 2n * n
+  for (; rest >= 0x80n; rest >>= 7n) writer.byte(Number(rest & 0x7fn) | 0x80)
+  writer.byte(Number(rest))
+}
+
+const readBigint: Part["read"] = (reader) => {
+  let n = 0n
+  for (let shift = 0n, byte = 0x80; byte >= 0x80; shift += 7n) n |= BigInt((byte = reader.byte()) & 0x7f) << shift
+  return n % 2n === 0n ? n / 2n : -(n + 1n) / 2n
+}
+
+/** Returns the part of all values of a primitive type, by its name. */
+const ofType = (type: string): Part => {
+  switch (type) {
+    case "string":
+      return primitive(
+        type,
+        (writer, text) => writer.string(text),
+        (reader, end) => reader.string(end)
+      )
+    case "number":
+      return primitive(
+        type,
+        (writer, n) => writer.number(n),
+        (reader, end) => reader.number(end)
+      )
+    case "int":
+      return primitive(
+        type,
+        (writer, n) => writer.integer(n),
+        (reader) => reader.integer()
+      )
+    case "boolean":
+      return primitive(
+        type,
+        (writer, is) => writer.byte(Number(is)),
+        (reader) => [false, true][reader.byte()] ?? decline()
+      )
+    case "bigint":
+      return primitive(type, writeBigint, readBigint)
+    case "null":
+      return primitive(type, writeNothing, () => null)
+    case "undefined":
+      return primitive(type, writeNothing, () => undefined)
+    default:
+      return decline()
+  }
+}
+
+/** `SchemaBinary` has a separate layout for numbers that a check guarantees to be integers. */
+const isInteger = (checks: ReadonlyArray<SchemaAST.Check<any>> = []): boolean =>
+  checks.some(
+    (check) =>
+      check.annotations?.representation?.id === "effect/schema/isInt" ||
+      (check._tag === "FilterGroup" && isInteger(check.checks))
+  )
+
+/** Returns the part of a node without other nodes in it. The part does not run the node's checks. */
+export const primitivePart = (ast: SchemaAST.AST): Part => {
+  if (fixedWidthOf(ast) !== undefined) return decline()
+  if (ast._tag === "Literal") return literalsPart([ast.literal])
+  return ofType(ast._tag === "Number" && isInteger(ast.checks) ? "int" : ast._tag.toLowerCase())
+}
+
+/** Returns the part of some literals of one type. */
+export const literalsPart = (literals: ReadonlyArray<SchemaAST.LiteralValue>): Part => {
+  const part = ofType(typeof literals[0])
+  // The cached form is the Schema's own string, so that a million values don't hold a million copies.
+  const known = new Map<unknown, unknown>(literals.map((literal) => [literal, literal]))
+  const copy = (input: unknown) => {
+    const literal = known.get(input)
+    return literal !== undefined && Object.is(literal, input) ? literal : decline()
+  }
+  return { ...part, isLiteral: true, copy, validate: copy }
+}

@@ -1,0 +1,160 @@
+/**
+ * The part of a union. Effect takes the first member that accepts a value. This part takes the only member that could,
+ * so it declines a union in which the type of a value and one tag don't tell the member.
+ */
+import * as DateTime from "effect/DateTime"
+import { hash32 } from "effect/encoding/Fnv1a"
+import * as Option from "effect/Option"
+import * as SchemaAST from "effect/SchemaAST"
+import { declaredLayoutOf } from "./declarations.ts"
+import { decline, type Layout, makePart, type Part, type PartOf, type Position } from "./Part.ts"
+import { literalsPart } from "./primitives.ts"
+import { tagsOf } from "./structs.ts"
+
+type AST = SchemaAST.AST
+type Tags = ReadonlyMap<PropertyKey, SchemaAST.LiteralValue>
+
+/** The byte before a member without tags. */
+const selectors: Readonly<Record<Layout, number | undefined>> = {
+  boolean: 1,
+  null: 2,
+  undefined: 3,
+  number: 4,
+  int: 4,
+  string: 5,
+  bigint: 7,
+  date: 8,
+  struct: 9,
+  array: 11,
+  option: 12,
+  union: undefined
+}
+
+/** The byte before a struct with tags. A hash of the tags follows. */
+const taggedSelector = 10
+
+const selectorOf = (value: unknown): number | undefined => {
+  if (typeof value === "string") return selectors.string
+  if (typeof value !== "object") return selectors[typeof value as Layout]
+  if (value === null) return selectors.null
+  if (Array.isArray(value)) return selectors.array
+  if (value instanceof Date || DateTime.isDateTime(value)) return selectors.date
+  return Option.isOption(value) ? selectors.option : selectors.struct
+}
+
+interface Member {
+  readonly part: Part
+  /** `selectorOf` its cached forms, and of the application's values. The two differ after a transformation. */
+  readonly selector: number
+  readonly inputSelector: number
+  readonly tags: Tags
+  readonly tagsHash: number
+}
+
+export const unionPart = (ast: SchemaAST.Union | SchemaAST.Enum, position: Position, partOf: PartOf): Part => {
+  const nodes = [...new Set(nodesOf(ast))]
+  const literals = Map.groupBy(
+    nodes.filter(isBareLiteral).map(({ literal }) => literal),
+    (literal) => typeof literal
+  )
+  const others = nodes.filter((node) => !isBareLiteral(node))
+  const members = Array.from(literals.values(), (same) => memberOf(literalsPart(same)))
+  // A single member without tags has no selector.
+  if (members.length === 1 && others.length === 0) return members[0]!.part
+  if (members.length === 0 && others.length === 1 && tagsOf(others[0]!).size === 0 && !isTaggedTuple(others[0]!))
+    return partOf(others[0]!, position)
+  for (const node of others) members.push(memberOf(partOf(node, "member"), node))
+  const [ofInput, ofCached] = [chooserOf(members, "inputSelector"), chooserOf(members, "selector")]
+  const bySelector = new Map(members.filter(({ tags }) => tags.size === 0).map((each) => [each.selector, each]))
+  const byHash = new Map(members.filter(({ tags }) => tags.size > 0).map((each) => [each.tagsHash, each]))
+  const handOut = (cached: unknown) => {
+    const own = ofCached(cached).part.handOut
+    return own === undefined ? cached : own(cached)
+  }
+  return makePart("union", {
+    copy: (input) => ofInput(input).part.copy(input),
+    write: (writer, cached) => {
+      const { part, selector, tags, tagsHash } = ofCached(cached)
+      writer.byte(tags.size === 0 ? selector : taggedSelector)
+      if (tags.size > 0) writer.int32(tagsHash)
+      part.write(writer, cached)
+    },
+    read: (reader, end) => {
+      const selector = reader.byte()
+      const member = selector === taggedSelector ? byHash.get(reader.int32()) : bySelector.get(selector)
+      return reader.upTo(end, (member ?? decline()).part)
+    },
+    handOut: members.every(({ part }) => part.handOut === undefined) ? undefined : handOut
+  })
+}
+
+const isBare = (ast: AST): boolean => ast.checks === undefined && ast.encoding === undefined
+
+const isBareLiteral = (ast: AST): ast is SchemaAST.Literal => ast._tag === "Literal" && isBare(ast)
+
+/** A literal in a tuple is a tag, too. Such a member is left to `SchemaBinary`. */
+const isTaggedTuple = (ast: AST): boolean => {
+  const encoded = SchemaAST.toEncoded(ast)
+  return encoded._tag === "Arrays" && encoded.elements.some(SchemaAST.isLiteral)
+}
+
+/** `SchemaBinary` makes one union of nested ones. */
+const nodesOf = (ast: SchemaAST.Union | SchemaAST.Enum): ReadonlyArray<AST> => {
+  if (ast._tag === "Enum") return ast.enums.map(([, value]) => new SchemaAST.Literal(value))
+  if (ast.encodingChecks !== undefined || ast.options?.mode === "oneOf") return decline()
+  return ast.types.flatMap((type) => {
+    const encodedTag = SchemaAST.toEncoded(type)._tag
+    if (encodedTag !== "Union" && encodedTag !== "Enum") return [type]
+    return isBare(type) ? nodesOf(type as typeof ast) : decline()
+  })
+}
+
+const memberOf = (part: Part, ast?: AST): Member => {
+  if (ast !== undefined && isTaggedTuple(ast)) decline()
+  const selector = selectors[part.layout] ?? decline()
+  const inputSelector = ast?._tag === "Declaration" ? selectors[declaredLayoutOf(ast)]! : selector
+  if ((selector === selectors.struct) !== (inputSelector === selectors.struct)) decline()
+  const tags: Tags = ast === undefined ? new Map() : tagsOf(ast)
+  return { part, selector, inputSelector, tags, tagsHash: hashOf(tags) }
+}
+
+/** Returns a function that finds the only member that may accept a value. */
+const chooserOf = (members: ReadonlyArray<Member>, by: "selector" | "inputSelector"): ((value: any) => Member) => {
+  const structs = members.filter((member) => member[by] === selectors.struct)
+  const bySelector: Array<Member | undefined> = []
+  for (const member of members) {
+    const selector = member[by]
+    if (selector !== selectors.struct && bySelector[selector] !== undefined) decline()
+    // A struct also accepts other objects, such as a date.
+    if (structs.length > 0 && (selector === selectors.date || selector === selectors.option)) decline()
+    bySelector[selector] = member
+  }
+  if (structs.length < 2) return (value) => bySelector[selectorOf(value) ?? decline()] ?? decline()
+  const byTag = (name: PropertyKey) => new Map<unknown, Member>(structs.map((each) => [each.tags.get(name), each]))
+  const isDistinct = (name: PropertyKey) => byTag(name).size === structs.length && !byTag(name).has(undefined)
+  const name = [...structs[0]!.tags.keys()].find(isDistinct) ?? decline()
+  const tagged = byTag(name)
+  return (value) => {
+    const selector = selectorOf(value) ?? decline()
+    return (selector === selectors.struct ? tagged.get(value[name]) : bySelector[selector]) ?? decline()
+  }
+}
+
+const literalTypes = ["string", "number", "boolean", "bigint"]
+
+/** Hashes the name, the type and the text of each tag, in the order of the names' bytes. */
+const hashOf = (tags: Tags): number => {
+  const utf8 = new TextEncoder()
+  const sized = (text: string) => {
+    const bytes = utf8.encode(text)
+    return [0, 8, 16, 24].map((shift) => (bytes.length >> shift) & 0xff).concat(...bytes)
+  }
+  const names = Array.from(tags.keys(), String)
+  // Only with surrogates does the order of UTF-16 differ from that of UTF-8.
+  if (names.some((name) => /[^\0-\ud7ff]/.test(name))) decline()
+  const bytes = names.toSorted().flatMap((name) => {
+    const literal = tags.get(name)
+    return [1, ...sized(name), 1 + literalTypes.indexOf(typeof literal), ...sized(String(literal))]
+  })
+  return hash32(Uint8Array.from(bytes)) | 0
+}
