@@ -30,6 +30,9 @@ const envelopeByte = 0x20
 /** For up to so many bytes, a loop copies faster than making a view. */
 const maxLoopBytes = 96
 
+/** For a value of up to so many parts with a size, writing its bytes again costs less than keeping them. */
+const maxLateParts = 12
+
 let sharedWriter: Writer | undefined
 
 export class FastCodec implements LateEncoder {
@@ -54,12 +57,12 @@ export class FastCodec implements LateEncoder {
     this.#cachedBy = part.handOut === undefined ? owner : this
   }
 
-  /** Validates and copies a value. Its bytes are made when a store needs them. Returns `undefined` if it declines. */
+  /** Validates and copies a value. The bytes of a small one are made when a store needs them. Returns `undefined` if it declines. */
   encode(input: unknown, schemaNumber: number): Value | undefined {
     try {
       const cached = this.#part.copy(input)
-      const { at: size, bytes } = this.#write(cached, schemaNumber)
-      return typeof cached === "object" && cached !== null && size <= maxLateBytes
+      const { at: size, bytes, sizedParts } = this.#write(cached, schemaNumber)
+      return typeof cached === "object" && cached !== null && size <= maxLateBytes && sizedParts <= maxLateParts
         ? new Value(undefined, this.#cachedBy, cached, schemaNumber, size)
         : new Value(bytes.slice(0, size), this.#cachedBy, cached)
     } catch {
@@ -107,7 +110,7 @@ export class FastCodec implements LateEncoder {
 
   /** Returns a writer that has the bytes of a value, until the next call. */
   #write(cached: unknown, schemaNumber: number, writer = (sharedWriter ??= new Writer(64 * 1024))): Writer {
-    writer.at = 0
+    writer.at = writer.sizedParts = 0
     writer.byte(codecBytes.binary)
     writer.byte(schemaNumber >> 8)
     writer.byte(schemaNumber)

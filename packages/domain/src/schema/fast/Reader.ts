@@ -7,7 +7,7 @@ const utf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true })
 const scratch = new DataView(new ArrayBuffer(8))
 
 /** For a string of up to so many bytes, `String.fromCharCode` is faster than `TextDecoder`. */
-const maxLoopBytes = 48
+const maxLoopBytes = 64
 
 /** The arguments of `String.fromCharCode`, by their number. One call makes a flat string, whereas `+=` makes pieces. */
 const codesByLength: Array<Array<number> | undefined> = []

@@ -6,7 +6,7 @@ const utf8 = new TextEncoder()
 const scratch = new DataView(new ArrayBuffer(8))
 
 /** For a string of up to so many characters, a loop is faster than `TextEncoder`. */
-const maxLoopLength = 48
+const maxLoopLength = 96
 
 /**
  * A typed array ignores a write beyond its end, so no method tests for room. If `at` ends up beyond the buffer, the
@@ -15,6 +15,8 @@ const maxLoopLength = 48
 export class Writer {
   readonly bytes: Uint8Array
   at = 0
+  /** Counts the strings, structs and other parts with a size. The time of writing depends mostly on their number. */
+  sizedParts = 0
 
   constructor(capacityBytes: number) {
     this.bytes = new Uint8Array(capacityBytes)
@@ -72,8 +74,11 @@ export class Writer {
     const { at, bytes } = this
     const { length } = text
     let ascii = 0
-    for (let code; length <= maxLoopLength && ascii < length && (code = text.charCodeAt(ascii)) < 0x80; ascii++)
+    for (const end = length <= maxLoopLength ? length : 0; ascii < end; ascii++) {
+      const code = text.charCodeAt(ascii)
+      if (code >= 0x80) break
       bytes[at + ascii] = code
+    }
     if (ascii === length) this.at += length
     else if (!text.isWellFormed()) decline()
     else if (at + 3 * length > bytes.length) this.at += 3 * length
@@ -82,6 +87,7 @@ export class Writer {
 
   /** Leaves one byte for the size of what follows. Pass the result to `endSized`. */
   beginSized(): number {
+    this.sizedParts++
     return this.at++
   }
 

@@ -3,13 +3,8 @@ import type * as SchemaAST from "effect/SchemaAST"
 import { fixedWidthOf } from "../../core/values/Shape.ts"
 import { decline, makePart, type Part } from "./Part.ts"
 
-const primitive = (layout: Part["layout"], write: Part["write"], read: Part["read"]): Part => {
-  const type = layout === "int" ? "number" : layout
-  const copy = (input: unknown) => ((input === null ? "null" : typeof input) === type ? input : decline())
-  return makePart(layout, { copy, write, read })
-}
-
-const writeNothing = () => {}
+const onlyValue = (layout: "null" | "undefined", value: null | undefined): Part =>
+  makePart(layout, { copy: (input) => (input === value ? input : decline()), write: () => {}, read: () => value })
 
 /** Zigzag, in a varint of any length. */
 const writeBigint: Part["write"] = (writer, n: bigint) => {
@@ -24,42 +19,25 @@ const readBigint: Part["read"] = (reader) => {
   return n % 2n === 0n ? n / 2n : -(n + 1n) / 2n
 }
 
-/** Returns the part of all values of a primitive type, by its name. */
-const ofType = (type: string): Part => {
-  switch (type) {
-    case "string":
-      return primitive(
-        type,
-        (writer, text) => writer.string(text),
-        (reader, end) => reader.string(end)
-      )
-    case "number":
-      return primitive(
-        type,
-        (writer, n) => writer.number(n),
-        (reader, end) => reader.number(end)
-      )
-    case "int":
-      return primitive(
-        type,
-        (writer, n) => writer.integer(n),
-        (reader) => reader.integer()
-      )
-    case "boolean":
-      return primitive(
-        type,
-        (writer, is) => writer.byte(Number(is)),
-        (reader) => [false, true][reader.byte()] ?? decline()
-      )
-    case "bigint":
-      return primitive(type, writeBigint, readBigint)
-    case "null":
-      return primitive(type, writeNothing, () => null)
-    case "undefined":
-      return primitive(type, writeNothing, () => undefined)
-    default:
-      return decline()
-  }
+const copyNumber: Part["copy"] = (input) => (typeof input === "number" ? input : decline())
+
+/** The parts of all values of a type, by the name of the type. */
+const ofType: Readonly<Record<string, Part | undefined>> = {
+  string: makePart("string", {
+    copy: (input) => (typeof input === "string" ? input : decline()),
+    write: (writer, text) => writer.string(text),
+    read: (reader, end) => reader.string(end)
+  }),
+  number: makePart("number", { copy: copyNumber, write: (writer, n) => writer.number(n), read: (reader, end) => reader.number(end) }),
+  int: makePart("int", { copy: copyNumber, write: (writer, n) => writer.integer(n), read: (reader) => reader.integer() }),
+  boolean: makePart("boolean", {
+    copy: (input) => (typeof input === "boolean" ? input : decline()),
+    write: (writer, is) => writer.byte(Number(is)),
+    read: (reader) => [false, true][reader.byte()] ?? decline()
+  }),
+  bigint: makePart("bigint", { copy: (input) => (typeof input === "bigint" ? input : decline()), write: writeBigint, read: readBigint }),
+  null: onlyValue("null", null),
+  undefined: onlyValue("undefined", undefined)
 }
 
 /** `SchemaBinary` has a separate layout for numbers that a check guarantees to be integers. */
@@ -74,12 +52,12 @@ const isInteger = (checks: ReadonlyArray<SchemaAST.Check<any>> = []): boolean =>
 export const primitivePart = (ast: SchemaAST.AST): Part => {
   if (fixedWidthOf(ast) !== undefined) return decline()
   if (ast._tag === "Literal") return literalsPart([ast.literal])
-  return ofType(ast._tag === "Number" && isInteger(ast.checks) ? "int" : ast._tag.toLowerCase())
+  return ofType[ast._tag === "Number" && isInteger(ast.checks) ? "int" : ast._tag.toLowerCase()] ?? decline()
 }
 
 /** Returns the part of some literals of one type. */
 export const literalsPart = (literals: ReadonlyArray<SchemaAST.LiteralValue>): Part => {
-  const part = ofType(typeof literals[0])
+  const part = ofType[typeof literals[0]]!
   // The cached form is the Schema's own string, so that a million values don't hold a million copies.
   const known = new Map<unknown, unknown>(literals.map((literal) => [literal, literal]))
   const copy = (input: unknown) => {

@@ -96,14 +96,16 @@ type Maker = (values: ReadonlyArray<unknown>) => Struct
  */
 const makerOf = (fields: ReadonlyArray<Field>, isFrozen: boolean): Maker => {
   const optional = fields.filter(({ bit }) => bit !== 0)
+  const templateWith = (present: ReadonlyArray<Field>) =>
+    JSON.parse(`{${present.map(({ name }) => `${JSON.stringify(name)}:null`).join()}}`) as Struct
+  const ofRequired = templateWith(fields.filter(({ bit }) => bit === 0))
   const templates = new Map<number, Struct>()
   const templateOf = (values: ReadonlyArray<unknown>): Struct => {
     let mask = 0
     for (const { bit, index } of optional) if (values[index] !== absent) mask += bit
-    const known = templates.get(mask)
+    const known = mask === 0 ? ofRequired : templates.get(mask)
     if (known !== undefined) return known
-    const present = fields.filter(({ index }) => values[index] !== absent)
-    const template = JSON.parse(`{${present.map(({ name }) => `${JSON.stringify(name)}:null`).join()}}`) as Struct
+    const template = templateWith(fields.filter(({ index }) => values[index] !== absent))
     if (templates.size < maxTemplates) templates.set(mask, template)
     return template
   }
