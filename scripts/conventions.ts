@@ -27,7 +27,7 @@ const privateClasses =
 /** Variables of modules that each copy of Weft may have its own of: caches, and what no other copy can reach. */
 const ownState =
   "lastKey loggedWarnings classNames databaseIds nestingKeys loaded usedBytes absent descriptions " +
-  "codecs last problems waits checkTimer known notPlain knownFits lastSession warned frozen kinds maps " +
+  "codecs last problems waits checkTimer known sharedWriter knownFits lastSession warned frozen kinds maps " +
   "recordsByValue maskPrefixes orders isFinished noKeys noCells noEntries noStamps scripts made lastSent " +
   "quietUntilMillis atExit"
 

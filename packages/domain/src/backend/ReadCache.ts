@@ -78,7 +78,7 @@ const cachedRange = (range: Range, entries: ReadonlyArray<Entry>, version: Versi
 }
 
 const bytesOf = (entries: ReadonlyArray<Entry>): number =>
-  entries.reduce((sum, { cell, key }) => sum + entryBytes + key.length + cell.value.size, 0)
+  entries.reduce((sum, { cell, key }) => sum + entryBytes + key.length + cell.value.memoryBytes, 0)
 
 const defaultBytes = 40 * 1024 * 1024
 

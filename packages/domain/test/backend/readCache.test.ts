@@ -29,7 +29,8 @@ it.each([10, 1000, maxBytes / 32, maxBytes])("values of %i bytes never take more
   const cells = keys.toReversed().filter((key) => cache.cell(key) !== "unknown")
   const ranges = keys.filter((key) => cache.range(rangeAt(key)) !== undefined)
   const logged = keys.filter((_, since) => cache.recentKeys(since, since + 1).length > 0)
-  const bytes = sum([...cells, ...ranges].map((key) => key.length + size)) + sum(logged.map((key) => key.length))
+  // A value that was read also has a decoded form.
+  const bytes = sum([...cells, ...ranges].map((key) => key.length + 2 * size)) + sum(logged.map((key) => key.length))
   expect(bytes).toBeLessThanOrEqual(maxBytes)
   expect(cells[0]).toBe(size < maxBytes ? keys.at(-1) : undefined)
   expect(logged.at(-1)).toBe(keys.at(-1))

@@ -205,6 +205,9 @@ describe("value codec", () => {
       [Schema.Uint8Array, Uint8Array.of(1)],
       [Mutable, { list: ["a"] }],
       [MutableKey, { n: 1 }],
+      // The fast codec does not take this transformation.
+      [Schema.Struct({ n: Schema.mutableKey(Schema.NumberFromString) }), { n: 1 }],
+      [Schema.Struct({ at: Schema.Date }), { at: new Date(0) }],
       [Schema.Struct({ bytes: Schema.Uint8Array }), { bytes: Uint8Array.of(1) }]
     ]
     for (const [schema, value] of examples) {

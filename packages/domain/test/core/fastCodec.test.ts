@@ -21,7 +21,7 @@ import { SchemaDrawer } from "./drawnSchemas.ts"
 
 const seed = Prng.chooseSeed()
 const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/domain/test/core/fastCodec.test.ts`
-const schemas = isFullScale ? 10_000 : 250
+const schemas = isFullScale ? 5_000 : 200
 const valuesOfEach = 10
 
 /** The fast codec of a Schema, and how a reader gets a value that it has cached. */

@@ -195,6 +195,32 @@ export const indexUseLaws: ReadonlyArray<Law> = [
     })
   },
   {
+    name: "neither a reader nor an index's `of` can change the date of a stored value",
+    run: Effect.gen(function* () {
+      const fields = { at: Schema.Date, steps: Schema.Array(Schema.Struct({ at: Schema.Date })) }
+      class Visit extends Schema.Class<Visit>("Visit")(fields) {}
+      const change = ({ at, steps }: Visit) => [at, steps[0]!.at].map((date) => date.setTime(date.getTime() + 1))
+      const visit = () => new Visit({ at: new Date(10), steps: [{ at: new Date(20) }] })
+      const schemas: ReadonlyArray<Schema.Codec<Visit, unknown>> = [Schema.Struct(fields), Visit]
+      for (const [i, value] of schemas.entries()) {
+        const index = { key: Schema.Int, of: change }
+        const map = DMap.indexed(`visits${i}`, { key: Schema.Int, value, indexes: { one: index, other: index } })
+        const given = visit()
+        yield* map.set(1, given)
+        change(given)
+        for (const by of [map.by.one, map.by.other, map.by.one]) {
+          const found = yield* by.get(11)
+          assert.deepEqual(
+            found.map(([key, each]) => [key, { ...each }]),
+            [[1, { ...visit() }]]
+          )
+          change(found[0]![1])
+          change(Option.getOrThrow(yield* map.get(1)))
+        }
+      }
+    })
+  },
+  {
     name: "an offset also holds for the first item, and is refused for a page",
     run: Effect.gen(function* () {
       const set = DSet.make("offset", { value: Schema.Int })

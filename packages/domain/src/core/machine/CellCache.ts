@@ -13,7 +13,7 @@ const entryBytes = 200
 /** `evict` copies at most so many cells for each of its keys. */
 const maxCopiedPerKey = 32
 
-const bytesOf = (key: Key, cell: Cell | undefined): number => entryBytes + key.length + (cell?.value.size ?? 0)
+const bytesOf = (key: Key, cell: Cell | undefined): number => entryBytes + key.length + (cell?.value.memoryBytes ?? 0)
 
 export class CellCache<C extends Cell = Cell> {
   private young = new Map<Key, C | undefined>()

@@ -9,22 +9,24 @@ const maxDepth = 8
  * Whether all decoded values of a Schema can be frozen without surprising anyone. They must consist of primitives, and
  * of plain objects and arrays with readonly types. Class instances, dates, byte arrays and maps don't qualify.
  */
-export const isShareable = (ast: SchemaAST.AST, depth = 0): boolean => {
-  if (depth > maxDepth) return false
+export const isShareable = (ast: SchemaAST.AST): boolean => isReadonly(ast, 0, true)
+
+/** Like `isShareable`, for a Schema that also has no transformation. Its values are their own encoded form. */
+export const isPlain = (ast: SchemaAST.AST): boolean => isReadonly(ast, 0, false)
+
+const isReadonly = (ast: SchemaAST.AST, depth: number, mayTransform: boolean): boolean => {
+  if (depth > maxDepth || (ast.encoding !== undefined && !mayTransform)) return false
+  const isPartReadonly = (part: SchemaAST.AST) => isReadonly(part, depth + 1, mayTransform)
   switch (ast._tag) {
     case "Objects":
       return (
-        ast.propertySignatures.every((p) => p.type.context?.isMutable !== true && isShareable(p.type, depth + 1)) &&
-        ast.indexSignatures.every((i) => isShareable(i.type, depth + 1))
+        ast.propertySignatures.every((p) => p.type.context?.isMutable !== true && isPartReadonly(p.type)) &&
+        ast.indexSignatures.every((i) => isPartReadonly(i.parameter) && isPartReadonly(i.type))
       )
     case "Arrays":
-      return (
-        !ast.isMutable &&
-        ast.elements.every((e) => isShareable(e, depth + 1)) &&
-        ast.rest.every((r) => isShareable(r, depth + 1))
-      )
+      return !ast.isMutable && ast.elements.every(isPartReadonly) && ast.rest.every(isPartReadonly)
     case "Union":
-      return ast.types.every((type) => isShareable(type, depth + 1))
+      return ast.types.every(isPartReadonly)
     case "Declaration":
     case "Suspend":
     case "Any":

@@ -74,6 +74,15 @@ export class Value {
   }
 
   /**
+   * What a cache counts for the value: its bytes, and as many again for its decoded form. A cache gets a value before
+   * anybody decodes it, so this is an estimate that never changes. A decoded text takes about as much as its bytes, and
+   * a record of many short fields about twice as much.
+   */
+  get memoryBytes(): number {
+    return 2 * this.size
+  }
+
+  /**
    * The text, if its bytes are not made yet. They are the header (`writeTextHeader`) and one byte per character, so a
    * log can write them itself. `undefined`: use `bytes`.
    */

@@ -17,7 +17,8 @@ import { codecByteOf, contentEnd, hasMetadata } from "../../core/values/ValueMet
 import { mayLose } from "../readBack.ts"
 import { arrayPart } from "./arrays.ts"
 import { declaredPart, transformedPart } from "./declarations.ts"
-import { decline, type Part, type PartOf, withChecks } from "./Part.ts"
+import { decline } from "./decline.ts"
+import { type Part, type PartOf, readUpTo, withChecks } from "./Part.ts"
 import { primitivePart } from "./primitives.ts"
 import { Reader } from "./Reader.ts"
 import { structPart } from "./structs.ts"
@@ -78,7 +79,7 @@ export class FastCodec implements LateEncoder {
       const end = reader.endOf(reader.varint())
       if (codecByteOf(bytes) !== codecBytes.binary || end !== contentEnd(bytes) || reader.byte() !== envelopeByte)
         return undefined
-      const cached = reader.upTo(end, this.#part)
+      const cached = readUpTo(reader, end, this.#part)
       const decoded = this.#part.handOut === undefined ? cached : this.#part.handOut(cached)
       value.cache(this.#cachedBy, cached, hasMetadata(bytes))
       return decoded

@@ -1,6 +1,7 @@
 /** What the fast codec makes of each node of a Schema. `FastCodec.ts` has the design. */
 import { identity } from "effect/Function"
 import type * as SchemaAST from "effect/SchemaAST"
+import { decline } from "./decline.ts"
 import type { Reader } from "./Reader.ts"
 import type { RowTable } from "./RowTable.ts"
 import type { Writer } from "./Writer.ts"
@@ -52,13 +53,18 @@ export const makePart = (layout: Layout, given: Pick<Part, "copy" | "write" | "r
 /** Makes the part of a node below the current one. */
 export type PartOf = (ast: SchemaAST.AST, position: Position) => Part
 
-/** Made once, because nobody reads its stack. */
-const declined = new Error("The fast codec leaves this to SchemaBinary")
-
-/** Leaves a Schema, a value or some bytes to `SchemaBinary`. */
-export const decline = (): never => {
-  throw declined
+/** Reads and validates a part that must end exactly at `end`. */
+export const readUpTo = (reader: Reader, end: number, part: Part, table?: RowTable): unknown => {
+  const cached = part.read(reader, end, table)
+  return reader.at === end ? part.validate(cached) : decline()
 }
+
+/** Reads a size, and the part of that size. */
+export const readSized = (reader: Reader, part: Part, table?: RowTable): unknown =>
+  readUpTo(reader, reader.endOf(reader.varint()), part, table)
+
+/** Whether the rows of an array share the values of a part. */
+export const isSharedByRows = ({ isLiteral, layout }: Part): boolean => layout === "string" && !isLiteral
 
 export const parseOptions: SchemaAST.ParseOptions = {}
 

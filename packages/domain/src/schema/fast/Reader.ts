@@ -1,7 +1,6 @@
 /** Reads what `Writer.ts` writes. Declines all other bytes. */
 import { powers, toSigned } from "./numbers.ts"
-import { decline, type Part } from "./Part.ts"
-import type { RowTable } from "./RowTable.ts"
+import { decline } from "./decline.ts"
 
 const utf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true })
 const scratch = new DataView(new ArrayBuffer(8))
@@ -12,7 +11,7 @@ const maxLoopBytes = 64
 /** The arguments of `String.fromCharCode`, by their number. One call makes a flat string, whereas `+=` makes pieces. */
 const codesByLength: Array<Array<number> | undefined> = []
 
-/** A part may read beyond its end. `at` never goes back, so the part around it then declines (`upTo`). */
+/** A part may read beyond its end. `at` never goes back, so the part around it then declines (`readUpTo`). */
 export class Reader {
   private readonly bytes: Uint8Array
   at: number
@@ -91,16 +90,5 @@ export class Reader {
   /** Returns the offset `size` bytes further on. */
   endOf(size: number): number {
     return Number.isInteger(size) && this.at + size <= this.bytes.length ? this.at + size : decline()
-  }
-
-  /** Reads and validates a part that must end exactly at `end`. */
-  upTo(end: number, part: Part, table?: RowTable): unknown {
-    const cached = part.read(this, end, table)
-    return this.at === end ? part.validate(cached) : decline()
-  }
-
-  /** Reads a size, and the part of that size. */
-  sized(part: Part, table?: RowTable): unknown {
-    return this.upTo(this.endOf(this.varint()), part, table)
   }
 }

@@ -2,7 +2,7 @@
  * What the earlier rows of an array of structs contained, so that a later row can refer to it by its number. The table
  * of the array has the rows' sets of fields. The table of each field has that field's strings.
  */
-import { decline, type Part } from "./Part.ts"
+import { decline } from "./decline.ts"
 import type { Reader } from "./Reader.ts"
 import type { Writer } from "./Writer.ts"
 
@@ -45,14 +45,11 @@ export class RowTable {
     }
   }
 
-  readString(reader: Reader, part: Part): unknown {
+  readString(reader: Reader): unknown {
     const code = reader.varint()
     if (code % 2 === 1) return this.values[(code - 1) / 2] ?? decline()
-    const text = reader.upTo(reader.endOf(code / 2), part)
+    const text = reader.string(reader.endOf(code / 2))
     this.values.push(text)
     return text
   }
 }
-
-/** Whether rows share the values of a part. */
-export const isSharedByRows = ({ isLiteral, layout }: Part): boolean => layout === "string" && !isLiteral

@@ -1,6 +1,6 @@
 /** Writes the varints, strings and sizes of `SchemaBinary` into a buffer. */
 import { isShortInteger, PayloadKind, powers, scaleOf, toUnsigned } from "./numbers.ts"
-import { decline } from "./Part.ts"
+import { decline } from "./decline.ts"
 
 const utf8 = new TextEncoder()
 const scratch = new DataView(new ArrayBuffer(8))

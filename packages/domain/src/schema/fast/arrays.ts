@@ -1,9 +1,10 @@
 /** The parts of arrays, of arrays that are not empty, and of tuples of a fixed length. */
 import * as SchemaAST from "effect/SchemaAST"
 import { isShortInteger, maxMantissa, NumbersMode, powers, scaleOf, toSigned, toUnsigned } from "./numbers.ts"
-import { decline, makePart, type Part, type PartOf, type Position } from "./Part.ts"
+import { decline } from "./decline.ts"
+import { isSharedByRows, makePart, type Part, type PartOf, type Position, readSized } from "./Part.ts"
 import type { Reader } from "./Reader.ts"
-import { isSharedByRows, RowTable } from "./RowTable.ts"
+import { RowTable } from "./RowTable.ts"
 import type { Writer } from "./Writer.ts"
 
 /** Writes and reads the elements of an array, without their count. */
@@ -87,14 +88,14 @@ const oneByOne = (partAt: (i: number) => Part, areRows: boolean): Elements => ({
     const table = areRows ? new RowTable() : undefined
     return arrayOf(count, (i) => {
       const part = partAt(i)
-      return isUnsized(part) ? part.validate(part.read(reader, reader.at)) : reader.sized(part, table)
+      return isUnsized(part) ? part.validate(part.read(reader, reader.at)) : readSized(reader, part, table)
     })
   }
 })
 
 const sharedStrings = (part: Part): Elements => ({
   write: (writer, items, table) => items.forEach((text) => table!.writeString(writer, text)),
-  read: (reader, count, table) => arrayOf(count, () => table!.readString(reader, part))
+  read: (reader, count, table) => arrayOf(count, () => part.validate(table!.readString(reader)))
 })
 
 const isShortDecimal = (n: number): boolean => (Number.isInteger(n) ? Math.abs(n) <= maxMantissa : scaleOf(n) > 0)

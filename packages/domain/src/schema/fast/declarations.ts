@@ -11,7 +11,8 @@ import type * as SchemaGetter from "effect/SchemaGetter"
 import * as SchemaParser from "effect/SchemaParser"
 import { isClass } from "../../core/values/Shape.ts"
 import { typeIdOf } from "../keyParts.ts"
-import { decline, makePart, parseOptions, type Part, type PartOf, type Position } from "./Part.ts"
+import { decline } from "./decline.ts"
+import { makePart, parseOptions, type Part, type PartOf, type Position, readUpTo } from "./Part.ts"
 
 /** Returns the layout that a declared type has without a transformation. Declines all types that this file lacks. */
 export const declaredLayoutOf = (ast: SchemaAST.Declaration): "date" | "option" | "struct" => {
@@ -62,7 +63,7 @@ const optionPart = (part: Part): Part =>
     },
     read: (reader, end) => {
       const isSome = reader.byte()
-      return isSome === 0 ? Option.none() : isSome === 1 ? Option.some(reader.upTo(end, part)) : decline()
+      return isSome === 0 ? Option.none() : isSome === 1 ? Option.some(readUpTo(reader, end, part)) : decline()
     },
     handOut: (option: Option.Option<unknown>) => Option.map(option, part.handOut ?? ((shared) => shared))
   })

@@ -17,9 +17,10 @@ export const isShortInteger = (n: number): boolean => Number.isInteger(n) && Mat
 /** Returns the number of decimal digits with which a number is short and exact, or 0. */
 export const scaleOf = (n: number): number => {
   for (let scale = 1; scale < powers.length; scale++) {
-    const mantissa = Math.round(n * powers[scale]!)
+    const power = powers[scale]!
+    const mantissa = Math.round(n * power)
     if (!(Math.abs(mantissa) <= maxMantissa)) return 0
-    if (mantissa / powers[scale]! === n) return scale
+    if (mantissa / power === n) return scale
   }
   return 0
 }

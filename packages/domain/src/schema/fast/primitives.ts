@@ -1,7 +1,8 @@
 /** The parts of strings, numbers, booleans, bigints, `null`, `undefined` and literals. */
 import type * as SchemaAST from "effect/SchemaAST"
 import { fixedWidthOf } from "../../core/values/Shape.ts"
-import { decline, makePart, type Part } from "./Part.ts"
+import { decline } from "./decline.ts"
+import { makePart, type Part } from "./Part.ts"
 
 const onlyValue = (layout: "null" | "undefined", value: null | undefined): Part =>
   makePart(layout, { copy: (input) => (input === value ? input : decline()), write: () => {}, read: () => value })
@@ -28,14 +29,26 @@ const ofType: Readonly<Record<string, Part | undefined>> = {
     write: (writer, text) => writer.string(text),
     read: (reader, end) => reader.string(end)
   }),
-  number: makePart("number", { copy: copyNumber, write: (writer, n) => writer.number(n), read: (reader, end) => reader.number(end) }),
-  int: makePart("int", { copy: copyNumber, write: (writer, n) => writer.integer(n), read: (reader) => reader.integer() }),
+  number: makePart("number", {
+    copy: copyNumber,
+    write: (writer, n) => writer.number(n),
+    read: (reader, end) => reader.number(end)
+  }),
+  int: makePart("int", {
+    copy: copyNumber,
+    write: (writer, n) => writer.integer(n),
+    read: (reader) => reader.integer()
+  }),
   boolean: makePart("boolean", {
     copy: (input) => (typeof input === "boolean" ? input : decline()),
     write: (writer, is) => writer.byte(Number(is)),
     read: (reader) => [false, true][reader.byte()] ?? decline()
   }),
-  bigint: makePart("bigint", { copy: (input) => (typeof input === "bigint" ? input : decline()), write: writeBigint, read: readBigint }),
+  bigint: makePart("bigint", {
+    copy: (input) => (typeof input === "bigint" ? input : decline()),
+    write: writeBigint,
+    read: readBigint
+  }),
   null: onlyValue("null", null),
   undefined: onlyValue("undefined", undefined)
 }

@@ -3,9 +3,9 @@ import { hash32 } from "effect/encoding/Fnv1a"
 import * as SchemaAST from "effect/SchemaAST"
 import { fieldIdKey } from "../../core/values/Shape.ts"
 import { PayloadKind } from "./numbers.ts"
-import { decline, makePart, type Part, type PartOf, type Position } from "./Part.ts"
+import { decline } from "./decline.ts"
+import { isSharedByRows, makePart, type Part, type PartOf, type Position, readSized, readUpTo } from "./Part.ts"
 import type { Reader } from "./Reader.ts"
-import { isSharedByRows } from "./RowTable.ts"
 import { varintOf, type Writer } from "./Writer.ts"
 
 type Struct = Record<string, unknown>
@@ -184,7 +184,7 @@ const readPayload = (reader: Reader, part: Part, kind: number): unknown => {
     case "number":
       return part.validate(readNumber(reader, kind))
     default:
-      return kind === PayloadKind.sized ? reader.sized(part) : decline()
+      return kind === PayloadKind.sized ? readSized(reader, part) : decline()
   }
 }
 
@@ -231,8 +231,9 @@ const asRow = (fields: ReadonlyArray<Field>, make: Maker): Pick<Part, "write" | 
         }
         mask += bit
         values[index] = isSharedByRows(part)
-          ? table!.ofField(index).readString(reader, part)
-          : reader.upTo(
+          ? part.validate(table!.ofField(index).readString(reader))
+          : readUpTo(
+              reader,
               reader.endOf(reader.varint() / 2),
               part,
               part.layout === "array" ? table!.ofField(index) : undefined

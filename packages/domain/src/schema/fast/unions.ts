@@ -7,7 +7,8 @@ import { hash32 } from "effect/encoding/Fnv1a"
 import * as Option from "effect/Option"
 import * as SchemaAST from "effect/SchemaAST"
 import { declaredLayoutOf } from "./declarations.ts"
-import { decline, type Layout, makePart, type Part, type PartOf, type Position } from "./Part.ts"
+import { decline } from "./decline.ts"
+import { type Layout, makePart, type Part, type PartOf, type Position, readUpTo } from "./Part.ts"
 import { literalsPart } from "./primitives.ts"
 import { tagsOf } from "./structs.ts"
 
@@ -82,7 +83,7 @@ export const unionPart = (ast: SchemaAST.Union | SchemaAST.Enum, position: Posit
     read: (reader, end) => {
       const selector = reader.byte()
       const member = selector === taggedSelector ? byHash.get(reader.int32()) : bySelector.get(selector)
-      return reader.upTo(end, (member ?? decline()).part)
+      return readUpTo(reader, end, (member ?? decline()).part)
     },
     handOut: members.every(({ part }) => part.handOut === undefined) ? undefined : handOut
   })

@@ -5,7 +5,7 @@
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type * as SchemaAST from "effect/SchemaAST"
-import { copierOf } from "@weft/domain/core/values/Sharing"
+import { isPlain } from "@weft/domain/core/values/Sharing"
 import { JsonCodec } from "@weft/domain/internal"
 import { wire } from "../../protocol/Wire.ts"
 import { ResultText } from "./ResultText.ts"
@@ -19,7 +19,7 @@ const isPlainList = (ast: SchemaAST.AST): boolean =>
   ast.elements.length === 0 &&
   ast.checks === undefined &&
   ast.encodingChecks === undefined &&
-  copierOf(ast) !== undefined
+  isPlain(ast)
 
 const maxDepth = 8
 
