@@ -30,6 +30,7 @@ import { emptyLaws } from "./collections/emptyLaws.ts"
 import { exactExportLaws } from "./collections/exactExportLaws.ts"
 import { expiryLaws } from "./collections/expiryLaws.ts"
 import { followLaws } from "./collections/followLaws.ts"
+import { guessLaw } from "./collections/guessLaw.ts"
 import { idleLaws } from "./collections/idleLaws.ts"
 import { indexChangeTimeLaws } from "./collections/indexChangeLaws.ts"
 import { indexLaws } from "./collections/indexLaws.ts"
@@ -125,7 +126,7 @@ export const suite = <E>(name: string, options: Options<E>): void => {
     it("values keep their meaning in generated histories of Schema changes", { timeout }, async () => {
       await Effect.runPromise(checkHistories({ layer: options.layer, histories: 12 }))
     })
-    for (const law of [...expiryLaws, ...idleLaws]) {
+    for (const law of [...expiryLaws, ...idleLaws, guessLaw]) {
       it(law.name, { timeout }, () => Effect.runPromise(Effect.provide(law.run, options.layer())))
     }
     for (const law of [overlapLaw, readModelLaw]) {

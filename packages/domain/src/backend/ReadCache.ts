@@ -28,11 +28,11 @@ import { appendKey, resolveTakes } from "../core/commits/Writes.ts"
 import * as InboxCells from "../core/InboxCells.ts"
 import { type Channel, channelOf, everything, prefixOf } from "../core/keys/Channels.ts"
 import { type Key, successor } from "../core/keys/Key.ts"
-import { CellCache } from "../core/machine/CellCache.ts"
 import { KeyLog } from "../core/machine/KeyLog.ts"
 import * as SystemKeys from "../core/SystemKeys.ts"
 import { fromCounter, toCounter, Value } from "../core/values/Value.ts"
 import type * as Backend from "./Backend.ts"
+import { CachedCells } from "./CachedCells.ts"
 import { CacheInterest } from "./CacheInterest.ts"
 import type { CacheRequest, CacheUpdate } from "./cacheUpdates.ts"
 
@@ -47,14 +47,6 @@ const outdated: Cell = { version: -1, value: new Value(new Uint8Array(3)) }
 
 /** The value of a key that has no cell. The version beside it is the one since which that is known. */
 const absent = new Value(new Uint8Array(3))
-
-/** A cell, and the version of the store at which the cache has got it. */
-interface CachedCell extends Cell {
-  readonly cell: Cell
-  readonly knownAt: Version
-  /** Set if another process has changed it since a commit of this one has last read it: whether its value came with that news. */
-  wasSent: boolean | undefined
-}
 
 /** The entries of a range at `version`. They depend only on the keys from `start` to `end`. */
 interface CachedRange {
@@ -91,7 +83,7 @@ export class ReadCache implements Backend.ReadCache {
   /** Makes a cache of the size that the opener of the store needs. */
   static readonly make: Effect.Effect<ReadCache> = Effect.map(ReadCacheBytes, (maxBytes) => new ReadCache(maxBytes))
 
-  private readonly cells: CellCache<CachedCell>
+  private readonly cells: CachedCells
   private readonly interest = new CacheInterest()
   private readonly ranges = new Map<string, CachedRange>()
   /** The engine looks up the range of the priority cells after each commit, and naming it costs more than finding it. */
@@ -107,7 +99,7 @@ export class ReadCache implements Backend.ReadCache {
 
   /** `maxBytes`: memory for everything, 40 MiB by default. Three quarters of it are for cells. */
   constructor(maxBytes = defaultBytes) {
-    this.cells = new CellCache(maxBytes * 0.75)
+    this.cells = new CachedCells(maxBytes * 0.75)
     this.log = new KeyLog(maxBytes * 0.05)
     this.maxValueBytes = maxBytes / 32
     this.maxRangeBytes = (maxBytes * 0.2) / maxRanges
@@ -239,7 +231,7 @@ export class ReadCache implements Backend.ReadCache {
       const { reads, writes } = requests[i]!
       const keys = reply._tag === "Conflict" ? reply.keys : reply._tag === "Committed" && writes.length > 0 ? reads : []
       for (const { key } of keys) {
-        const cached = this.cells.get(key)
+        const cached = this.cells.peek(key)
         if (cached?.wasSent === undefined) continue
         if (reply._tag === "Committed") this.interest.earnForValue(this.channelOfKey(key), cached.wasSent)
         else if (cached.wasSent) this.interest.chargeOutdatedValue(this.channelOfKey(key))
@@ -292,7 +284,7 @@ export class ReadCache implements Backend.ReadCache {
     for (const key of keys) {
       const cell = cells?.get(key)
       const isSent = cell?.version === version
-      this.put(key, isSent ? cell : outdated, version, isSent)
+      this.putWritten(key, isSent ? cell : outdated, version, isSent)
     }
     this.log.push(keys)
   }
@@ -304,7 +296,7 @@ export class ReadCache implements Backend.ReadCache {
       const key = keys[i]!
       const cell = written?.get(key) ?? outdated
       // A key that was deleted unseen, such as that of a job, is hardly ever read again.
-      if (cell.value !== absent || this.cells.has(key)) this.put(key, cell, version)
+      if (cell.value !== absent || this.cells.peek(key) !== undefined) this.putWritten(key, cell, version)
     }
     this.log.push(keys)
   }
@@ -344,9 +336,9 @@ export class ReadCache implements Backend.ReadCache {
     return this.lastKey.channel
   }
 
-  /** Like `currentCell`, but earns no credit. Otherwise a process that only adds to a counter would hear it for ever. */
+  /** Like `currentCell`, but is no read, and earns no credit. Otherwise a process that only adds to a counter would hear it for ever. */
   private peekCell(key: Key): Cell {
-    const cached = this.cells.get(key)
+    const cached = this.cells.peek(key)
     return cached !== undefined && cached.knownAt >= this.interest.use(this.channelOfKey(key)).since
       ? cached.cell
       : outdated
@@ -377,15 +369,26 @@ export class ReadCache implements Backend.ReadCache {
     return cell.value === absent ? undefined : cell
   }
 
-  private putRead(key: Key, cell: Cell, knownAt: Version): void {
-    this.put(key, cell, knownAt, this.hasForeignCells ? this.cells.get(key)?.wasSent : undefined)
+  private putRead(key: Key, given: Cell, knownAt: Version): void {
+    const before = this.cells.peek(key)
+    const cell = this.admit(key, given)
+    if (cell === outdated && before === undefined) return
+    const { value, version } = cell
+    const isFirstMiss = value === absent && before?.isFirstMiss !== false
+    this.cells.setRead(key, { version, value, cell, knownAt, isFirstMiss, wasSent: before?.wasSent })
   }
 
-  private put(key: Key, given: Cell, knownAt: Version, wasSent?: boolean): void {
-    const cell = given.value.size <= this.maxValueBytes ? given : outdated
-    if (cell !== outdated) this.interest.use(this.channelOfKey(key))
-    else if (!this.cells.has(key)) return
+  private putWritten(key: Key, given: Cell, knownAt: Version, wasSent?: boolean): void {
+    const cell = this.admit(key, given)
+    if (cell === outdated && this.cells.peek(key) === undefined) return
     this.hasForeignCells ||= wasSent !== undefined
-    this.cells.set(key, { version: cell.version, value: cell.value, cell, knownAt, wasSent })
+    this.cells.setWritten(key, { version: cell.version, value: cell.value, cell, knownAt, isFirstMiss: false, wasSent })
+  }
+
+  /** Returns `outdated` for a cell that is too large. For any other, the cache needs the changes of its channel. */
+  private admit(key: Key, cell: Cell): Cell {
+    if (cell === outdated || cell.value.size > this.maxValueBytes) return outdated
+    this.interest.use(this.channelOfKey(key))
+    return cell
   }
 }

@@ -35,7 +35,7 @@ import * as Changes from "./base/Changes.ts"
 import { codecOf, Collection, type Hooks, type Removal } from "./base/Collection.ts"
 import { withDescription } from "./base/Description.ts"
 import { checkFeatures } from "./base/features.ts"
-import { forPages, rangeOperation } from "./base/inPages.ts"
+import { countInPages, forPages, rangeOperation } from "./base/inPages.ts"
 import { clearItems, listEndKey } from "./base/Items.ts"
 
 export { migration, type Migration } from "../schema/SchemaRegistry.ts"
@@ -132,7 +132,7 @@ export interface DList<in out A, out R = Store> {
    * Returns how many items equal a value.
    *
    * - Conflicts: every writer of the list.
-   * - Cost: reads the whole list.
+   * - Cost: reads the whole list, in pages. Only a transaction without `readOnly` keeps them in memory.
    */
   readonly count: (value: A) => Effect.Effect<number, StoreError, R>
   /**
@@ -419,9 +419,10 @@ class Impl<A> implements DList<A, any> {
   }
 
   /** Calls `use` with the index of the first item that equals a value, if there is one. */
-  #withFirst<B>(label: string, value: A, use: (tx: TxView, index: number) => B) {
+  #withFirst<B>(label: "indexOf" | "removeValue", value: A, use: (tx: TxView, index: number) => B) {
     const results = rangeOperation(this.#base, label, (tx, page) => {
       let found: Key | undefined
+      page.discardsRows = label === "indexOf"
       page.read(this.#all, (range) => {
         const passed: Array<Compared> = []
         for (const item of this.#compare(tx, value, range)) {
@@ -441,12 +442,12 @@ class Impl<A> implements DList<A, any> {
 
   readonly indexOf = (value: A) => this.#withFirst("indexOf", value, (_, index) => index)
 
-  readonly count = (value: A) => {
-    const equal = rangeOperation(this.#base, "count", (tx, page) =>
-      page.read(this.#all, (range) => Array.from(this.#compare(tx, value, range))).filter(({ isEqual }) => isEqual)
+  readonly count = (value: A) =>
+    countInPages(this.#base, "count", (page) =>
+      this.#base.operation("count", (tx) =>
+        page.read(this.#all, (range) => Array.from(this.#compare(tx, value, range))).filter(({ isEqual }) => isEqual)
+      )
     )
-    return Effect.map(equal, ({ length }) => length)
-  }
 
   readonly removeValue = (value: A) =>
     Effect.map(

@@ -21,6 +21,7 @@ import type { Bounds, Range } from "../schema/KeyRange.ts"
 import type { Store } from "../store/Store.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import type { TxView } from "../transaction/kernel/TxView.ts"
+import { assumeNew } from "../transaction/reads/assumeNew.ts"
 import type * as Changes from "./base/Changes.ts"
 import { Collection, type Hooks, presenceMarker, type SetOptions } from "./base/Collection.ts"
 import { withDescription } from "./base/Description.ts"
@@ -215,11 +216,16 @@ class Impl<A> extends KeyedCollection<A, void> implements DSet<A, any> {
   }
 
   readonly add = (value: A, options?: SetOptions) =>
-    this.base.checkedOperation("add", (tx) => this.#add(tx, this.cellKey(value), options?.timeToLive))
+    this.base.checkedOperation("add", (tx) => {
+      const cellKey = this.cellKey(value)
+      assumeNew(tx, this.base.items, [cellKey])
+      return this.#add(tx, cellKey, options?.timeToLive)
+    })
 
   readonly addMany = (values: Iterable<A>, options?: SetOptions) => {
     const add = (tx: TxView, given: ReadonlyArray<A>) => {
       const list = given.map((value) => this.cellKey(value))
+      assumeNew(tx, this.base.items, list)
       tx.prefetch(list, [])
       return list.filter((cellKey) => this.#add(tx, cellKey, options?.timeToLive))
     }

@@ -283,7 +283,7 @@ export class Collection<A> {
   /**
    * Writes an item of a map or set. `stored` is the current value of its cell, expired or not. An item with an expiry
    * time also has a cell in the expiry index, which is ordered by that time. Writers add to the counter of items without
-   * reading it, so writers of different keys don't conflict.
+   * reading it, so writers of different keys don't conflict. A call that writes many items may bring its own `beforeChange`.
    */
   write(
     tx: TxView,
@@ -291,11 +291,12 @@ export class Collection<A> {
     stored: Value | undefined,
     value: Value,
     expiry: number | undefined,
-    by?: ChangedBy
+    by?: ChangedBy,
+    beforeChange = this.beforeChange
   ): void {
     if (expiry !== undefined && by === undefined && this.#hooks.refuseExpiry !== undefined)
       throw this.#hooks.refuseExpiry(key)
-    this.beforeChange?.(tx, key, stored, value, by)
+    beforeChange?.(tx, key, stored, value, by)
     if (stored === undefined) tx.add(this.sizeKey, 1)
     tx.set(key, expiry === undefined ? value : withExpiry(value, expiry))
     // An update that keeps the expiry time leaves the index alone.

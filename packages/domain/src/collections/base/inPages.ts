@@ -4,6 +4,7 @@
  * towards other fibers of the same body. A call on less than a page stays a single operation.
  */
 import * as Effect from "effect/Effect"
+import { hasCode } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range } from "../../core/commits/Commit.ts"
 import { type Key, successor } from "../../core/keys/Key.ts"
@@ -11,19 +12,38 @@ import { readAroundGaps, type SelectedRange } from "../../schema/KeyRange.ts"
 import { pageItems } from "../../store/scan.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { countWork } from "../../transaction/run/countWork.ts"
-import { transact } from "../../transaction/run/runTransaction.ts"
+import { attemptOf, transact } from "../../transaction/run/runTransaction.ts"
 import type { Collection } from "./Collection.ts"
 
 type Results<A> = Effect.Effect<ReadonlyArray<A>, StoreError, any>
 
-/** Runs the steps in one transaction, and joins their results. */
-const atomically = <A>(base: Collection<any>, label: string, steps: () => Iterable<Results<A>>): Results<A> => {
+/** How often a call without a read set starts over. Its snapshot ends with a move of the store, a new epoch or a gap. */
+const maxLostSnapshots = 2
+
+/**
+ * Runs the steps in one transaction, and joins their results. If these are much smaller than what the steps read, a read set
+ * would take most of the memory. So a call that `discardsRows` keeps none, unless the caller's transaction needs it.
+ */
+const atomically = <A>(
+  base: Collection<any>,
+  label: string,
+  steps: () => Iterable<Results<A>>,
+  discardsRows = false
+): Results<A> => {
   const body = Effect.gen(function* () {
     const all: Array<A> = []
     for (const step of steps()) for (const each of yield* step) all.push(each)
     return all
   })
-  return transact(body, base.store, { label: `${base.name}.${label}` })
+  const options = { label: `${base.name}.${label}` }
+  return Effect.withFiber((fiber) =>
+    discardsRows && attemptOf(fiber) === undefined
+      ? Effect.retry(transact(body, base.store, { ...options, readOnly: true }), {
+          times: maxLostSnapshots,
+          while: (error) => hasCode(error, "SnapshotLost")
+        })
+      : transact(body, base.store, options)
+  )
 }
 
 /** Makes a call on a list of arguments, such as `setMany`. `run` gets each page of them, and returns its results, if any. */
@@ -50,6 +70,8 @@ export const forPages = <A, B>(
 export class RangePage {
   /** The key of the last row, if more rows may follow. */
   lastKey: Key | undefined = undefined
+  /** Whether the call only reads, and returns few of the rows that it passes. `read` sets this for a large offset. */
+  discardsRows = false
   readonly #after: Key | undefined
   /** The number of rows in earlier pages. `undefined` in the first try, whose rows are of use only if they are all. */
   readonly #earlierRows: number | undefined
@@ -78,6 +100,7 @@ export class RangePage {
     const rows = readAroundGaps(this.within(range), range.gaps, find)
     const isLast = rows.length < pageItems || range.limit === (this.#earlierRows ?? 0) + pageItems
     this.lastKey = isLast ? undefined : rows.at(-1)!.key
+    this.discardsRows ||= (range.offset ?? 0) >= pageItems
     if (!isLast && this.#earlierRows === undefined) return []
     const skipped = (range.offset ?? 0) - (this.#earlierRows ?? 0)
     return skipped > 0 ? rows.slice(skipped) : rows
@@ -92,9 +115,24 @@ export const inPages = <A>(base: Collection<any>, label: string, step: (page: Ra
   Effect.suspend(() => {
     const firstTry = new RangePage()
     return Effect.flatMap(step(firstTry), (results) =>
-      firstTry.lastKey === undefined ? Effect.succeed(results) : atomically(base, label, () => pageByPage(step))
+      firstTry.lastKey === undefined
+        ? Effect.succeed(results)
+        : atomically(base, label, () => pageByPage(step), firstTry.discardsRows)
     )
   })
+
+/** Like `inPages`, for a call that only counts the results. It needs memory for a few pages. */
+export const countInPages = (
+  base: Collection<any>,
+  label: string,
+  step: (page: RangePage) => Results<unknown>
+): Effect.Effect<number, StoreError, any> => {
+  const counts = inPages(base, label, (page) => {
+    page.discardsRows = true
+    return Effect.map(step(page), ({ length }) => [length])
+  })
+  return Effect.map(counts, (all) => all.reduce((sum, count) => sum + count, 0))
+}
 
 function* pageByPage<A>(step: (page: RangePage) => Results<A>): Generator<Results<A>> {
   for (let rows = 0, after: Key | undefined; rows === 0 || after !== undefined; rows += pageItems) {

@@ -405,13 +405,14 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
       for (const [cellKey, value] of writes) base.overwrite(tx, cellKey, value)
       return
     }
-    this.#indexes.prefetch(tx, writes)
-    for (const [cellKey, value] of writes) base.write(tx, cellKey, tx.get(cellKey), value, expiry)
+    const update = this.#indexes.prepare(tx, writes)
+    for (const [cellKey, value] of writes) base.write(tx, cellKey, tx.get(cellKey), value, expiry, undefined, update)
   }
 
   readonly getAndSet = (key: K, value: V, options?: SetOptions) =>
     this.base.operation("getAndSet", (tx) => {
       const cellKey = this.cellKey(key)
+      this.#indexes.assumeNew(tx, cellKey)
       const stored = this.#indexes.readToWrite(tx, cellKey)
       const before = this.#decodeOption(tx, this.base.unlessExpired(tx, stored, cellKey), cellKey)
       const next = this.base.values.encode(tx, value, cellKey)
@@ -435,6 +436,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
     this.base.operation("compareAndSet", (tx) => {
       if (expected !== "empty") wholeNumber("The expected version", expected)
       const cellKey = this.cellKey(key)
+      if (expected === "empty") this.#indexes.assumeNew(tx, cellKey)
       const stored = this.#indexes.readToWrite(tx, cellKey)
       const current = this.base.unlessExpired(tx, stored, cellKey)
       const isExpected =

@@ -115,6 +115,8 @@ export class IndexCells<K, V> {
    * Prefix of the records of flaws. The suffix of an entry follows it, which shared a unique key when it was indexed.
    */
   readonly flawedEntries: Key
+  /** The range that tells whether a unique index may have duplicates. */
+  readonly firstFlaw: CellRange
   /** Key of the cell that says how far the build is, or later the comparison with new code. */
   readonly progress: Key
   readonly hints: Hints
@@ -149,6 +151,7 @@ export class IndexCells<K, V> {
     this.cells = cellPrefix(base.meta, generation.isTotal === true ? "totalCount" : "by", generation)
     this.changedEntries = cellPrefix(base.meta, "todo", generation)
     this.flawedEntries = cellPrefix(base.meta, "flaw", generation)
+    this.firstFlaw = { ...rangeWithin(this.flawedEntries), limit: 1 }
     this.marks = cellPrefix(base.meta, "stale", generation)
     this.progress = cellPrefix(base.meta, "build", generation)
     this.hints = new Hints(base, generation, this.cells)
@@ -200,6 +203,11 @@ export class IndexCells<K, V> {
       const why = this.kind === "total" ? "`of` or `sum` fails for it" : "`of` throws, or returns an invalid key"
       return Result.fail(cannotIndex(cellKey, `${why}: ${String(error)}`))
     }
+  }
+
+  /** Returns the index cells of a value that is being written. Throws if it has no valid index keys. */
+  newCellsOf(tx: TxView, cellKey: Key, value: Value | undefined): EntryCells {
+    return Result.getOrThrow(this.cellsOf(tx, cellKey, value, true))
   }
 
   /** Returns the encoded index keys of an entry even if they can't be stored, as when they are too long. Else `undefined`. */
@@ -296,15 +304,16 @@ export class IndexCells<K, V> {
   // Writes -----------------------------------------------------------------------------------------------------------
 
   /**
-   * Updates the index for the change of one entry. Before it checks unique keys, it calls `catchUp` with their cells.
-   * Throws `StoreError` (`NotUnique`).
+   * Updates the index for the change of one entry. `after` are the cells of `next`. Before it checks unique keys, it calls
+   * `beforeClaim` with their cells. Throws `StoreError` (`NotUnique`).
    */
   update(
     tx: TxView,
     cellKey: Key,
     old: Value | undefined,
     next: Value | undefined,
-    catchUp: (cells: ReadonlyArray<Key>) => void
+    after: EntryCells,
+    beforeClaim: (cellKey: Key, cells: ReadonlyArray<Key>) => void
   ): void {
     const entrySuffix = this.suffixOf(cellKey)
     const known = this.isUnique ? this.cellsToRead(tx, cellKey, old) : this.cellsOf(tx, cellKey, old)
@@ -312,7 +321,6 @@ export class IndexCells<K, V> {
     // its value, so that an interrupted take can write it back.
     if (Result.isFailure(known)) tx.delete(this.changedEntries + entrySuffix, presenceMarker)
     const before = Result.getOrElse(known, () => noCells)
-    const after = Result.getOrThrow(this.cellsOf(tx, cellKey, next, true))
     const isKnown = old === undefined || (Result.isSuccess(known) && !this.#isNewer(tx, old))
     if (!isKnown) markStale(tx, this.marks, entrySuffix)
     // If the old value has expired, another entry may have taken its unique keys since.
@@ -320,7 +328,7 @@ export class IndexCells<K, V> {
     const added = [...after].filter((cell) => !hasCells || !before.has(cell))
     const claimed = this.uniqueAmong(added)
     if (claimed.length > 0) {
-      catchUp(claimed)
+      beforeClaim(cellKey, claimed)
       for (const cell of claimed) {
         const other = this.otherHolder(tx, cell, entrySuffix)
         if (other !== undefined) throw this.#notUnique(entrySuffix, other)
@@ -363,11 +371,6 @@ export class IndexCells<K, V> {
       for (const cell of Result.getOrElse(found, () => noCells))
         if (isLive || !this.isUniqueCell(cell) || tx.get(cell) === undefined) this.#add(tx, cell, entrySuffix, true)
     }
-  }
-
-  /** The range that tells whether a unique index may have duplicates. */
-  get firstFlaw(): CellRange {
-    return { ...rangeWithin(this.flawedEntries), limit: 1 }
   }
 
   #hasDuplicates(tx: TxView): boolean {

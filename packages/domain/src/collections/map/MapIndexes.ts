@@ -32,11 +32,12 @@ import { engineIn } from "../../transaction/engine/Engine.ts"
 import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
 import type { FirstReads, Opening } from "../../transaction/kernel/OperationSpec.ts"
 import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
+import { assumeNew } from "../../transaction/reads/assumeNew.ts"
 import { evictAtEnd } from "../../transaction/run/evictAtEnd.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
 import { attemptOf } from "../../transaction/run/runTransaction.ts"
-import { type ChangedBy, type Collection, presenceMarker, outdatedIndex } from "../base/Collection.ts"
+import { type ChangedBy, type Collection, type Hooks, presenceMarker, outdatedIndex } from "../base/Collection.ts"
 import { itemsAt } from "../base/Items.ts"
 import { BackgroundWork } from "./BackgroundWork.ts"
 import { buildThenRestart } from "./buildThenRestart.ts"
@@ -66,6 +67,12 @@ export interface Declarations<K, V> {
   readonly indexes?: Readonly<Record<string, Keyed<K, V>>> | undefined
   readonly totals?: Readonly<Record<string, Keyed<K, V>>> | undefined
 }
+
+/** Changes the cells that one generation has for an entry. */
+type Update = (cellKey: Key, before: Value | undefined, after: Value | undefined) => void
+
+/** Returns the cells of the value that is being written, if `prepare` has computed them. It has fetched all unique keys. */
+type Prepared<K, V> = (index: IndexCells<K, V>) => EntryCells | undefined
 
 /** What this process uses in one store. */
 interface InStore<K, V> {
@@ -227,22 +234,44 @@ export class MapIndexes<K, V> {
    *   are. So do those of the release before, which it drops at its end (`IndexUpkeep.prepare`). The others get notes.
    */
   update(tx: TxView, cellKey: Key, before: Value | undefined, after: Value | undefined, by?: ChangedBy): void {
+    for (const update of this.#updatesIn(tx, after !== undefined, by)) update(cellKey, before, after)
+  }
+
+  /** Checks the indexes, and returns what a change of an entry must do for them. That holds until the operation ends. */
+  #updatesIn(tx: TxView, hasNewValues: boolean, by?: ChangedBy, prepared?: Prepared<K, V>): ReadonlyArray<Update> {
     const generations = this.#listToWrite(tx)
-    if (after !== undefined && by === undefined) {
+    if (hasNewValues && by === undefined) {
       for (const { definition } of this.declared) if (definition.isUnique) this.ready(tx, definition.name)
     }
+    const updates: Array<Update> = []
     for (const generation of generations) {
       if (generation.state === "dropping") continue
       const index = by === "import" ? undefined : this.usedIn(tx, generation.name)
       const isUsed = index?.id === generation.id && index.mismatch === undefined
       if (by === "migrate" && (isUsed || this.records.isBeforeMigration(tx, generation.id))) continue
-      if (isUsed && index.verified !== "none" && generation.state === "ready") {
-        index.update(tx, cellKey, before, after, (cells) => {
-          tx.prefetch(cells, [Entries.firstNotes(index), index.firstFlaw])
-          this.#catchUpExcept(tx, index, cellKey, cells)
-        })
-      } else this.#noteChange(tx, generation, cellKey, before, after)
-      if (generation.hintsFrom !== undefined) this.#updateHint(tx, generation, index, cellKey, before, after)
+      if (isUsed && index.verified !== "none" && generation.state === "ready")
+        updates.push(this.#updateOf(tx, index, prepared))
+      else updates.push((cellKey, before, after) => this.#noteChange(tx, generation, cellKey, before, after))
+      if (generation.hintsFrom !== undefined)
+        updates.push((cellKey, before, after) => this.#updateHint(tx, generation, index, cellKey, before, after))
+    }
+    return updates
+  }
+
+  #updateOf(tx: TxView, index: IndexCells<K, V>, prepared: Prepared<K, V> | undefined): Update {
+    // An operation leaves no notes in an index that it updates. So once it has seen none, it need not look again.
+    let mayHaveNotes = true
+    const beforeClaim = (cellKey: Key, cells: ReadonlyArray<Key>) => {
+      if (prepared === undefined) {
+        assumeNew(tx, this.base.items, cells)
+        tx.prefetch(cells, [Entries.firstNotes(index), index.firstFlaw])
+      }
+      mayHaveNotes &&= tx.range(Entries.firstNotes(index)).length > 0
+      if (mayHaveNotes) this.#catchUpExcept(tx, index, cellKey, cells)
+    }
+    return (cellKey, before, after) => {
+      const cells = prepared?.(index) ?? index.newCellsOf(tx, cellKey, after)
+      index.update(tx, cellKey, before, after, cells, beforeClaim)
     }
   }
 
@@ -282,11 +311,11 @@ export class MapIndexes<K, V> {
     })
   }
 
-  /** Returns the keys that a change of entries reads: the entries, the list of generations, and the entries' shares. */
-  #keysToWrite(tx: TxView, cellKeys: ReadonlyArray<Key>): ReadonlyArray<Key> {
+  /** Returns the keys that a change reads of some entries: their own, and those of their shares and hints. */
+  #keysOfEntries(tx: TxView, cellKeys: ReadonlyArray<Key>): ReadonlyArray<Key> {
     if (this.declared.length === 0) return cellKeys
     const totals = this.#totals.flatMap((name) => this.usedIn(tx, name) ?? [])
-    return [...cellKeys, this.records.listKey, ...this.#sharesOf(totals, cellKeys), ...this.#hintsOf(tx, cellKeys)]
+    return [...cellKeys, ...this.#sharesOf(totals, cellKeys), ...this.#hintsOf(tx, cellKeys)]
   }
 
   #hintsOf(tx: TxView, cellKeys: ReadonlyArray<Key>): ReadonlyArray<Key> {
@@ -323,26 +352,40 @@ export class MapIndexes<K, V> {
    * trip, because the write will need them.
    */
   readToWrite(tx: TxView, cellKey: Key): Value | undefined {
-    if (this.declared.length > 0) tx.prefetch(this.#keysToWrite(tx, [cellKey]), [])
+    if (this.declared.length > 0) tx.prefetch([...this.#keysOfEntries(tx, [cellKey]), this.records.listKey], [])
     return tx.get(cellKey)
+  }
+
+  /** Lets `readToWrite` guess that an entry is new. No function of the caller may get its result. */
+  assumeNew(tx: TxView, cellKey: Key): void {
+    assumeNew(tx, this.base.items, this.#keysOfEntries(tx, [cellKey]))
   }
 
   /**
    * Fetches in one round trip what writing these values will read: the old values, their shares, the list of generations,
    * and the owners of their unique keys. Further ones fetch the unique keys that they give up or take over, if any.
+   *
+   * Returns the `update` for these writes, which must follow in their order. It has checked the indexes once for all of them.
    */
-  prefetch(tx: TxView, writes: ReadonlyArray<readonly [Key, Value]>): void {
+  prepare(tx: TxView, writes: ReadonlyArray<readonly [Key, Value]>): Hooks["beforeChange"] {
+    if (writes.length === 0) return undefined
     const keys = writes.map(([cellKey]) => cellKey)
     const unique = this.#uniqueIn(tx)
-    const cells = unique.map((index) =>
-      writes.flatMap(([key, value]) => index.uniqueAmong(cellsIn(index.cellsOf(tx, key, value))))
-    )
+    const found = unique.map((index) => writes.map(([cellKey, value]) => index.newCellsOf(tx, cellKey, value)))
+    const claimed = unique.map((index, i) => found[i]!.flatMap((cells) => index.uniqueAmong(cells)))
+    const own = this.#keysOfEntries(tx, keys).concat(...claimed)
     const ranges = unique.flatMap((index) => [Entries.firstNotes(index), index.firstFlaw])
-    tx.prefetch([...this.#keysToWrite(tx, keys), ...cells.flat()], ranges)
-    if (writes.length === 1) return
-    for (const [i, index] of unique.entries()) {
+    assumeNew(tx, this.base.items, own)
+    tx.prefetch(this.declared.length === 0 ? own : [...own, this.records.listKey], ranges)
+    for (const [i, index] of writes.length === 1 ? [] : unique.entries()) {
       index.prefetchOwn(tx, itemsAt(tx, keys))
-      index.prefetchHolders(tx, cells[i]!)
+      index.prefetchHolders(tx, claimed[i]!)
+    }
+    let position = 0
+    const updates = this.#updatesIn(tx, true, undefined, (index) => found[unique.indexOf(index)]?.[position])
+    return (_, cellKey, before, after) => {
+      for (const update of updates) update(cellKey, before, after)
+      position++
     }
   }
 
@@ -561,6 +604,3 @@ export class MapIndexes<K, V> {
     })
   }
 }
-
-const cellsIn = (found: Result.Result<EntryCells, StoreError>): ReadonlyArray<Key> =>
-  Result.isSuccess(found) ? [...found.success] : []

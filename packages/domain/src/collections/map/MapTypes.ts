@@ -142,7 +142,8 @@ export interface DMap<in out K, in out V, out R = Store> {
    *
    * - Errors: `InvalidInput` if the value does not fit its Schema.
    * - Conflicts: none, the later commit wins. With an index or a time to live, writers of the key.
-   * - Cost: 1 write, and no round trip before the commit. With an index or a time to live, also 1 read.
+   * - Cost: 1 write, and no round trip before the commit. With an index or a time to live, also 1 read. Outside a transaction,
+   *   that needs no round trip while most keys are new.
    *
    * @example
    * ```ts run
@@ -654,7 +655,8 @@ export interface MapIndex<in out I, in out K, in out V, out R = Store> {
    * Returns how many entries `entries` would return. Pass a `limit` to count only so far, as for "99+".
    *
    * - Conflicts: as `keys`.
-   * - Cost: as `keys`, so it grows with the count. A total counts at a fixed cost.
+   * - Cost: as `keys`, so it grows with the count. A total counts at a fixed cost. It needs memory for a few pages. Only inside
+   *   a transaction without `readOnly`, each index cell stays in the read set, with about 170 bytes.
    *
    * @example
    * ```ts run

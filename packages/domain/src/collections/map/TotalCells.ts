@@ -146,8 +146,13 @@ class TotalCells<K, V> extends IndexCells<K, V> {
       .join("")
   }
 
-  override update(tx: TxView, cellKey: Key, _: Value | undefined, next: Value | undefined): void {
-    const cells = Result.getOrThrow(this.cellsOf(tx, cellKey, next, true))
+  override update(
+    tx: TxView,
+    cellKey: Key,
+    _old: Value | undefined,
+    _next: Value | undefined,
+    cells: EntryCells
+  ): void {
     this.#counters.setShare(tx, this.suffixOf(cellKey), this.#shareOf(cells))
   }
 

@@ -14,7 +14,7 @@ import { type Range, readAroundGaps, type SelectedRange } from "../../schema/Key
 import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { attemptOf, transact } from "../../transaction/run/runTransaction.ts"
 import { outdatedIndex } from "../base/Collection.ts"
-import { inPages, type RangePage } from "../base/inPages.ts"
+import { countInPages, inPages, type RangePage } from "../base/inPages.ts"
 import { removeByIndex, removeFirstByIndex } from "../base/removeByKeys.ts"
 import { followIndex, type Row } from "./followIndex.ts"
 import { holdersOf, type IndexCells, type Match } from "./IndexCells.ts"
@@ -120,6 +120,23 @@ export const read = <K, V, P extends Plan, A>(
   )
 }
 
+/** Makes the `read` of one page of a range. */
+const readPage = <K, V, A>(
+  indexes: MapIndexes<K, V>,
+  name: string,
+  label: string,
+  cellsOf: (index: IndexCells<K, V>) => SelectedRange,
+  run: (reading: Reading<K, V>) => A,
+  page: RangePage
+): Effect.Effect<A, StoreError, any> => {
+  const planOf = (index: IndexCells<K, V>): PagePlan => {
+    const range = cellsOf(index)
+    const usesRows = label === "keys" || label === "count" || range.offset !== undefined
+    return { range, page, cells: page.within(range), further: usesRows ? index.doubts : [] }
+  }
+  return read(indexes, name, label, planOf, run)
+}
+
 /** Makes a `read` for each page of a range. */
 export const readRange = <K, V, A>(
   indexes: MapIndexes<K, V>,
@@ -128,14 +145,7 @@ export const readRange = <K, V, A>(
   cellsOf: (index: IndexCells<K, V>) => SelectedRange,
   run: (reading: Reading<K, V>) => ReadonlyArray<A>
 ): Effect.Effect<ReadonlyArray<A>, StoreError, any> =>
-  inPages(indexes.base, `${name}.${label}`, (page) => {
-    const planOf = (index: IndexCells<K, V>): PagePlan => {
-      const range = cellsOf(index)
-      const usesRows = label === "keys" || label === "count" || range.offset !== undefined
-      return { range, page, cells: page.within(range), further: usesRows ? index.doubts : [] }
-    }
-    return read(indexes, name, label, planOf, run)
-  })
+  inPages(indexes.base, `${name}.${label}`, (page) => readPage(indexes, name, label, cellsOf, run, page))
 
 /** Returns the cells of a page behind the offset, without their entries. */
 const rowsOf = ({ index, plan: { page, range }, tx }: Reading<any, any>) =>
@@ -206,7 +216,8 @@ export const indexHandle = <K, V>(
   const handle: MapIndex<any, K, V, any> = {
     get: (at) => readRange(indexes, name, "get", (index) => rangeWithin(index.key.encode(index.cells, at)), entries),
     keys: (range) => readRange(indexes, name, "keys", within(range), keys),
-    count: (range) => Effect.map(readRange(indexes, name, "count", within(range), rowsOf), ({ length }) => length),
+    count: (range) =>
+      countInPages(base, `${name}.count`, (page) => readPage(indexes, name, "count", within(range), rowsOf, page)),
     removeRange: (bounds) => {
       const atomically = <A>(body: Effect.Effect<A, StoreError, any>) =>
         transact(body, base.store, { label: `${base.name}.${name}.removeRange` })

@@ -19,10 +19,29 @@ export class CellCache<C extends Cell = Cell> {
   private young = new Map<Key, C | undefined>()
   private old = new Map<Key, C | undefined>()
   private youngBytes = 0
-  private readonly generationBytes: number
+  private oldBytes = 0
+  private generationBytes: number
 
   constructor(maxBytes: number) {
     this.generationBytes = maxBytes / 2
+  }
+
+  /** The estimated memory of all cells. A cell that is in both generations counts twice. */
+  get bytes(): number {
+    return this.youngBytes + this.oldBytes
+  }
+
+  /** Changes the limit, and drops the generations that no longer fit. */
+  resize(maxBytes: number): void {
+    this.generationBytes = maxBytes / 2
+    while (this.bytes > maxBytes) this.beginGeneration()
+  }
+
+  private beginGeneration(): void {
+    this.old = this.young
+    this.oldBytes = this.youngBytes
+    this.young = new Map()
+    this.youngBytes = 0
   }
 
   has(key: Key): boolean {
@@ -37,12 +56,23 @@ export class CellCache<C extends Cell = Cell> {
     return cell
   }
 
+  /** Like `get`, but the cell stays in its generation. */
+  peek(key: Key): C | undefined {
+    return this.young.has(key) ? this.young.get(key) : this.old.get(key)
+  }
+
+  /** Removes a cell, and returns it. */
+  take(key: Key): C | undefined {
+    const young = this.young.get(key)
+    const old = this.old.get(key)
+    if (this.old.delete(key)) this.oldBytes -= bytesOf(key, old)
+    if (!this.young.delete(key)) return old
+    this.youngBytes -= bytesOf(key, young)
+    return young
+  }
+
   set(key: Key, cell: C | undefined): void {
-    if (this.youngBytes > this.generationBytes) {
-      this.old = this.young
-      this.young = new Map()
-      this.youngBytes = 0
-    }
+    if (this.youngBytes > this.generationBytes) this.beginGeneration()
     const { young } = this
     const { size } = young
     const replaced = young.get(key)
@@ -51,12 +81,8 @@ export class CellCache<C extends Cell = Cell> {
   }
 
   evict(keys: ReadonlyArray<Key>): void {
-    const { old, young } = this
-    for (const key of keys) {
-      const cell = young.get(key)
-      if (young.delete(key)) this.youngBytes -= bytesOf(key, cell)
-      old.delete(key)
-    }
+    const { young } = this
+    for (const key of keys) this.take(key)
     // V8 links each outgrown table of a map to the next. Once one is in the old generation, all later ones get there, with
     // their evicted cells. A copy ends that chain.
     if (young.size <= maxCopiedPerKey * keys.length) this.young = new Map(young)
@@ -65,6 +91,6 @@ export class CellCache<C extends Cell = Cell> {
   clear(): void {
     this.young = new Map()
     this.old = new Map()
-    this.youngBytes = 0
+    this.youngBytes = this.oldBytes = 0
   }
 }

@@ -47,6 +47,8 @@ export class AsyncReader implements Reader {
   static readonly is = typeId(this, "AsyncReader")
   /** Keys that `getUsuallyAbsent` has found absent. */
   readonly absentKeys = new Set<Key>()
+  /** For each collection, how often `assumeNew` would have been right lately. */
+  readonly insertCredits = new Map<Key, number>()
   readonly fetcher: Fetcher
   private readonly engine: ContendedEngine & EngineWithPast
   private readonly holds: Holds

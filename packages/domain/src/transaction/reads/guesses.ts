@@ -2,12 +2,18 @@
  * Lets an operation guess what the store has, which saves the round trip of a read. The guess joins the read set, so the
  * commit validates it. A wrong one costs an attempt, but is no conflict. Only a first attempt guesses, and none on a
  * store in memory, or that holds its version.
+ *
+ * No error follows from a guess. An attempt that has guessed either commits writes, or runs again without guessing.
  */
+import { isTooLarge } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import type { Cell, Range } from "../../core/commits/Commit.ts"
 import { JournalEntry, WriteKind } from "../../core/commits/JournalEntry.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Value } from "../../core/values/Value.ts"
 import { asAttempt, type Attempt } from "../kernel/Attempt.ts"
+import type { Restart } from "../kernel/Ending.ts"
+import type { Participant } from "../kernel/Participant.ts"
 import type { TxView } from "../kernel/TxView.ts"
 import type { AsyncReader } from "./AsyncReader.ts"
 import { type AsyncAttempt, isAsync } from "./AsyncSnapshot.ts"
@@ -23,7 +29,34 @@ export const mayGuess = (attempt: Attempt): attempt is AsyncAttempt =>
   attempt.snapshot.past === undefined
 
 // The cast is right, because no other reader opens such a snapshot.
-const readerOf = ({ engine }: AsyncAttempt) => engine.reader as AsyncReader
+export const readerOf = ({ engine }: AsyncAttempt) => engine.reader as AsyncReader
+
+const unchecked: Restart = { _tag: "Restart", reason: "its outcome had rested on a guess" }
+
+/**
+ * Only a commit with writes validates a guess, and the limits of a request are checked before that. So any other outcome might
+ * be the result of a wrong guess.
+ */
+class GuessCheck implements Participant {
+  private readonly guessing: Attempt
+
+  constructor(guessing: Attempt) {
+    this.guessing = guessing
+  }
+
+  beforeCommit(attempt: Attempt, isWriting: boolean): void {
+    if (attempt === this.guessing && !isWriting) attempt.abort(unchecked)
+  }
+
+  onFailedCommit(error: StoreError): Restart | undefined {
+    return this.guessing.transaction.attempt === this.guessing && isTooLarge(error) ? unchecked : undefined
+  }
+}
+
+const noteAssumption = (attempt: AsyncAttempt): void => {
+  if (!attempt.snapshot.hasAssumptions) attempt.transaction.join(new GuessCheck(attempt))
+  attempt.snapshot.hasAssumptions = true
+}
 
 /** Returns a cell that was read, for a later `assume`. Never waits: `undefined` if it came from a pending commit. */
 export const acknowledgedCell = (tx: TxView, key: Key): Cell | undefined => {
@@ -38,13 +71,13 @@ export const acknowledgedCell = (tx: TxView, key: Key): Cell | undefined => {
 export const assume = (tx: TxView, key: Key, cell: Cell | undefined): void => {
   const attempt = asAttempt(tx)
   if (!mayGuess(attempt)) return
-  const { journal, snapshot } = attempt
+  const { journal } = attempt
   // If the operation runs again after a fetch, its journal entries still exist, but `rollback` has cleared their cells.
   const entry = journal.find(key) ?? journal.addEntry(new JournalEntry(key))
   if (entry.known || entry.kind !== WriteKind.none) return
   entry.base = cell
   entry.known = true
-  snapshot.hasAssumptions = true
+  noteAssumption(attempt)
 }
 
 /** Like `assume`, for empty ranges. Returns `false` if the operation must read them instead, also where that is cheap. */
@@ -53,7 +86,7 @@ export const assumeEmpty = (tx: TxView, ranges: ReadonlyArray<Range>): boolean =
   if (!mayGuess(attempt) || attempt.engine.backend.capabilities.reach === "host") return false
   if (ranges.some(({ end, start }) => readerOf(attempt).speculativeReads.isWritten(start, end))) return false
   for (const { end, start } of ranges) attempt.journal.addRange({ start, end, entries: [], isAssumed: true })
-  attempt.snapshot.hasAssumptions = true
+  noteAssumption(attempt)
   return true
 }
 

@@ -1,0 +1,79 @@
+/**
+ * The cells of a `ReadCache`, in two segments: those that the process has read, and those that only commits have brought. Pure.
+ *
+ * Most new orders and log lines are never read. In one segment, they would push out what the process reads all the time: an
+ * order with an invoice of 40 kB took 2.4 calls instead of 1. But a process may also fill a map, and read it later. So unread
+ * cells get all memory that the others leave, and leave first.
+ */
+import type { Cell } from "../core/commits/Commit.ts"
+import type { Version } from "../core/commits/Version.ts"
+import type { Key } from "../core/keys/Key.ts"
+import { CellCache } from "../core/machine/CellCache.ts"
+
+/** The part of the memory that is always left for unread cells. A process often reads what it has just written. */
+const minUnreadShare = 1 / 16
+
+/** A cell, and the version of the store at which the cache has got it. */
+export interface CachedCell extends Cell {
+  readonly cell: Cell
+  readonly knownAt: Version
+  /** Whether a read has found the key absent, and the cache had nothing of it before. An insert begins with such a read. */
+  readonly isFirstMiss: boolean
+  /** Set if another process has changed it since a commit of this one has last read it: whether its value came with that news. */
+  wasSent: boolean | undefined
+}
+
+export class CachedCells {
+  /** A key is in at most one of the two. */
+  private readonly read: CellCache<CachedCell>
+  private readonly unread: CellCache<CachedCell>
+  private readonly maxBytes: number
+
+  constructor(maxBytes: number) {
+    this.read = new CellCache(maxBytes * (1 - minUnreadShare))
+    this.unread = new CellCache(maxBytes)
+    this.maxBytes = maxBytes
+  }
+
+  /** Returns a cell, which counts as read from now on. */
+  get(key: Key): CachedCell | undefined {
+    let cell = this.read.get(key)
+    if (cell === undefined && (cell = this.unread.take(key)) !== undefined) this.read.set(key, cell)
+    this.limitUnread()
+    return cell
+  }
+
+  /** Returns a cell, and leaves its place as it is. */
+  peek(key: Key): CachedCell | undefined {
+    return this.read.peek(key) ?? this.unread.peek(key)
+  }
+
+  setRead(key: Key, cell: CachedCell): void {
+    this.unread.take(key)
+    this.read.set(key, cell)
+    this.limitUnread()
+  }
+
+  /** The cell counts as read only if it replaces one that does. The check that a key is free is no read of its first value. */
+  setWritten(key: Key, cell: CachedCell): void {
+    const replaced = this.read.peek(key)
+    if (replaced?.isFirstMiss === true) this.read.take(key)
+    const segment = replaced?.isFirstMiss === false ? this.read : this.unread
+    segment.set(key, cell)
+    this.limitUnread()
+  }
+
+  evict(keys: ReadonlyArray<Key>): void {
+    this.read.evict(keys)
+    this.unread.evict(keys)
+  }
+
+  clear(): void {
+    this.read.clear()
+    this.unread.clear()
+  }
+
+  private limitUnread(): void {
+    this.unread.resize(Math.max(this.maxBytes - this.read.bytes, this.maxBytes * minUnreadShare))
+  }
+}

@@ -1,0 +1,75 @@
+/**
+ * Lets an insert guess that its keys are free, so that it needs one call instead of two (`guesses.ts`).
+ *
+ * An update of an entry that is not cached looks like an insert, and a wrong guess costs it a commit in vain. So each
+ * collection has a credit, which follows how often such keys have been free lately.
+ */
+import type { Key } from "../../core/keys/Key.ts"
+import { typeId } from "../../core/typeId.ts"
+import { asAttempt } from "../kernel/Attempt.ts"
+import type { Participant } from "../kernel/Participant.ts"
+import type { TxView } from "../kernel/TxView.ts"
+import type { AsyncAttempt } from "./AsyncSnapshot.ts"
+import { assume, mayGuess, readerOf } from "./guesses.ts"
+
+/** A call whose keys were all free earns 1, and any other pays `takenCost`. So guesses last while 4 of 5 would be right. */
+const takenCost = 4
+const creditToGuess = 4
+const maxCredit = 12
+
+/** The most collections of which an engine keeps the credit. With more, it forgets all. */
+const maxCollections = 4096
+
+/** A call that writes keys of which the process knows nothing. It settles the credit at its end, whether it has guessed or not. */
+class Insert implements Participant {
+  static readonly is = typeId(this, "Insert")
+  /** The operation may run again after a fetch, and must then do the same. */
+  readonly guesses: boolean
+  readonly keys: Array<Key> = []
+  private readonly first: AsyncAttempt
+  private readonly collection: Key
+
+  constructor(first: AsyncAttempt, collection: Key) {
+    this.first = first
+    this.collection = collection
+    this.guesses = (readerOf(first).insertCredits.get(collection) ?? 0) >= creditToGuess
+  }
+
+  afterEnd(): void {
+    const { collection, first } = this
+    const { journal } = first.transaction.attempt!
+    const credits = readerOf(first).insertCredits
+    const wereFree = this.keys.every((key) => journal.find(key)?.base === undefined)
+    const credit = (credits.get(collection) ?? 0) + (wereFree ? 1 : -takenCost)
+    if (credits.size >= maxCollections && !credits.has(collection)) credits.clear()
+    credits.set(collection, Math.max(0, Math.min(credit, maxCredit)))
+  }
+}
+
+/**
+ * Call this before an operation reads keys in order to write them. It may `assume` that they are absent. `collection` is the
+ * prefix of the collection's items.
+ *
+ * It guesses only in an operation that is a transaction of its own. The body of any other would see the guess. On a store on
+ * this host, or without a cache for the operation's other reads, a guess would save nothing.
+ */
+export const assumeNew = (tx: TxView, collection: Key, keys: ReadonlyArray<Key>): void => {
+  const attempt = asAttempt(tx)
+  if (!attempt.transaction.isOneOperation || !mayGuess(attempt)) return
+  const { capabilities, readCache } = attempt.engine.backend
+  if (readCache === undefined || capabilities.reach === "host") return
+  const { unacknowledged } = readerOf(attempt).speculativeReads
+  const unknown: Array<Key> = []
+  for (const key of keys) {
+    const cached = readCache.cell(key)
+    if (typeof cached === "object" || unacknowledged.get(key) !== undefined) return
+    if (cached === "unknown") unknown.push(key)
+  }
+  if (unknown.length === 0) return
+  const { transaction } = attempt
+  const insert = transaction.find(Insert.is) ?? transaction.join(new Insert(attempt, collection))
+  for (const key of unknown) {
+    insert.keys.push(key)
+    if (insert.guesses) assume(tx, key, undefined)
+  }
+}

@@ -1,0 +1,82 @@
+/** A call that passes many rows and returns few needs memory for a few pages. */
+import { setFlagsFromString } from "node:v8"
+import { runInNewContext } from "node:vm"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import { beforeAll, expect, it } from "vitest"
+import type { Backend } from "../../src/backend/Backend.ts"
+import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import type { StoreError } from "../../src/backend/StoreError.ts"
+import * as DList from "../../src/collections/DList.ts"
+import * as DMap from "../../src/collections/map/DMap.ts"
+import { pageItems } from "../../src/store/scan.ts"
+import type { Store } from "../../src/store/Store.ts"
+import * as Tx from "../../src/transaction/Tx.ts"
+import * as FarStore from "../../testing/FarStore.ts"
+import { Sim } from "../../testing/Sim.ts"
+import { withoutReports } from "../../testing/withoutReports.ts"
+
+setFlagsFromString("--expose-gc")
+const collect: () => void = runInNewContext("gc")
+const liveBytes = () => (collect(), process.memoryUsage().heapUsed)
+
+const pages = 20
+const rows = pages * pageItems
+const tags = Array.from({ length: pageItems }, (_, i) => i)
+const posts = DMap.indexed("posts", {
+  key: Schema.Int,
+  value: Schema.Struct({ tags: Schema.Array(Schema.Int) }),
+  indexes: { tag: { fields: ["tags"] } }
+})
+const list = DList.make("list", { value: Schema.Int })
+const server = MemoryBackend.make()
+
+type Call = Effect.Effect<unknown, StoreError, Store>
+
+const runOn = (backend: Backend["Service"], call: Call) =>
+  new Sim().run(
+    Effect.orDie(Effect.scoped(withoutReports(Effect.flatMap(FarStore.openProcess(backend), ({ run }) => run(call)))))
+  )
+
+/** Runs a call in a new process. `onPage` runs after the store has read many rows, and gets the number of pages so far. */
+const runWatched = (call: Call, onPage: (page: number) => Effect.Effect<unknown, StoreError>) => {
+  let page = 0
+  const read: typeof server.read = (request) =>
+    Effect.tap(server.read(request), ({ ranges }) => {
+      const found = ranges.find((entries) => entries.length >= pageItems / 4)
+      return found === undefined ? Effect.void : onPage((page += found.length / pageItems))
+    })
+  return runOn(FarStore.remote({ ...server, read }), call)
+}
+
+beforeAll(async () => {
+  const fill = Effect.forEach(tags.slice(0, pages), (key) =>
+    Effect.andThen(posts.set(key, { tags }), list.appendAll(tags.map(() => 0)))
+  )
+  await runOn(server, fill)
+  // Otherwise the first test would see the heap shrink by what the fill has left.
+  await runWatched(posts.by.tag.count(), (page) => Effect.sync(() => page % 8 === 0 && collect()))
+})
+
+it.each<[string, Call, unknown]>([
+  ["count of an index", posts.by.tag.count(), rows],
+  ["count of an index in a reader", Tx.transactWith(posts.by.tag.count(), { readOnly: true }), rows],
+  ["a large offset", posts.by.tag.keys({ offset: rows - 1 }), [pages - 1]],
+  ["count of a list", list.count(0), rows],
+  ["indexOf of a list", list.indexOf(1), Option.none()]
+])("%s keeps nothing of the rows that it has passed", async (_, call, expected) => {
+  const [first, last] = [6, 18]
+  const bytes: Array<number> = []
+  const measure = (page: number) =>
+    Effect.sync(() => page >= ([first, last][bytes.length] ?? Infinity) && bytes.push(liveBytes()))
+  expect(await runWatched(call, measure)).toEqual(expected)
+  const perRow = (bytes[1]! - bytes[0]!) / ((last - first) * pageItems)
+  // A read set takes at least 90 bytes for a row. What a reader has fetched comes and goes, and makes up to 25.
+  expect(perRow).toBeLessThan(50)
+})
+
+it("a count outlives its snapshot", async () => {
+  const raiseEpoch = (page: number) => (page === 3 ? server.raiseEpoch!(0) : Effect.void)
+  expect(await runWatched(posts.by.tag.count(), raiseEpoch)).toBe(rows)
+})
