@@ -19,7 +19,10 @@ import { withoutReports } from "../../testing/withoutReports.ts"
 
 setFlagsFromString("--expose-gc")
 const collect: () => void = runInNewContext("gc")
-const liveBytes = () => (collect(), process.memoryUsage().heapUsed)
+const liveBytes = () => {
+  collect()
+  return process.memoryUsage().heapUsed
+}
 
 const pages = 20
 const rows = pages * pageItems

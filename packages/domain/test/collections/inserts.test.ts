@@ -5,7 +5,7 @@ import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
-import { expect, it } from "vitest"
+import { expect, it, vi } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
@@ -26,11 +26,11 @@ const simulate = <A, E>(program: Effect.Effect<A, E, Scope.Scope>) =>
   new Sim({ seed: 1 }).run(Effect.orDie(Effect.scoped(withoutReports(program))))
 
 const options = { key: Schema.Int, value: Schema.Struct({ email: Schema.Int, team: Schema.Int }) }
-let computed = 0
+const emailOf = vi.fn(({ email }: { readonly email: number }) => [email])
 const users = DMap.indexed("users", {
   ...options,
   indexes: {
-    email: { key: Schema.Int, of: ({ email }) => (computed++, [email]), unique: true },
+    email: { key: Schema.Int, of: (value) => emailOf(value), unique: true },
     team: { fields: ["team"] }
   },
   totals: { members: { fields: ["team"] } }
@@ -99,9 +99,9 @@ it("an insert computes its unique keys once", () =>
     Effect.gen(function* () {
       const { callsFor, run } = yield* openProcess(farStore())
       yield* callsFor(insert, numbers(10))
-      computed = 0
+      emailOf.mockClear()
       yield* run(users.setMany(numbers(50, 100).map((n) => [n, user(n)])))
-      expect(computed).toBe(50)
+      expect(emailOf).toHaveBeenCalledTimes(50)
     })
   ))
 
@@ -113,7 +113,10 @@ it("no code of the caller sees a guess", () =>
       const { callsFor, run } = yield* openProcess(open)
       yield* callsFor(insert, numbers(20, 100))
       const observed: Array<unknown> = []
-      const observe = <A>(value: A) => (observed.push(value), value)
+      const observe = <A>(value: A) => {
+        observed.push(value)
+        return value
+      }
       yield* run(Tx.transact(Effect.map(users.getAndSet(0, user(0)), observe)))
       yield* run(users.modifyAt(1, observe))
       yield* run(users.getOrSet(2, () => observe(user(2))))
