@@ -46,10 +46,13 @@ it("a key that is overwritten again and again counts once, and pushes out no oth
   expect(cache.cell("quiet")).toEqual({ value, version: 1 })
 })
 
-/** A cache, and the calls of a process that has the store to itself. Each value has 1,000 bytes, so about 150 fit. */
+/** A cell with such a key counts about 1,240 bytes, so about 150 fit. */
+const longKeys = keys.slice(0, 1000).map((key) => key.padEnd(1037))
+
+/** A cache, and the calls of a process that has the store to itself. */
 const soleProcess = () => {
   const cache = new ReadCache(maxBytes)
-  const value = new Value(new Uint8Array(1000))
+  const value = new Value(new Uint8Array(3))
   let version = 0
   const fetch = (key: string, isAbsent = false) => {
     const cells = [isAbsent ? undefined : { value, version: 0 }]
@@ -76,22 +79,22 @@ it.each([
   ["after a check that their keys are free", true]
 ])("cells that are only written %s push out none that was read", (_, checks) => {
   const { cached, fetch, write } = soleProcess()
-  const [fetched, promoted] = [keys.slice(0, 30), keys.slice(30, 60)]
+  const [fetched, promoted] = [longKeys.slice(0, 30), longKeys.slice(30, 60)]
   for (const key of fetched) fetch(key)
   promoted.forEach(write)
   expect(cached(promoted)).toEqual(promoted)
   // An update of a cell that was read keeps its place.
   fetched.forEach(write)
-  for (const key of keys.slice(60)) {
+  for (const key of longKeys.slice(60)) {
     if (checks) fetch(key, true)
     write(key)
   }
-  expect(cached(keys.slice(0, 60))).toEqual(keys.slice(0, 60))
-  expect(cached(keys.slice(-10))).toEqual(keys.slice(-10))
+  expect(cached(longKeys.slice(0, 60))).toEqual(longKeys.slice(0, 60))
+  expect(cached(longKeys.slice(-10))).toEqual(longKeys.slice(-10))
 })
 
 it("cells that are only written use all free memory, and leave it to those that are read", () => {
-  const [written, fetched] = [keys.slice(0, 140), keys.slice(140, 280)]
+  const [written, fetched] = [longKeys.slice(0, 140), longKeys.slice(140, 280)]
   const filled = soleProcess()
   written.forEach(filled.write)
   expect(filled.cached(written)).toEqual(written)
@@ -104,9 +107,9 @@ it("cells that are only written use all free memory, and leave it to those that 
 
 it("a cache that is full of read cells keeps the last that were written, and both stay within the limit", () => {
   const { cached, fetch, write } = soleProcess()
-  keys.forEach((key, i) => (i % 2 === 0 ? fetch(key) : write(key)))
-  const found = cached(keys.toReversed())
-  expect(found.slice(0, 6)).toEqual(keys.toReversed().slice(0, 6))
+  longKeys.forEach((key, i) => (i % 2 === 0 ? fetch(key) : write(key)))
+  const found = cached(longKeys.toReversed())
+  expect(found.slice(0, 6)).toEqual(longKeys.toReversed().slice(0, 6))
   expect(found.length * 1240).toBeLessThanOrEqual(0.75 * maxBytes)
 })
 

@@ -5,7 +5,7 @@ import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
-import { expect, it, vi } from "vitest"
+import { expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
@@ -26,11 +26,15 @@ const simulate = <A, E>(program: Effect.Effect<A, E, Scope.Scope>) =>
   new Sim({ seed: 1 }).run(Effect.orDie(Effect.scoped(withoutReports(program))))
 
 const options = { key: Schema.Int, value: Schema.Struct({ email: Schema.Int, team: Schema.Int }) }
-const emailOf = vi.fn(({ email }: { readonly email: number }) => [email])
+let computed = 0
+const emailOf = ({ email }: { readonly email: number }) => {
+  computed++
+  return [email]
+}
 const users = DMap.indexed("users", {
   ...options,
   indexes: {
-    email: { key: Schema.Int, of: (value) => emailOf(value), unique: true },
+    email: { key: Schema.Int, of: emailOf, unique: true },
     team: { fields: ["team"] }
   },
   totals: { members: { fields: ["team"] } }
@@ -99,9 +103,9 @@ it("an insert computes its unique keys once", () =>
     Effect.gen(function* () {
       const { callsFor, run } = yield* openProcess(farStore())
       yield* callsFor(insert, numbers(10))
-      emailOf.mockClear()
+      computed = 0
       yield* run(users.setMany(numbers(50, 100).map((n) => [n, user(n)])))
-      expect(emailOf).toHaveBeenCalledTimes(50)
+      expect(computed).toBe(50)
     })
   ))
 
