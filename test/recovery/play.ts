@@ -119,7 +119,7 @@ const startProcesses = Effect.fnUntraced(function* (sim: Sim, plan: Plan, links:
 })
 
 /** Returns how many turns a process still asks for after the others have become quiet. */
-const turnsAlone = Effect.fnUntraced(function* (audit: TurnAudit, request: (index: number) => Step) {
+const turnsAlone = Effect.fnUntraced(function* (audit: TurnAudit, request: (index: number) => ReturnType<Run>) {
   let before = 0
   for (let index = 0; index < loneRequests; index++) {
     if (index === loneRequests / 2) before = audit.asked
