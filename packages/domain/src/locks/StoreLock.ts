@@ -5,8 +5,8 @@
  * process that was declared dead can't commit anything more under it. Its work is interrupted with `LockLost`.
  *
  * A request is one commit. It writes a record, and a ticket for each node of its paths, all with the same stamp. If no
- * conflicting ticket exists, that commit grants the lock. Otherwise the request waits for the latest earlier
- * conflicting ticket to go, without polling. A free lock on a path of depth d costs d range reads, d + 1 puts and d + 1
+ * conflicting ticket exists, that commit grants the lock. Otherwise the request waits until the earlier
+ * conflicting tickets have gone, without polling. A free lock on a path of depth d costs d range reads, d + 1 puts and d + 1
  * deletes.
  */
 import * as Clock from "effect/Clock"
@@ -43,7 +43,7 @@ import { withLockDescription } from "./internal/LockDescription.ts"
 import * as lockErrors from "./internal/lockErrors.ts"
 import * as lockOps from "./internal/lockOps.ts"
 import { withDeadline } from "./internal/RequestDeadline.ts"
-import { type Asking, enqueue, type Requester, requestUnderSession, waitingOf } from "./internal/requestUnderSession.ts"
+import { type Asking, enqueue, lookingOnce, type Requester, requestUnderSession, waitingOf } from "./internal/requestUnderSession.ts"
 import * as Lock from "./LockTree.ts"
 
 export interface Options<P, Id = Store> {
@@ -217,27 +217,13 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
       const { engine, store, tree } = target
       // Only while it waits, a request also stores the locks of its scope or its client, because these may be many.
       const waiting = holding.length === 0 ? cleanup : { ...cleanup, holding: stampsOf(engine, holding) }
-      // Only the first attempt looks for conflicting tickets. A retry after a conflict just queues, so many
-      // simultaneous requests can't starve each other.
-      let first: TxView | undefined
-      let mayBeFree = true
+      const request = lookingOnce((tx, looks) =>
+        looks
+          ? lockOps.request(tx, requester.session, cleanup, this.rangesToRead(tx, requester, conflictRanges))
+          : lockOps.request(tx, requester.session, waiting, undefined)
+      )
       return Effect.flatMap(
-        enqueue(
-          store,
-          `lock.${tree}.request`,
-          requester,
-          (tx) => {
-            const looks = mayBeFree && tx === (first ??= tx)
-            const request = looks
-              ? lockOps.request(tx, requester.session, cleanup, this.rangesToRead(tx, requester, conflictRanges))
-              : lockOps.request(tx, requester.session, waiting, undefined)
-            if (!looks || request?.isGranted !== false) return request
-            // Queues without having looked. Otherwise it would be a conflict if the lock was released meanwhile.
-            mayBeFree = false
-            return tx.startOver()
-          },
-          conflictRanges
-        ),
+        enqueue(store, `lock.${tree}.request`, requester, request, conflictRanges),
         (queued): Effect.Effect<HeldLock<Id> | undefined, Failure, Id> => {
           if (queued === undefined) return Effect.succeed(undefined)
           const held = new HeldLock(target, requester.session, queued.stamp, cleanup)

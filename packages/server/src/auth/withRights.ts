@@ -196,8 +196,9 @@ const readableChanges = (
           if (isOfRights) met = change.version
           return !isOfRights || change.version <= version
         }
-        // A snapshot undoes reads by this stream, and would take the changes that the rights have hidden for none.
-        const isIncomplete = request.onlyReadable === true && request.values && (stored === 0 || version > from)
+        // A snapshot undoes reads by this stream, and the waiter for a lock follows its queue by it. Both would take the
+        // changes that the rights have hidden for none.
+        const isIncomplete = request.onlyReadable === true && ((request.values && stored === 0) || version > from)
         const gaps: ReadonlyArray<Change> = isIncomplete ? [{ _tag: "Gap", from, to: from, reason: "epoch" }] : []
         return backend.changes({ ...request, ranges }).pipe(
           Stream.takeWhile(isUpToDate),

@@ -1,11 +1,9 @@
 /**
- * Locks with custom modes between the processes of a store. Each mode has a function that says with which holders it is
- * compatible. A semaphore is such a lock with one mode.
+ * Semaphores and locks with custom modes between the processes of a store. Each mode has a function that says with which
+ * holders it is compatible. A semaphore is such a lock with one mode.
  *
- * A request is one commit, which also grants it if the queue is empty. Otherwise a second commit grants it once all
- * earlier requests are granted and its compatibility function agrees. That commit also grants the next requests that
- * fit. Each waiter watches the request before it. The first waiter watches the holders. Nothing polls. A release is one
- * commit and wakes at most two waiters.
+ * A request is one commit, which also grants it if the queue is empty. Otherwise the request waits as
+ * `HeldModeRequest.ts` says. Nothing polls. A release is one commit.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -16,109 +14,36 @@ import * as KeyDecode from "../../core/keys/KeyDecode.ts"
 import * as Cells from "../../core/locks/CoordinationCells.ts"
 import { definitionOf, type Modes } from "../../core/locks/ModeRules.ts"
 import { lockName } from "../../core/reports/Stats.ts"
-import { typeId } from "../../core/typeId.ts"
 import { countedLock } from "../../locks/internal/countedLock.ts"
 import { despiteDeadHolders } from "../../locks/internal/despiteDeadHolders.ts"
 import { heldLocksOf, holdInScope, type Restore } from "../../locks/internal/heldLocks.ts"
-import { type HeldRecordOptions, heldIfGranted, HeldRecord } from "../../locks/internal/HeldRecord.ts"
+import { heldIfGranted } from "../../locks/internal/HeldRecord.ts"
 import * as lockErrors from "../../locks/internal/lockErrors.ts"
 import { withDeadline } from "../../locks/internal/RequestDeadline.ts"
 import {
   type Asking,
   enqueue,
+  lookingOnce,
   type Requester,
   requestUnderSession,
   waitingOf
 } from "../../locks/internal/requestUnderSession.ts"
-import { withinQuota } from "../../locks/internal/WaiterQuota.ts"
 import type * as Lock from "../../locks/LockTree.ts"
 import { outsideLocks } from "../../sessions/eventually.ts"
 import { ownerOf } from "../../sessions/SessionEnd.ts"
+import type { Engine } from "../../transaction/engine/Engine.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
-import { retry, type TxView } from "../../transaction/kernel/TxView.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
+import { assume, assumeEmpty } from "../../transaction/reads/guesses.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import { patiently } from "../../transaction/run/patiently.ts"
-import { versioned } from "../../transaction/run/withVersion.ts"
 import type { ModeLock, ModeOptions, ModeStatus, NamedStatus } from "../CoordinationTypes.ts"
+import { HeldCustomMode, HeldModeRequest, HeldPermits } from "./HeldModeRequest.ts"
 import * as modeOps from "./modeOps.ts"
 
 type LockRequest = Asking & ModeOptions
 
 type Failure = Lock.LockError | StoreError
-
-class HeldModeRequest<Id> extends HeldRecord<Id> {
-  static readonly is = typeId(this, "HeldModeRequest")
-  readonly queue: modeOps.LockQueue
-  private readonly grantsFollowers: boolean
-
-  constructor(queue: modeOps.LockQueue, grantsFollowers: boolean, held: HeldRecordOptions<Id>) {
-    super(held, Cells.modesRecordPrefix(held.session.id))
-    this.queue = queue
-    this.grantsFollowers = grantsFollowers
-  }
-
-  protected deleteRecord(tx: TxView): void {
-    modeOps.release(tx, this.recordKey)
-  }
-
-  /**
-   * Waits until the request is granted. The token follows from the version of the granting commit. Waiters count towards
-   * `maxWaiters`.
-   */
-  awaitGrant(maxWaiters: number): Effect.Effect<void, Failure, Id> {
-    return Effect.flatMap(this.tryGrant(false), (found) => {
-      if (found === "granted") return Effect.void
-      const { queue, store, label } = this
-      return withinQuota(this.waitBehind(found), { label, prefix: queue.prefix, store, max: maxWaiters }, this)
-    })
-  }
-
-  get isGranted(): Effect.Effect<boolean, Failure, Id> {
-    return Effect.map(this.tryGrant(false), (found) => found === "granted")
-  }
-
-  /**
-   * Grants the request if it is next. Otherwise returns the request before it, or "wait". With `waits` it doesn't
-   * return "wait" but waits for the holders to change.
-   */
-  private tryGrant(waits: boolean): Effect.Effect<"granted" | "wait" | { readonly behind: Key }, Failure, Id> {
-    const { queue, recordKey, store, label } = this
-    const tryOnce = versioned(store, `${label}.grant`, (tx) => {
-      const found = modeOps.grant(tx, queue, recordKey, this.grantsFollowers)
-      if (found === "wait" && waits) throw retry
-      return found
-    })
-    return Effect.flatMap(tryOnce, ({ value, version }) => {
-      const isLost = value === "gone" || (value === "granted" && !this.recordGrant(version))
-      if (isLost) return Effect.fail(lockErrors.lost(label))
-      return Effect.succeed(value)
-    })
-  }
-
-  private waitBehind(found: "wait" | { readonly behind: Key }): Effect.Effect<void, Failure, Id> {
-    const { queue, recordKey, store, label } = this
-    const next = Effect.flatMap(this.tryGrant(true), (result) =>
-      result === "granted" ? Effect.void : this.waitBehind(result)
-    )
-    if (found === "wait") return next
-    const waitUntilGone = Operation.make(store, `${label}.wait`, (tx) => {
-      if (tx.get(recordKey) !== undefined && modeOps.waits(tx, queue, found.behind)) throw retry
-    })
-    return Effect.andThen(waitUntilGone, next)
-  }
-
-  /** Fails if this wait would never end. */
-  failIfNeverGranted(): Effect.Effect<void, Failure, Id> {
-    const { queue, owner, stamp, store, label } = this
-    return Effect.flatMap(
-      Operation.make(store, `${label}.cycle`, (tx) => modeOps.whyNeverGranted(tx, queue, stamp)),
-      (why) => {
-        if (why === undefined) return Effect.void
-        return Effect.fail(why === "deadlock" ? lockErrors.nestedDeadlock(label, owner) : lockErrors.alreadyHeld(label))
-      }
-    )
-  }
-}
 
 const statusOf = ({ granted, mode, owner, stamp, weight }: modeOps.StoredRequest): ModeStatus<string> => ({
   mode,
@@ -143,20 +68,15 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
   private readonly queue: modeOps.LockQueue
   private readonly maxWaiters: number
   private readonly nameInReports: () => string
+  /** The stores in which the last request of this process for permits has found others ahead. */
+  private readonly shared = new WeakSet<Engine>()
 
-  /**
-   * `definition` must be the same in all processes, unless there is `modesOf`. Default: the names of the modes.
-   */
+  /** The names of the modes must be the same in all processes. Only a semaphore has `permits`, which may differ. */
   constructor(
     name: string,
     kind: string,
     modes: Modes<M>,
-    options: {
-      readonly store: StoreKey<Id>
-      readonly maxWaiters: number
-      readonly definition?: string
-      readonly modesOf?: modeOps.LockQueue["modesOf"]
-    }
+    options: { readonly store: StoreKey<Id>; readonly maxWaiters: number; readonly permits?: number }
   ) {
     this.name = name
     this.store = options.store
@@ -165,8 +85,9 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
     const label = `${kind} "${name}"`
     // Only called with modes of M.
     const known = modes as unknown as Modes
-    const definition = options.definition ?? definitionOf(known)
-    this.queue = { label, prefix: Cells.modesPrefix(kind, name), modes: known, definition, modesOf: options.modesOf }
+    const { permits } = options
+    const definition = permits === undefined ? definitionOf(known) : Cells.semaphoreDefinition(permits)
+    this.queue = { label, prefix: Cells.modesPrefix(kind, name), modes: known, definition, permits }
     this.status = outsideLocks(
       Operation.make(this.store, `${label}.status`, (tx) =>
         modeOps.list(tx, this.queue).map((request) => ({ ...statusOf(request), mode: request.mode as M }))
@@ -205,12 +126,10 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
     const { queue, store, maxWaiters } = this
     return this.request(mode, options, (requester, wanted) =>
       Effect.flatMap(
-        enqueue(store, `${queue.label}.request`, requester, (tx) =>
-          modeOps.request(tx, queue, requester.session, requester.nonce, wanted)
-        ),
+        enqueue(store, `${queue.label}.request`, requester, this.appendOf(requester, wanted), [modeOps.frontOf(queue)]),
         (queued): Effect.Effect<HeldModeRequest<Id> | undefined, Failure, Id> => {
           if (queued === undefined) return Effect.succeed(undefined)
-          const held = this.toHeld(requester, queued.stamp, wanted.owner)
+          const held = this.toHeld(requester, queued.stamp, wanted)
           held.recordGrant(queued.version)
           if (queued.isGranted) return Effect.succeed(held)
           const deadlockCheck = wanted.holding.length === 0 ? Effect.void : held.failIfNeverGranted()
@@ -231,17 +150,40 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
           if (result === "taken") holders = modeOps.list(tx, queue).map(({ sid }) => sid)
           return result
         }),
-        (queued) => heldIfGranted(queued, (stamp) => this.toHeld(requester, stamp, wanted.owner))
+        (queued) => heldIfGranted(queued, (stamp) => this.toHeld(requester, stamp, wanted))
       )
     )
     return despiteDeadHolders(store, options, requested, () => holders)
   }
 
-  private toHeld({ client, engine, session }: Requester, stamp: Key, owner: string): HeldModeRequest<Id> {
-    const { queue, store } = this
+  /**
+   * Returns the step that queues a request. A request for permits guesses that the queue is empty, which takes one round
+   * trip. A wrong guess costs one more. So while others use the semaphore, a request just queues, and then looks.
+   */
+  private appendOf({ client, engine, nonce, session }: Requester, wanted: modeOps.RequestFields) {
+    const { queue } = this
+    if (queue.permits === undefined) return (tx: TxView) => modeOps.request(tx, queue, session, nonce, wanted)
+    const front = modeOps.frontOf(queue)
+    // For a client, the server has fetched the cell and the range already.
+    const guesses = client === undefined
+    return lookingOnce(
+      (tx, looks) => {
+        if (guesses && session.existsCell !== undefined) assume(tx, session.existsKey, session.existsCell)
+        const isEmpty = looks && ((guesses && assumeEmpty(tx, [front])) || tx.range(front).length === 0)
+        return modeOps.requestPermits(tx, queue, session, nonce, wanted, isEmpty)
+      },
+      !this.shared.has(engine)
+    )
+  }
+
+  private toHeld(requester: Requester, stamp: Key, { owner, weight }: modeOps.RequestFields): HeldModeRequest<Id> {
+    const { queue, shared, store } = this
+    const { client, engine, nonce, session } = requester
+    const held = { label: queue.label, store, engine, session, stamp, owner, queue, nonce }
     // The functions of a client's modes may be answers of that client, which must not decide for others.
-    const grantsFollowers = client === undefined || queue.modesOf !== undefined
-    return new HeldModeRequest(queue, grantsFollowers, { label: queue.label, store, engine, session, stamp, owner })
+    if (queue.permits === undefined) return new HeldCustomMode(held, client === undefined)
+    const onLook = (isAlone: boolean) => void (isAlone ? shared.delete(engine) : shared.add(engine))
+    return new HeldPermits(held, { weight, permits: queue.permits }, onLook)
   }
 
   /** Makes a request under this process's session. If it doesn't complete, it is removed. */

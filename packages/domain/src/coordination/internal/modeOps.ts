@@ -1,14 +1,16 @@
 /**
- * Requests, grants and releases locks with custom modes in a store. Each function is synchronous and is one step of a
- * transaction.
+ * Requests, grants and releases semaphores and locks with custom modes in a store. Each function is synchronous and is one
+ * step of a transaction.
  */
+import type { Range } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { stampBytes } from "../../core/keys/KeyCodec.ts"
 import * as KeyDecode from "../../core/keys/KeyDecode.ts"
 import * as Cells from "../../core/locks/CoordinationCells.ts"
 import { stampOf } from "../../core/locks/LockCells.ts"
-import { countGrantable, type Modes, tally, reasonNeverGranted } from "../../core/locks/ModeRules.ts"
-import { type Remove, type Ticket, cleanupOf, cleanupValue } from "../../core/sessions/SessionCells.ts"
+import { countGrantable, type Modes, permitModes, tally, reasonNeverGranted } from "../../core/locks/ModeRules.ts"
+import { countGranted, type Demand, maxTicketsRead, TicketsAhead } from "../../core/locks/TicketsAhead.ts"
+import { type Remove, type Ticket, cleanupOf, cleanupValue, isOpen, type SessionRef } from "../../core/sessions/SessionCells.ts"
 import * as lockErrors from "../../locks/internal/lockErrors.ts"
 import type { Appended } from "../../locks/internal/requestUnderSession.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
@@ -25,8 +27,8 @@ export interface LockQueue {
   readonly prefix: Key
   readonly modes: Modes
   readonly definition: string
-  /** Returns the modes of requests with another definition. Without it, these don't fit into the queue. */
-  readonly modesOf?: ((definition: string) => Modes) | undefined
+  /** Only a semaphore has these. Its queue may also have requests with other permits. */
+  readonly permits: number | undefined
 }
 
 export interface StoredRequest extends Cells.StoredModeRequest {
@@ -43,25 +45,46 @@ const readRequest = (tx: TxView, queue: LockQueue, key: Key): Cells.StoredModeRe
 
 /** Throws if other processes use this lock with another definition. */
 const checkDefinition = (queue: LockQueue, value: Cells.StoredModeRequest): Cells.StoredModeRequest => {
-  if (value.definition === queue.definition || queue.modesOf !== undefined) return value
+  if (value.definition === queue.definition || queue.permits !== undefined) return value
   throw lockErrors.otherDefinition(queue.label, value.definition, queue.definition)
 }
 
 const readRequests = (tx: TxView, queue: LockQueue, before?: Key): ReadonlyArray<StoredRequest> => {
   const { prefix } = queue
   const end = before === undefined ? prefixEnd(prefix) : prefix + before
-  return tx
+  const requests = tx
     .range({ start: prefix, end })
     .map(({ key, value }) => ({ ...checkDefinition(queue, Cells.fromValue(value)), stamp: stampOf(key) }))
+  return queue.permits === undefined ? requests : withGrants(requests)
+}
+
+const demandOf = ({ definition, weight }: Cells.StoredModeRequest): Demand => ({
+  weight,
+  permits: Cells.permitsOf(definition)
+})
+
+/** Marks the requests for a semaphore that hold their permits. */
+const withGrants = <R extends StoredRequest>(requests: ReadonlyArray<R>): ReadonlyArray<R> => {
+  const holders = countGranted(requests.map(demandOf))
+  return requests.map((request, i) => ({ ...request, granted: i < holders }))
 }
 
 /** All requests for locks with modes, whatever their names. */
-export const listAll = (tx: TxView): ReadonlyArray<StoredRequest & Pick<NamedStatus, "kind" | "name">> =>
-  tx.range({ start: Cells.modesRoot, end: prefixEnd(Cells.modesRoot) }).map(({ key, value }) => {
+export const listAll = (tx: TxView): ReadonlyArray<StoredRequest & Pick<NamedStatus, "kind" | "name">> => {
+  const all = tx.range({ start: Cells.modesRoot, end: prefixEnd(Cells.modesRoot) }).map(({ key, value }) => {
     const [, , kind, name] = KeyDecode.decode(key)
     const request = Cells.fromValue<Cells.StoredModeRequest>(value)
     return { ...request, stamp: stampOf(key), kind: kind as NamedStatus["kind"], name: name as string }
   })
+  const queues = Map.groupBy(all, ({ kind, name }) => `${kind}/${name}`)
+  return [...queues.values()].flatMap((queue) => (queue[0]!.kind === "semaphore" ? withGrants(queue) : queue))
+}
+
+/** The range of the first request. A read of more would let simultaneous requests conflict with each other. */
+export const frontOf = ({ prefix }: LockQueue): Range => ({ start: prefix, end: prefixEnd(prefix), limit: 1 })
+
+/** The value of a request's record. */
+export const recordValue = ({ prefix }: LockQueue, nonce: string) => cleanupValue({ kind: "ticket", prefix, nonce })
 
 const isCompatible = (
   { modes, label }: LockQueue,
@@ -82,18 +105,40 @@ const append = (
   sid: string,
   nonce: string,
   fields: RequestFields,
-  granted: boolean
+  isGranted: boolean
 ): number => {
   const index = tx.nextIndex()
-  const cleanup: Ticket = { kind: "ticket", prefix: queue.prefix, nonce }
-  tx.append(Cells.modesRecordPrefix(sid), index, "", cleanupValue(cleanup))
+  tx.append(Cells.modesRecordPrefix(sid), index, "", recordValue(queue, nonce))
   const { holding, mode, owner, since, weight } = fields
+  const granted = isGranted && queue.permits === undefined
   const value = { sid, mode, weight, granted, owner, since, holding, definition: queue.definition }
   tx.append(queue.prefix, index, "", Cells.toValue(value))
   return index
 }
 
-/** Queues a request, and grants it if the queue is empty. Returns `undefined` if the session has ended. */
+/**
+ * Queues a request for a semaphore. `isEmpty` says that the commit checks that nobody is ahead. Returns `undefined` if the
+ * session has ended.
+ */
+export const requestPermits = (
+  tx: TxView,
+  queue: LockQueue,
+  session: SessionRef,
+  nonce: string,
+  fields: RequestFields,
+  isEmpty: boolean
+): Appended | undefined =>
+  isOpen(tx, session) ? { index: append(tx, queue, session.id, nonce, fields, isEmpty), isGranted: isEmpty } : undefined
+
+/** Returns the earlier requests for a semaphore, or `undefined` if the record is gone. Costs one trip. */
+export const ticketsAhead = (tx: TxView, queue: Key, recordKey: Key, own: Demand): TicketsAhead | undefined => {
+  const range = { start: queue, end: queue + stampOf(recordKey), limit: maxTicketsRead(own), reverse: true }
+  tx.prefetch([recordKey], [range])
+  if (tx.get(recordKey) === undefined) return undefined
+  return TicketsAhead.of(own, [tx.range(range).map(({ key, value }) => [key, demandOf(Cells.fromValue(value))])])
+}
+
+/** Queues a request with a custom mode, and grants it if the queue is empty. Returns `undefined` if the session has ended. */
 export const request = (
   tx: TxView,
   queue: LockQueue,
@@ -102,8 +147,7 @@ export const request = (
   fields: RequestFields
 ): Appended | undefined => {
   if (!Sessions.exists(tx, session)) return undefined
-  // Read only the first position, so that simultaneous requests don't conflict with each other.
-  const [first] = tx.range({ start: queue.prefix, end: prefixEnd(queue.prefix), limit: 1 })
+  const [first] = tx.range(frontOf(queue))
   if (first !== undefined) checkDefinition(queue, Cells.fromValue(first.value))
   const granted = first === undefined && isCompatible(queue, fields, [])
   return { index: append(tx, queue, session.id, nonce, fields, granted), isGranted: granted }
@@ -124,7 +168,7 @@ export const requestIfFree = (
 }
 
 /**
- * Grants a request if it is next. `behind` is the position of the waiting request before it, which the caller then
+ * Grants a request with a custom mode if it is next. `behind` is the position of the waiting request before it, which the caller then
  * watches, so only the first waiter reads the holders. "wait" means that it is first, but incompatible with the
  * holders. `withFollowers` also grants the next requests that fit.
  */
@@ -149,15 +193,17 @@ export const grant = (
 
 /** Adds the function of its mode to a request, as the process that made the request defines it. */
 const withRule = <R extends Cells.StoredModeRequest>(queue: LockQueue, request: R) => {
-  const modes = request.definition === queue.definition ? queue.modes : queue.modesOf?.(request.definition)
-  return { ...request, compatible: modes?.[request.mode] ?? (() => false) }
+  const { definition, mode } = request
+  const modes = queue.permits === undefined ? queue.modes : permitModes(Cells.permitsOf(definition))
+  const isKnown = queue.permits !== undefined || definition === queue.definition
+  return { ...request, compatible: (isKnown ? modes[mode] : undefined) ?? (() => false) }
 }
 
 const versionOfAttempt = oncePerAttempt((tx) => tx.version)
 
 /**
  * Grants the requests behind the last holder, as far as they fit. If each needed a commit after that of the one before
- * it, a semaphore would admit one request in five round trips, however many permits are free.
+ * it, the lock would admit one request in five round trips, however many are compatible.
  *
  * A read to the end of the queue would conflict with each new request. So it ends before the requests that are newer than
  * the attempt.

@@ -1,15 +1,11 @@
 /** A semaphore is a lock with one mode, in which a request is compatible if its weight fits. */
 import * as Effect from "effect/Effect"
 import type { Semaphore } from "../CoordinationTypes.ts"
-import type { Modes } from "../../core/locks/ModeRules.ts"
+import { permitModes } from "../../core/locks/ModeRules.ts"
 import * as lockErrors from "../../locks/internal/lockErrors.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import { StoreModeLock } from "./StoreModeLock.ts"
 import { invalidInput } from "../../backend/errors.ts"
-
-const permitModes = (permits: number): Modes => ({
-  permit: (holds, weight) => holds.weight("permit") + weight <= permits
-})
 
 export const makeSemaphore = <Id>(
   name: string,
@@ -17,12 +13,7 @@ export const makeSemaphore = <Id>(
   options: { readonly store: StoreKey<Id>; readonly maxWaiters: number }
 ): Semaphore<Id> => {
   lockErrors.countOption("permits", name, permits)
-  const lock = new StoreModeLock(name, "semaphore", permitModes(permits), {
-    ...options,
-    definition: `${permits} permits`,
-    // Another process may define the semaphore with another number of permits.
-    modesOf: (definition) => permitModes(Number.parseInt(definition, 10))
-  })
+  const lock = new StoreModeLock(name, "semaphore", permitModes(permits), { ...options, permits })
   return {
     name,
     permits,

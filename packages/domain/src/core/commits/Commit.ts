@@ -361,8 +361,8 @@ export interface ChangesRequest {
   /** Only keys in these ranges. All keys if empty or left out. */
   readonly ranges?: ReadonlyArray<FollowedRange> | undefined
   /**
-   * `true`: a server leaves out the parts of `ranges` that its user may not read. Otherwise it denies the stream. With
-   * `values`, a change of the user's rights after `from` is a `Gap` with the reason `epoch`.
+   * `true`: a server leaves out the parts of `ranges` that its user may not read. Otherwise it denies the stream. A
+   * change of the user's rights after `from` is a `Gap` with the reason `epoch`.
    */
   readonly onlyReadable?: boolean | undefined
   /** `false`: report only the keys. Used to wait for a change. */

@@ -41,6 +41,7 @@ export interface StoredModeRequest {
   readonly sid: string
   readonly mode: string
   readonly weight: number
+  /** Always false for a semaphore, whose grants follow from its queue (`TicketsAhead.ts`). */
   readonly granted: boolean
   readonly owner: string
   /** When the request was made, by the clock of its process. Only people look at it. */
@@ -49,6 +50,10 @@ export interface StoredModeRequest {
   /** Must be the same for all requests in the queue, except for a semaphore. */
   readonly definition: string
 }
+
+/** The definition of a semaphore. Another process may define it with another number of permits. */
+export const semaphoreDefinition = (permits: number): string => `${permits} permits`
+export const permitsOf = (definition: string): number => Number.parseInt(definition, 10)
 
 export const latchKey = (name: string): Key => checkLength(SystemKeys.shared.latches + encodePart(name))
 

@@ -23,6 +23,11 @@ export type Compatible<out M extends string = string> = (holds: Holds<M>, weight
 /** The modes of a lock, by name. */
 export type Modes<M extends string = string> = { readonly [K in M]: Compatible<M> }
 
+/** The one mode of a semaphore, in which a request is compatible if its weight fits. */
+export const permitModes = (permits: number): Modes => ({
+  permit: (holds, weight) => holds.weight("permit") + weight <= permits
+})
+
 /** A request in the queue of a lock. */
 export interface QueuedRequest<Id> {
   readonly id: Id

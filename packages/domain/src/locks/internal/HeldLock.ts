@@ -27,7 +27,6 @@ import { cycleThrough } from "./lockCycles.ts"
 import { alreadyHeld, deadlock, namedNodes, notCovered } from "./lockErrors.ts"
 import * as lockOps from "./lockOps.ts"
 import { enqueue, type Requester } from "./requestUnderSession.ts"
-import { withinQuota } from "./WaiterQuota.ts"
 
 /** The tree and store that a request belongs to. */
 export interface LockTarget<Id> {
@@ -61,51 +60,18 @@ export class HeldLock<Id> extends HeldRecord<Id> {
     return namedNodes(this.nodes)
   }
 
-  /**
-   * [7 to 9] Waits until no earlier request conflicts with this request. The fencing token is derived from the version
-   * of the read that shows this. Each waiter watches only one ticket, so a release wakes few waiters. Waiters count
-   * towards `maxWaiters`.
-   */
+  /** [7 to 9] Waits until no earlier request conflicts with this request. Waiters count towards `maxWaiters`. */
   awaitGrant(maxWaiters: number): Effect.Effect<void, Lock.LockError | StoreError.StoreError, Id> {
-    return Effect.flatMap(this.findBlocker(), (behind) => {
-      if (behind === undefined) return Effect.void
-      const { prefix, store } = this.target
-      return withinQuota(this.waitBehind(behind), { label: this.label, prefix, store, max: maxWaiters }, this)
-    })
+    return this.waitInLine(this.target.prefix, maxWaiters, (tx) => this.readAhead(tx))
   }
 
   /** [7, 8] Looks once whether the request is granted. */
   get isGranted(): Effect.Effect<boolean, Lock.LockError | StoreError.StoreError, Id> {
-    return Effect.map(this.findBlocker(), (behind) => behind === undefined)
+    return this.look((tx) => this.readAhead(tx))
   }
 
-  /**
-   * Returns the key of the ticket to wait for, or `undefined` if the lock is granted. If `ticket` is given, first waits
-   * until that ticket is gone. The wait and the check are one transaction, because each would cost a round trip to a
-   * remote store.
-   *
-   * A request that has left the queue never comes back. So a grant that was read from an outdated copy of the store is
-   * still valid, and needs no check. If this process has such a copy, the next holder waits only for the commit that
-   * releases the lock.
-   */
-  private findBlocker(ticket?: Key): Effect.Effect<Key | undefined, Lock.LockError | StoreError.StoreError, Id> {
-    const { prefix, store, tree } = this.target
-    const look = (tx: TxView) => {
-      if (ticket !== undefined && lockOps.mustWaitFor(tx, this.recordKey, ticket)) throw retry
-      return lockOps.stateOf(tx, this.recordKey, prefix, this.nodes)
-    }
-    const check = versioned(store, `lock.${tree}.look`, look, { isFinal: (state) => state !== "gone" })
-    return Effect.flatMap(check, ({ value, version }) => {
-      if (value === "gone") return this.failAsLost()
-      if (value !== "granted") return Effect.succeed(value.behind)
-      return this.recordGrant(version) ? Effect.succeed(undefined) : this.failAsLost()
-    })
-  }
-
-  private waitBehind(ticket: Key): Effect.Effect<void, Lock.LockError | StoreError.StoreError, Id> {
-    return Effect.flatMap(this.findBlocker(ticket), (behind) =>
-      behind === undefined ? Effect.void : this.waitBehind(behind)
-    )
+  private readAhead(tx: TxView) {
+    return lockOps.ticketsAhead(tx, this.recordKey, this.target.prefix, this.nodes)
   }
 
   /** [18, 19] Fails if this wait would never end. */

@@ -9,6 +9,7 @@ import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
+import type { TicketsAhead } from "../../core/locks/TicketsAhead.ts"
 import * as ClientRequests from "../../sessions/ClientRequests.ts"
 import { beginEventually, releaseInBackground, withoutFences } from "../../sessions/eventually.ts"
 import { type Fence, Fences } from "../../sessions/LockFences.ts"
@@ -19,9 +20,12 @@ import type { OperationEffect } from "../../transaction/kernel/OperationSpec.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import { runAlone } from "../../transaction/run/runTransaction.ts"
+import { versioned } from "../../transaction/run/withVersion.ts"
+import { retryUntil } from "../../transaction/waiting/retryUntil.ts"
 import type { LockError } from "../LockTree.ts"
 import { Guard } from "./Guard.ts"
 import type { Queued } from "./requestUnderSession.ts"
+import { withinQuota } from "./WaiterQuota.ts"
 
 export interface HeldRecordOptions<Id> {
   /** Name of the lock in messages, such as `lock tree "desk"`. */
@@ -32,6 +36,11 @@ export interface HeldRecordOptions<Id> {
   readonly stamp: Key
   readonly owner: string
 }
+
+type Failure = LockError | StoreError
+
+/** Reads a request's record and the tickets ahead of it. Returns `undefined` if the record is gone. */
+type ReadAhead = (tx: TxView) => TicketsAhead | undefined
 
 /** In one turn of the event loop the engine passes its queued commits to the store's client, which writes them in the next. */
 const untilSent = ({ groupCommit }: Engine): Effect.Effect<void> =>
@@ -67,8 +76,47 @@ export abstract class HeldRecord<Id> extends Guard<Id> implements Fence {
     return Context.add(context, Fences, [...Context.get(context, Fences), this])
   }
 
+  /** Waits until the request is granted. `queue` is the prefix of its queue, in which `maxWaiters` may wait. */
+  protected waitInLine(queue: Key, maxWaiters: number, read: ReadAhead): Effect.Effect<void, Failure, Id> {
+    const { label, store } = this
+    return withinQuota({ label, prefix: queue, store, max: maxWaiters }, this, ({ admit, tryAdmit }) => {
+      const look = this.look(read, tryAdmit)
+      return Effect.flatMap(look, (isGranted) => (isGranted ? Effect.void : Effect.asVoid(Effect.andThen(admit, look))))
+    })
+  }
+
+  /**
+   * Returns whether the request is granted. If `mayWait` agrees, first waits for that (`TicketsAhead.ts`). The fencing
+   * token follows from the version of the read that shows the grant, or of the commit that has removed the last obstacle.
+   *
+   * A grant lasts. So a grant that was read from an outdated copy of the store is still valid, and needs no check.
+   */
+  protected look(read: ReadAhead, mayWait = (): boolean => false): Effect.Effect<boolean, Failure, Id> {
+    let grantedAt: Version | undefined
+    const look = (tx: TxView): "granted" | "waits" | "gone" => {
+      if (grantedAt !== undefined) return "granted"
+      const ahead = read(tx)
+      if (ahead === undefined) return "gone"
+      if (ahead.isGranted) return "granted"
+      if (!mayWait()) return "waits"
+      return retryUntil(tx, (version, keys) => {
+        const standing = ahead.strikeOff(keys)
+        if (standing === "granted") grantedAt = version
+        return standing !== "waits"
+      })
+    }
+    const looked = versioned(this.store, `${this.label}.look`, look, {
+      isFinal: (state) => state !== "gone",
+      knownVersion: () => grantedAt
+    })
+    return Effect.flatMap(looked, ({ value, version }) => {
+      if (value === "waits") return Effect.succeed(false)
+      return value === "granted" && this.recordGrant(version) ? Effect.succeed(true) : this.failAsLost()
+    })
+  }
+
   /** Looks once whether the request is granted. */
-  abstract get isGranted(): Effect.Effect<boolean, LockError | StoreError, Id>
+  abstract get isGranted(): Effect.Effect<boolean, Failure, Id>
 
   /** Deletes the record and its tickets. */
   protected abstract deleteRecord(tx: TxView): void

@@ -22,7 +22,6 @@ import type { Engine } from "../../transaction/engine/Engine.ts"
 import type { StoreKey, StoreShape } from "../../transaction/engine/StoreKey.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
-import type { Restore } from "./heldLocks.ts"
 import { tooManyWaitersInStore } from "./lockErrors.ts"
 
 /** Unused reservations are returned after this time, in milliseconds. */
@@ -45,46 +44,52 @@ export interface WaitingProcess {
   readonly session: Sessions.Session
 }
 
-/**
- * Runs a wait that counts towards the limit of its queue. Fails with `Overloaded` if the limit is reached. Costs a
- * commit only if the reservation has to grow.
- */
+/** Counts one request towards the limit of its queue, from the moment at which it has to wait. */
+export interface Admission<Id> {
+  /** Counts the request, unless that needs a commit. Returns whether the request is counted. */
+  readonly tryAdmit: () => boolean
+  /** Counts the request, and lets the reservation grow if necessary. Fails with `Overloaded` if the limit is reached. */
+  readonly admit: Effect.Effect<void, StoreError, Id>
+}
+
+/** Runs a request that may have to wait. Once admitted, it counts until `wait` ends. */
 export const withinQuota = <A, E, Id>(
-  self: Effect.Effect<A, E, Id>,
   queue: LimitedQueue<Id>,
-  process: WaitingProcess
+  process: WaitingProcess,
+  wait: (admission: Admission<Id>) => Effect.Effect<A, E, Id>
 ): Effect.Effect<A, E | StoreError, Id> =>
   Effect.withFiber((fiber) =>
     fiber.getRef(OfClient) === undefined
-      ? counted(self, queue, process)
+      ? counted(queue, process, wait)
       : // A server reserves for all its clients together. With a block for each, only 256 of them could wait.
         Effect.flatMap(Effect.provideService(Sessions.current(queue.store), OfClient, undefined), (session) =>
-          counted(self, queue, { engine: process.engine, session })
+          counted(queue, { engine: process.engine, session }, wait)
         )
   )
 
 const counted = <A, E, Id>(
-  self: Effect.Effect<A, E, Id>,
   queue: LimitedQueue<Id>,
-  { engine, session }: WaitingProcess
+  { engine, session }: WaitingProcess,
+  wait: (admission: Admission<Id>) => Effect.Effect<A, E, Id>
 ): Effect.Effect<A, E | StoreError, Id> =>
-  Effect.uninterruptibleMask((restore) =>
-    Effect.suspend(() => {
-      const quota = quotaOf(queue, session)
-      quota.users++
-      const wait = Effect.andThen(
-        quota.addWaiter(restore),
-        Effect.onExit(restore(self), () => quota.removeWaiter(engine))
-      )
-      return Effect.ensuring(
-        wait,
-        Effect.sync(() => {
-          quota.users--
-          quota.forgetIfUnused()
-        })
-      )
-    })
-  )
+  Effect.uninterruptibleMask((restore) => {
+    const quota = quotaOf(queue, session)
+    quota.users++
+    let isCounted = false
+    const tryAdmit = () => (isCounted ||= quota.tryAddWaiter())
+    // Another waiter may have used the new reservation, so check again.
+    const admit: Admission<Id>["admit"] = Effect.suspend(() =>
+      tryAdmit() ? Effect.void : Effect.andThen(quota.reserve, admit)
+    )
+    const leave = Effect.suspend(() => (isCounted ? quota.removeWaiter(engine) : Effect.void))
+    return Effect.ensuring(
+      restore(wait({ tryAdmit, admit })),
+      Effect.map(leave, () => {
+        quota.users--
+        quota.forgetIfUnused()
+      })
+    )
+  })
 
 const quotas = sharedByCopies("waiterQuotas", () => new WeakMap<Sessions.Session, Map<Key, WaiterQuota<any>>>())
 
@@ -122,17 +127,16 @@ class WaiterQuota<Id> {
     this.session = session
   }
 
-  /** Counts a waiter. Run it uninterruptibly, except for what it restores. */
-  addWaiter(restore: Restore): Effect.Effect<void, StoreError, Id> {
-    if (this.count < this.size) {
-      this.peak = Math.max(this.peak, ++this.count)
-      return Effect.void
-    }
-    // Another waiter may have used the new reservation, so check again.
-    return Effect.andThen(
-      restore(this.changePermit.withPermit(this.grow)),
-      Effect.suspend(() => this.addWaiter(restore))
-    )
+  /** Counts a waiter, if the reservation has capacity for it. */
+  tryAddWaiter(): boolean {
+    if (this.count >= this.size) return false
+    this.peak = Math.max(this.peak, ++this.count)
+    return true
+  }
+
+  /** Lets the reservation grow, unless it has capacity. */
+  get reserve(): Effect.Effect<void, StoreError, Id> {
+    return this.changePermit.withPermit(this.grow)
   }
 
   /** Ends the count of a waiter. Never fails: reservations are returned later, in the store's scope. */

@@ -11,6 +11,7 @@ import * as KeyDecode from "../../core/keys/KeyDecode.ts"
 import * as Cells from "../../core/locks/LockCells.ts"
 import * as Rules from "../../core/locks/LockRules.ts"
 import type { Mode, NodeMode } from "../../core/locks/LockRules.ts"
+import { conflicting, exclusive, maxTicketsRead, TicketsAhead } from "../../core/locks/TicketsAhead.ts"
 import {
   prefixes,
   sidOf,
@@ -100,17 +101,8 @@ const ticketsIn = (tx: TxView, prefixOf: (node: Key, mode: Mode) => Key): Rules.
   }
 })
 
-/**
- * [7] Returns the stamp of the latest earlier conflicting ticket, or `undefined` if the request is granted. Fetches
- * `key` in the same trip.
- */
-export const latestBlocker = (
-  tx: TxView,
-  tree: Key,
-  nodes: ReadonlyArray<NodeMode>,
-  stamp: Key,
-  key?: Key
-): Key | undefined => {
+/** Returns the stamp of the latest earlier conflicting ticket, or `undefined` if the request is granted. */
+export const latestBlocker = (tx: TxView, tree: Key, nodes: ReadonlyArray<NodeMode>, stamp: Key): Key | undefined => {
   const prefixOf = Cells.ticketPrefixes(tree)
   const ranges: Array<Range> = []
   for (const { mode, node } of nodes) {
@@ -119,34 +111,26 @@ export const latestBlocker = (
       ranges.push({ start, end: start + stamp, limit: 1, reverse: true })
     }
   }
-  tx.prefetch(key === undefined ? [] : [key], ranges)
+  tx.prefetch([], ranges)
   return Rules.latestBlocker(ticketsIn(tx, prefixOf), nodes, stamp)
 }
 
-/**
- * [7 to 9] Returns the state of a request. `behind` is the ticket of the latest earlier conflicting request. The
- * request can't be granted before that ticket is gone, so the caller waits for it alone (`mustWaitFor`).
- */
-export const stateOf = (
+/** [7] Returns the earlier tickets that conflict with a request, or `undefined` if its record is gone. Costs one trip. */
+export const ticketsAhead = (
   tx: TxView,
   recordKey: Key,
   tree: Key,
   nodes: ReadonlyArray<NodeMode>
-): "granted" | "gone" | { readonly behind: Key } => {
-  const latest = latestBlocker(tx, tree, nodes, Cells.stampOf(recordKey), recordKey)
-  if (tx.get(recordKey) === undefined) return "gone"
-  if (latest === undefined) return "granted"
-  const keys = nodes.flatMap(({ mode, node }) =>
-    Rules.conflictingModes[mode]!.map((other) => Cells.ticketPrefix(tree, node, other) + latest)
+): TicketsAhead | undefined => {
+  const limit = maxTicketsRead(exclusive)
+  const before = conflictingTicketRanges(tree, nodes, Cells.stampOf(recordKey))
+  const ranges = before.map(({ end, start }) => ({ start, end, limit, reverse: true }))
+  tx.prefetch([recordKey], ranges)
+  if (tx.get(recordKey) === undefined) return undefined
+  return TicketsAhead.of(
+    exclusive,
+    ranges.map((range) => tx.range(range).map(({ key }) => [key, conflicting]))
   )
-  tx.prefetch(keys, [])
-  return { behind: keys.find((key) => tx.get(key) !== undefined)! }
-}
-
-/** [9] Returns whether a request must still wait for a ticket. Reads two keys. */
-export const mustWaitFor = (tx: TxView, recordKey: Key, ticket: Key): boolean => {
-  tx.prefetch([recordKey, ticket], [])
-  return tx.get(recordKey) !== undefined && tx.get(ticket) !== undefined
 }
 
 /** [12] Deletes a record and its tickets. Returns false if they were gone. */

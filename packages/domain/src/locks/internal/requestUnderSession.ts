@@ -85,6 +85,26 @@ export const enqueue = <Id, Other extends string | undefined>(
   })
 }
 
+/**
+ * Makes the `append` of a request that waits if its lock is taken. With `looks`, `request` checks whether the lock is free,
+ * so that its own commit grants it. Only the first attempt looks. A retry after a conflict just queues, so many simultaneous
+ * requests can't starve each other.
+ */
+export const lookingOnce = (
+  request: (tx: TxView, looks: boolean) => Appended | undefined,
+  mayBeFree = true
+): ((tx: TxView) => Appended | undefined) => {
+  let first: TxView | undefined
+  return (tx) => {
+    const looks = mayBeFree && tx === (first ??= tx)
+    const appended = request(tx, looks)
+    if (!looks || appended?.isGranted !== false) return appended
+    // Queues without having looked. Otherwise it would be a conflict if the lock was released meanwhile.
+    mayBeFree = false
+    return tx.startOver()
+  }
+}
+
 /** How a request waits. */
 export interface Waiting {
   /** That of the caller's `Effect.uninterruptibleMask`. */

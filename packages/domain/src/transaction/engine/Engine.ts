@@ -232,9 +232,7 @@ export class Engine extends StoreClient implements EngineParts {
     this.isWatching = true
     const { waiters } = this
     const sync = this.sync!
-    const notify = (version: Version, keys: ReadonlyArray<Key>): void => {
-      for (const key of keys) waiters.notify(version, key)
-    }
+    const notify = (version: Version, keys: ReadonlyArray<Key>): void => waiters.notify(version, keys)
     const stop =
       sync.watchKeys?.(notify) ??
       sync.watch(({ changes, version }) =>

@@ -50,6 +50,12 @@ import { asStoreWork, type TransactionHandle } from "./Transaction.ts"
 import { type CommitHook, type Item, retry, type TxView } from "./TxView.ts"
 
 /**
+ * Gets each commit after the snapshot that changes a read, in order, with those of its keys that were read. Returns whether
+ * the wait ends. It may run on the stack of that commit.
+ */
+export type WakeFilter = (version: Version, keys: ReadonlyArray<Key>) => boolean
+
+/**
  * The reader of a branch, which asks the parent instead of the store. The branch has checked all attempts around it. If each
  * did that again, a read would cost the square of its depth.
  */
@@ -105,6 +111,8 @@ export class Attempt implements TxView, TransactionHandle {
   private waitingFibers: Array<Fiber.Fiber<unknown, unknown>> | undefined = undefined
   /** If this attempt waits for a change, the wait ends at this time of the store at the latest (`wakeAt`). */
   wakeMillis = Number.POSITIVE_INFINITY
+  /** Chooses the changes that end that wait (`retryUntil`). Without it, each does. */
+  wakes: WakeFilter | undefined = undefined
   /** The lowest append index that `nextIndex` has not returned yet. */
   private nextFreeIndex = 0
   /** What `nowMillis` returns, or -1 before its first call. */

@@ -37,6 +37,8 @@ interface Options<Id, A> {
    * stay right whatever others have committed since. These are returned without that round trip.
    */
   readonly isFinal?: (value: A) => boolean
+  /** The version of a result that needed no read, if the operation knows it. Otherwise the store is asked for its own. */
+  readonly knownVersion?: () => Version | undefined
 }
 
 /** What the body of a transaction hands on, so that its version can be found after the commit. */
@@ -60,7 +62,7 @@ export const withVersion = <Id, A, B, E, R>(
   label: string,
   run: (tx: TxView) => A,
   next: (result: Versioned<A>) => Effect.Effect<B, E, R>,
-  { isFinal, opening }: Options<Id, A> = {}
+  { isFinal, knownVersion, opening }: Options<Id, A> = {}
 ): Effect.Effect<B, E | StoreError, R | Id> => {
   const body = (tx: TxView): BodyResult<A> => {
     const value = run(tx)
@@ -68,7 +70,7 @@ export const withVersion = <Id, A, B, E, R>(
     // `confirm` spares the round trip that checks the snapshot. It has no effect on a speculative snapshot, whose
     // pending commits could still fail.
     if (isFinal?.(value) === true) snapshot.confirm()
-    return { value, transaction, snapshot: version }
+    return { value, transaction, snapshot: knownVersion?.() ?? version }
   }
   const operation = Operation.make(store, label, body, opening)
   return Effect.withFiber((fiber) => {

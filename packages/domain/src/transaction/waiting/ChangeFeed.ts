@@ -176,17 +176,14 @@ export class ChangeFeed {
     this.recentFrom = version
   }
 
-  /** Whether a commit after `since` changed something that an attempt read. `undefined` if no longer known. */
-  hasTouched({ journal }: Pick<Attempt, "journal">, since: Version): boolean | undefined {
+  /** Whether a commit after `since` ends the wait of an attempt. `undefined` if no longer known. */
+  hasTouched({ journal, wakes }: Pick<Attempt, "journal" | "wakes">, since: Version): boolean | undefined {
     if (this.position <= since) return false
     if (since < this.recentFrom) return undefined
-    for (let i = this.recent.length - 1; i >= 0 && this.recent[i]!.version > since; i--) {
-      for (const key of this.recent[i]!.keys) {
-        if (journal.find(key)?.read === true) return true
-        for (const { end, start } of journal.ranges ?? []) if (key >= start && key < end) return true
-      }
-    }
-    return false
+    const isRead = (key: Key) =>
+      journal.find(key)?.read === true || (journal.ranges ?? []).some(({ end, start }) => key >= start && key < end)
+    const missed = this.recent.slice(this.recent.findLastIndex(({ version }) => version <= since) + 1)
+    return missed.some(({ keys, version }) => keys.some(isRead) && (wakes?.(version, keys.filter(isRead)) ?? true))
   }
 
   private readonly run: Effect.Effect<void, StoreError> = Effect.suspend(() => {
@@ -227,6 +224,8 @@ export class ChangeFeed {
       else {
         this.skipTo(change.to)
         hasGap = true
+        // A filter relies on each commit, so it must get none from behind the gap.
+        for (const waiter of this.ownWaiters()) if (waiter.wakes !== undefined) this.waiters.wakeNow(waiter)
       }
     }
     // A `Progress` says that nothing of interest has changed, which is no reason to distrust the read cache.
@@ -239,7 +238,12 @@ export class ChangeFeed {
     if (version <= this.position) return
     this.position = version
     this.remember(version, keys)
-    for (const key of keys) this.waiters.notify(version, key)
+    this.waiters.notify(version, keys)
+  }
+
+  private ownWaiters(): ReadonlyArray<AttemptWaiter> {
+    // The cast is right, because only `waitForChange.ts` creates waiters.
+    return (this.waiters.snapshot() as ReadonlyArray<AttemptWaiter>).filter(({ feed }) => feed === this)
   }
 
   /**
@@ -248,10 +252,8 @@ export class ChangeFeed {
    */
   private recheckWaiters(): Effect.Effect<void> {
     const { reader, waiters } = this
-    // The cast is right, because only `waitForChange.ts` creates waiters.
-    const own = () => (waiters.snapshot() as ReadonlyArray<AttemptWaiter>).filter(({ feed }) => feed === this)
     return Effect.forEach(
-      own(),
+      this.ownWaiters(),
       (blocked) => {
         const checked = this.engine.outages.retry(reader.check(blocked.attempt), (error) => !endsWaits(error))
         return Effect.match(checked, {
@@ -265,7 +267,7 @@ export class ChangeFeed {
         })
       },
       { discard: true, concurrency: 16 }
-    ).pipe(Effect.catchCause(() => Effect.sync(() => own().forEach((waiter) => waiters.wakeNow(waiter)))))
+    ).pipe(Effect.catchCause(() => Effect.sync(() => this.ownWaiters().forEach((waiter) => waiters.wakeNow(waiter)))))
   }
 }
 

@@ -1,12 +1,13 @@
 /**
  * Keeps the transactions that wait for a change of something they read, and wakes them. A waiter wakes if, and only if,
- * a commit after its snapshot touches a key or range that it read.
+ * a commit after its snapshot touches a key or range that it read, and passes its filter if it has one.
  *
  * For each changed key, a commit costs one map lookup and O(log n) comparisons with the n ranges that are waited for.
  */
 import type { Key } from "../../core/keys/Key.ts"
 import { RangeMap } from "../../core/keys/RangeMap.ts"
 import type { Version } from "../../core/commits/Version.ts"
+import type { WakeFilter } from "../kernel/Attempt.ts"
 
 /** A waiting transaction. */
 export interface Waiter {
@@ -14,6 +15,7 @@ export interface Waiter {
   readonly ranges: ReadonlyArray<{ readonly start: Key; readonly end: Key }>
   /** Version of its snapshot. Commits up to here don't wake it. */
   readonly version: Version
+  readonly wakes?: WakeFilter | undefined
   /** Called once, in a microtask of its own, never on the stack of the commit. */
   readonly wake: () => void
 }
@@ -63,12 +65,23 @@ export class Waiters {
     return true
   }
 
-  /** Called after a commit, for each key that it touched. */
-  notify(version: Version, key: Key): void {
+  /** Called after a commit, with all keys that it touched. */
+  notify(version: Version, keys: ReadonlyArray<Key>): void {
     if (this.all.size === 0) return
-    const entry = this.byKey.get(key)
-    if (entry !== undefined) for (const waiter of entry) this.wake(waiter, version)
-    for (const waiter of this.byRange.at(key)) this.wake(waiter, version)
+    const filtered = new Map<Waiter, Array<Key>>()
+    const touch = (waiter: Waiter, key: Key): void => {
+      if (version <= waiter.version) return
+      if (waiter.wakes === undefined) return this.wakeNow(waiter)
+      const touched = filtered.get(waiter)
+      if (touched === undefined) filtered.set(waiter, [key])
+      else if (touched.at(-1) !== key) touched.push(key)
+    }
+    for (const key of keys) {
+      const entry = this.byKey.get(key)
+      if (entry !== undefined) for (const waiter of entry) touch(waiter, key)
+      for (const waiter of this.byRange.at(key)) touch(waiter, key)
+    }
+    for (const [waiter, touched] of filtered) if (waiter.wakes!(version, touched)) this.wakeNow(waiter)
   }
 
   /** Returns all waiters, for example to check each one after changes were missed. */
@@ -78,17 +91,13 @@ export class Waiters {
 
   /** Wakes a waiter whose read set is known to have changed. */
   wakeNow(waiter: Waiter): void {
-    this.wake(waiter, Number.POSITIVE_INFINITY)
+    if (!this.remove(waiter)) return
+    this.wakeUps++
+    if (this.woken.push(waiter) === 1) queueMicrotask(() => this.resume())
   }
 
   wakeAll(): void {
     for (const waiter of this.all) this.wakeNow(waiter)
-  }
-
-  private wake(waiter: Waiter, version: Version): void {
-    if (version <= waiter.version || !this.remove(waiter)) return
-    this.wakeUps++
-    if (this.woken.push(waiter) === 1) queueMicrotask(() => this.resume())
   }
 
   private resume(): void {

@@ -64,6 +64,7 @@ const waiterOf = (
   keys: attempt.journal.entries.filter((entry) => entry.read).map((entry) => entry.key),
   ranges: attempt.journal.ranges ?? [],
   version,
+  wakes: attempt.wakes,
   wake,
   fail
 })

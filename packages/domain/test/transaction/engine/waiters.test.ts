@@ -26,7 +26,7 @@ it("a changed key wakes exactly those whose ranges contain it", () => {
       const key = text()
       waiters.add(waiterFor(text(), text()))
       const left = waiters.snapshot().filter(({ ranges: [range] }) => !(range!.start <= key && key < range!.end))
-      waiters.notify(1, key)
+      waiters.notify(1, [key])
       assert.deepStrictEqual(waiters.snapshot(), left, `WEFT_SEED=${seed}, round ${round}, key ${JSON.stringify(key)}`)
     }
   }
@@ -35,7 +35,7 @@ it("a changed key wakes exactly those whose ranges contain it", () => {
 it("a commit costs O(log n) if n wait for other ranges", () => {
   const waiters = new Waiters()
   for (let i = 0; i < 10_000; i++) waiters.add(waiterFor(`queue ${i}\0\x09`, prefixEnd(`queue ${i}\0\x09`)))
-  for (const key of ["queue 7\0\x09x", "other"]) waiters.notify(1, key)
+  waiters.notify(1, ["queue 7\0\x09x", "other"])
   assert.strictEqual(waiters.wakeUps, 1)
   assert.isAtMost(waiters.byRange.comparisons, 4 * Math.log2(10_000))
 })
@@ -49,6 +49,6 @@ it("a waiter is still woken after the keys of many others were cleaned up", () =
     waiters.add(waiter)
     waiters.remove(waiter)
   }
-  waiters.notify(1, "kept")
+  waiters.notify(1, ["kept"])
   assert.deepStrictEqual([waiters.wakeUps, waiters.size], [1, 0])
 })
