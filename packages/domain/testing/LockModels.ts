@@ -1,11 +1,13 @@
 /**
  * Small scenarios in which a model checker visits every possible state of the lock protocol (`npm run model`). Clients
  * lock paths, and a lock covers everything below its path. The scenarios are pairs of requests with all faults, three
- * clients at once, upgrades, downgrades and nested requests.
+ * clients at once, upgrades, downgrades, nested requests and semaphores.
  */
 import type { Use } from "../src/core/locks/FenceRules.ts"
+import type { Demand } from "../src/core/locks/TicketsAhead.ts"
 import type { Model } from "./internal/ModelChecker.ts"
 import { model } from "./lockModel/lockModel.ts"
+import { semaphoreModel } from "./lockModel/semaphoreModel.ts"
 import { type Action, type Faults, type Request, describeRequest, type State } from "./lockModel/state.ts"
 
 export type { Action, Faults, Request, State, Scenario } from "./lockModel/state.ts"
@@ -13,7 +15,8 @@ export type { Action, Faults, Request, State, Scenario } from "./lockModel/state
 /** Models that are reported together. */
 export interface Group {
   readonly name: string
-  readonly models: ReadonlyArray<Model<State>>
+  /** Tree locks and semaphores have different states. */
+  readonly models: ReadonlyArray<Model<any>>
 }
 
 /** Eight requests on a root, its child and its grandchild. */
@@ -153,6 +156,12 @@ export const upgradesOfThree = (faults: Faults): ReadonlyArray<Model<State>> => 
       [take(readB), upgrade(writeA), release],
       [take(readAB), release]
     ),
+    scenarioOf(
+      "an upgrade ahead of a request that waits for a different node",
+      shortUpgrader,
+      [take(writeB), release],
+      [take({ read: ["/a"], write: ["/b"] }), release]
+    ),
     scenarioOf("a downgrade, a reader, a writer", downgrader, [take(readA), release], [take(writeA), release])
   ]
 }
@@ -179,6 +188,28 @@ export const nested = (faults: Faults): ReadonlyArray<Model<State>> => {
   ]
 }
 
+const demands: ReadonlyArray<Demand> = [
+  { weight: 1, permits: 1 },
+  { weight: 1, permits: 2 },
+  { weight: 2, permits: 3 },
+  { weight: 1, permits: 4 }
+]
+
+const sequences = <A>(from: ReadonlyArray<A>, size: number): ReadonlyArray<ReadonlyArray<A>> =>
+  size === 0 ? [[]] : from.flatMap((first) => sequences(from, size - 1).map((rest) => [first, ...rest]))
+
+/** All queues of a length, whose requests have different weights and permits. */
+const mixedPermits = (length: number) => sequences(demands, length).map((queue) => semaphoreModel(queue))
+
+/** Queues that are longer than a waiter reads. A holder at their front may outlast all others. */
+const longQueues = (mayLeave: number) =>
+  demands.slice(0, 2).map((each) =>
+    semaphoreModel(
+      Array.from({ length: 15 }, () => each),
+      mayLeave
+    )
+  )
+
 /** Every `step`th element. */
 const everyNth = <A>(all: ReadonlyArray<A>, step: number): ReadonlyArray<A> => all.filter((_, i) => i % step === 0)
 
@@ -195,7 +226,8 @@ export const short = (): ReadonlyArray<Group> => [
   { name: "locks: triples, fork", models: everyNth(triples(siblings, {}), 2) },
   { name: "locks: upgrade and downgrade of two, cancel", models: upgradesOfTwo({ cancels: 1 }) },
   { name: "locks: upgrade and downgrade of three", models: upgradesOfThree({}).filter(isSmall) },
-  { name: "locks: nested", models: nested({}).filter(isSmall) }
+  { name: "locks: nested", models: nested({}).filter(isSmall) },
+  { name: "locks: semaphores", models: [...mixedPermits(3), ...longQueues(2)] }
 ]
 
 /** The models of `npm run model`. */
@@ -211,7 +243,10 @@ export const full = (): ReadonlyArray<Group> => [
   { name: "locks: upgrade and downgrade of two, all faults", models: upgradesOfTwo(allFaults) },
   { name: "locks: upgrade and downgrade of three, cancel", models: upgradesOfThree({ cancels: 1 }) },
   { name: "locks: nested, cancel", models: nested({ cancels: 1 }) },
-  { name: "locks: nested, crash", models: nested({ crashes: 1 }) }
+  { name: "locks: nested, crash", models: nested({ crashes: 1 }) },
+  { name: "locks: upgrade and downgrade of three, gap", models: upgradesOfThree({ gaps: 1 }) },
+  { name: "locks: semaphores, mixed permits", models: mixedPermits(5) },
+  { name: "locks: semaphores, long queues", models: longQueues(4) }
 ]
 
 const allFaults: Faults = { cancels: 1, crashes: 2, expiries: 1 }

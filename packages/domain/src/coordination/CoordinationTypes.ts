@@ -26,7 +26,8 @@ export interface ReadWriteLock<out R = never> {
 /**
  * A number of permits that callers take and return.
  *
- * Requests are granted in the order of their arrival. Each costs 1 or 2 commits to take, and 1 to release.
+ * Requests are granted in the order of their arrival. Each costs 1 commit to take, and 1 to release. While others
+ * use the semaphore, a request also reads those before it, up to about twice as many as there are permits.
  *
  * - Errors: those of `AnyLock`.
  */

@@ -43,7 +43,14 @@ import { withLockDescription } from "./internal/LockDescription.ts"
 import * as lockErrors from "./internal/lockErrors.ts"
 import * as lockOps from "./internal/lockOps.ts"
 import { withDeadline } from "./internal/RequestDeadline.ts"
-import { type Asking, enqueue, lookingOnce, type Requester, requestUnderSession, waitingOf } from "./internal/requestUnderSession.ts"
+import {
+  type Asking,
+  enqueue,
+  lookingOnce,
+  type Requester,
+  requestUnderSession,
+  waitingOf
+} from "./internal/requestUnderSession.ts"
 import * as Lock from "./LockTree.ts"
 
 export interface Options<P, Id = Store> {

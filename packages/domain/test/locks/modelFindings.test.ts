@@ -10,6 +10,7 @@ import type { Key } from "../../src/core/keys/Key.ts"
 import { stampBytes } from "../../src/core/keys/KeyCodec.ts"
 import * as Cells from "../../src/core/locks/LockCells.ts"
 import * as Rules from "../../src/core/locks/LockRules.ts"
+import type { TicketsAhead } from "../../src/core/locks/TicketsAhead.ts"
 import { HeartbeatObserver } from "../../src/core/sessions/HeartbeatObserver.ts"
 import * as SessionCells from "../../src/core/sessions/SessionCells.ts"
 import { cycleThrough } from "../../src/locks/internal/lockCycles.ts"
@@ -19,7 +20,14 @@ import { chain } from "../../src/locks/LockTree.ts"
 import * as sessionOps from "../../src/sessions/sessionOps.ts"
 import { Store } from "../../src/store/Store.ts"
 import type { TxView } from "../../src/transaction/kernel/TxView.ts"
-import { markStale, applyRequest, ModelStore, type Pending, runOperation } from "../../testing/internal/ModelStore.ts"
+import {
+  keysRead,
+  markStale,
+  applyRequest,
+  ModelStore,
+  type Pending,
+  runOperation
+} from "../../testing/internal/ModelStore.ts"
 
 const tree = Cells.treePrefix("t")
 
@@ -28,18 +36,19 @@ const sessionOf = (sid: string) => ({ id: sid, existsKey: SessionCells.existsKey
 /** A store with what clients do to it, one after the other. */
 class Town {
   store = new ModelStore()
-  private readonly watched: Array<Pending> = []
-  /** Waits that a commit ended. */
-  woken = 0
+  private readonly waiting = new Map<Key, { readonly watch: Pending; readonly ahead: TicketsAhead }>()
+  /** The records of the requests whose waits a commit has ended. */
+  readonly woken: Array<Key> = []
 
   commit<A>(operation: (tx: TxView) => A): { readonly value: A; readonly version: number } {
     const { request, value } = runOperation(this.store, operation)
     const { changes, store, version } = applyRequest(this.store, { request, isStale: false })!
     this.store = store
-    for (const [i, pending] of this.watched.entries()) {
-      const seen = markStale(pending, changes)
-      if (seen.isStale && !pending.isStale) this.woken++
-      this.watched[i] = seen
+    for (const [recordKey, { ahead, watch }] of this.waiting) {
+      const keys = keysRead(watch, changes)
+      if (keys.length === 0 || ahead.strikeOff(keys) === "waits") continue
+      this.woken.push(recordKey)
+      this.waiting.delete(recordKey)
     }
     return { value: value as A, version }
   }
@@ -59,14 +68,11 @@ class Town {
 
   /** Whether a request is granted; one that is not waits from now on. */
   isGranted(recordKey: Key): boolean {
-    const stands = runOperation(this.store, (tx) =>
-      lockOps.stateOf(tx, recordKey, tree, this.nodesOf(tx, recordKey))
-    ).value!
-    if (typeof stands === "object") {
-      const { request } = runOperation(this.store, (tx) => lockOps.mustWaitFor(tx, recordKey, stands.behind))
-      this.watched.push({ request, isStale: false })
-    }
-    return stands === "granted"
+    const { request, value: ahead } = runOperation(this.store, (tx) =>
+      lockOps.ticketsAhead(tx, recordKey, tree, this.nodesOf(tx, recordKey))
+    )
+    if (ahead?.isGranted === false) this.waiting.set(recordKey, { watch: { request, isStale: false }, ahead })
+    return ahead?.isGranted === true
   }
 
   release(recordKey: Key): void {
@@ -128,22 +134,23 @@ describe("known flaws of lock designs", () => {
       assert.isAbove(yield* Fiber.join(b), ofA)
     }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise))
 
-  it("6, 7: of 64 writers in line, one that leaves wakes the next alone, and later arrivals wake nobody", () => {
+  it("6, 7: of 64 writers in line, each that leaves wakes at most four others on average, and later arrivals wake nobody", () => {
     const town = new Town()
     const asked = Array.from({ length: 64 }, (_, i) => town.ask(`s${i}`, { write: ["/x"] }))
     assert.deepStrictEqual(asked.map((key) => town.isGranted(key)).indexOf(true), 0)
     town.ask("late", { write: ["/x"] })
-    assert.strictEqual(town.woken, 0)
+    assert.strictEqual(town.woken.length, 0)
     // In an order that is not that of the line: who waits for the first blocker, or for all, would wake many times.
+    let wakeUps = 0
     for (let i = 0; i < 64; i++) {
-      const before = town.woken
-      const at = (i * 37) % 64
-      town.release(asked[at]!)
-      // The next, and the one that left, which watched its own record.
-      assert.isAtMost(town.woken - before, 2)
-      const next = asked.slice(at + 1).find((key) => town.store.cell(key) !== undefined)
-      if (next !== undefined) town.isGranted(next)
+      town.release(asked[(i * 37) % 64]!)
+      for (const key of town.woken.splice(0)) {
+        if (town.store.cell(key) === undefined) continue
+        wakeUps++
+        town.isGranted(key)
+      }
     }
+    assert.isAtMost(wakeUps, 4 * 64)
   })
 
   it("8: first come, first served is per request: one waits behind another that itself waits elsewhere", () => {
@@ -186,13 +193,9 @@ describe("known flaws of lock designs", () => {
     const town = new Town()
     const first = town.ask("a", { write: ["/x"] })
     const second = town.ask("b", { write: ["/x"] })
-    const stands = runOperation(town.store, (tx) =>
-      lockOps.stateOf(tx, second, tree, Rules.expand([], [chain("/x")]))
-    ).value
-    assert.isObject(stands)
+    assert.isFalse(town.isGranted(second))
     town.release(first)
-    const behind = (stands as { readonly behind: Key }).behind
-    assert.isFalse(runOperation(town.store, (tx) => lockOps.mustWaitFor(tx, second, behind)).value)
+    assert.deepStrictEqual(town.woken, [second])
     assert.isTrue(town.isGranted(second))
   })
 

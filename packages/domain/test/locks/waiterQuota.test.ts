@@ -12,9 +12,9 @@ it.effect("a process that waited for many locks once does not remember them", ()
     const session = yield* Sessions.current(Store)
     const wait = (customer: number) =>
       withinQuota(
-        Effect.void,
         { label: "lock", prefix: encode(["lock", customer]), store: Store, max: 10 },
-        { engine, session }
+        { engine, session },
+        ({ admit }) => admit
       )
     for (let customer = 0; customer < 5; customer++) yield* wait(customer)
     assert.strictEqual(countQuotas(session), 5)

@@ -38,6 +38,25 @@ export const semaphoreTests = ({ awaitLock, requestLock, settle, test }: Helpers
       for (const request of [...fitting, ...behind]) yield* Effect.andThen(awaitLock(request), request.end)
     }))
 
+  test("a long queue passes a holder that stays", ({ semaphore }) =>
+    Effect.gen(function* () {
+      const two = semaphore("a", { permits: 2 })
+      const [staying, leaving] = [yield* requestLock(two.take()), yield* requestLock(two.take())]
+      for (const holder of [staying, leaving]) yield* awaitLock(holder)
+      let inside = 0
+      const work = Effect.gen(function* () {
+        assert.strictEqual(++inside, 1)
+        yield* Effect.yieldNow
+        inside--
+      })
+      const all = Effect.replicateEffect(two.take().withLock(work), 16, { concurrency: "unbounded" })
+      const queue = yield* Effect.forkChild(all)
+      yield* settle
+      yield* leaving.end
+      yield* Fiber.join(queue)
+      yield* staying.end
+    }))
+
   test("each grant of a permit has a higher token than the one before", ({ semaphore }) =>
     Effect.gen(function* () {
       const one = semaphore("a", { permits: 1 })

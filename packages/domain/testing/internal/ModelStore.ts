@@ -145,12 +145,15 @@ export interface Pending {
  */
 export const markStale = (pending: Pending, changes: ReadonlyArray<KeyChange>): Pending => {
   if (pending.isStale) return pending
-  const { ranges, reads } = pending.request
-  const isStale = changes.some(
-    ({ key }) => reads.some((read) => read.key === key) || ranges.some(({ end, start }) => start <= key && key < end)
-  )
-  return isStale ? { ...pending, isStale } : pending
+  return changes.some(({ key }) => hasRead(pending, key)) ? { ...pending, isStale: true } : pending
 }
+
+const hasRead = ({ request: { ranges, reads } }: Pending, key: Key): boolean =>
+  reads.some((read) => read.key === key) || ranges.some(({ end, start }) => start <= key && key < end)
+
+/** Returns those keys of a commit that a waiting operation has read. */
+export const keysRead = (pending: Pending, changes: ReadonlyArray<KeyChange>): ReadonlyArray<Key> =>
+  changes.map(({ key }) => key).filter((key) => hasRead(pending, key))
 
 /** The store after a commit. */
 export interface AppliedCommit {

@@ -3,7 +3,9 @@
  * says. It calls the same functions as a real client. Only the order of the calls is written here again, and a test
  * (`modelOrder.test.ts`) compares it with the order of the real client.
  */
+import type { KeyChange } from "../../src/core/commits/Commit.ts"
 import type { Version } from "../../src/core/commits/Version.ts"
+import type { Key } from "../../src/core/keys/Key.ts"
 import { encode, stampBytes } from "../../src/core/keys/KeyCodec.ts"
 import * as Cells from "../../src/core/locks/LockCells.ts"
 import * as Rules from "../../src/core/locks/LockRules.ts"
@@ -15,7 +17,7 @@ import * as lockOps from "../../src/locks/internal/lockOps.ts"
 import { firstLost } from "../../src/sessions/LockFences.ts"
 import * as sessionOps from "../../src/sessions/sessionOps.ts"
 import type { TxView } from "../../src/transaction/kernel/TxView.ts"
-import { type ModelStore, type Pending, runOperation } from "../internal/ModelStore.ts"
+import { keysRead, type ModelStore, type Pending, runOperation } from "../internal/ModelStore.ts"
 import {
   type Action,
   type Client,
@@ -67,9 +69,8 @@ const operationOf = (client: Client, kind: CommitKind): ((tx: TxView) => unknown
     case "upgrade":
       return (tx) => lockOps.append(tx, session, cleanupFor(client, additionalNodes(client), newestLock(client)))
     case "convert": {
-      const tailKey = Cells.recordPrefix(client.sid) + client.asking!.stamp!
       const { nodes, recordKey } = newestLock(client)
-      return (tx) => lockOps.applyUpgrade(tx, recordKey, tailKey, nodes, additionalNodes(client))
+      return (tx) => lockOps.applyUpgrade(tx, recordKey, recordKeyOf(client), nodes, additionalNodes(client))
     }
     case "write": {
       const { node } = currentAction(client) as Extract<Action, { readonly act: "write" }>
@@ -182,26 +183,47 @@ export const releaseAll = (store: ModelStore, before: Client): Client => {
   return { ...client, phase: "done" }
 }
 
+const recordKeyOf = ({ asking, sid }: Client): Key => Cells.recordPrefix(sid) + asking!.stamp!
+
 /** Checks whether the lock is granted. If not, the client waits. */
 export const checkGrant = (store: ModelStore, client: Client): Client => {
-  const { stamp, version } = client.asking!
-  const recordKey = Cells.recordPrefix(client.sid) + stamp!
   const nodes = nodesOf(requestOf(client))
-  const position = runOperation(store, (tx) => lockOps.stateOf(tx, recordKey, tree, nodes)).value!
-  if (position === "gone") return releaseAll(store, client)
-  if (position !== "granted") {
-    const { request } = runOperation(store, (tx) => lockOps.mustWaitFor(tx, recordKey, position.behind))
-    return { ...client, phase: "waits", watch: { request, isStale: false } }
-  }
-  const lock: HeldLock = { sid: client.sid, stamp: stamp!, recordKey, at: version, nodes, token: store.version }
+  const { request, value: ahead } = runOperation(store, (tx) =>
+    lockOps.ticketsAhead(tx, recordKeyOf(client), tree, nodes)
+  )
+  if (ahead === undefined) return releaseAll(store, client)
+  return ahead.isGranted
+    ? onGranted(store, client)
+    : { ...client, phase: "waits", watch: { request, isStale: false, ahead } }
+}
+
+/**
+ * Tells a waiting request of the commit that has led to `store`. A real feed is late. But the waiter then comes to the same
+ * result, and whatever it does next in the model may take any time.
+ */
+export const hear = (store: ModelStore, client: Client, changes: ReadonlyArray<KeyChange>): Client => {
+  const { watch } = client
+  const keys = watch?.ahead === undefined ? [] : keysRead(watch, changes)
+  if (keys.length === 0) return client
+  const ahead = watch!.ahead!.copy()
+  const standing = ahead.strikeOff(keys)
+  if (standing === "granted") return onGranted(store, client)
+  return standing === "waits" ? { ...client, watch: { ...watch!, ahead } } : lookAgain(client)
+}
+
+export const lookAgain = (client: Client): Client => ({ ...client, phase: "look", watch: undefined })
+
+const onGranted = (store: ModelStore, client: Client): Client => {
+  const { asking, sid } = client
+  const [recordKey, nodes] = [recordKeyOf(client), nodesOf(requestOf(client))]
+  const lock: HeldLock = { sid, stamp: asking!.stamp!, recordKey, at: asking!.version, nodes, token: store.version }
   const held = [...client.held, lock]
   return startNextAction(store, { ...client, watch: undefined, asking: undefined, held, at: client.at + 1 })
 }
 
 /** Checks whether the request is part of a deadlock. If so, the client gives up. */
 export const checkDeadlock = (store: ModelStore, client: Client): Client => {
-  const recordKey = Cells.recordPrefix(client.sid) + client.asking!.stamp!
-  const { value } = runOperation(store, (tx) => cycleThrough(tx, recordKey, client.sid))
+  const { value } = runOperation(store, (tx) => cycleThrough(tx, recordKeyOf(client), client.sid))
   if (value !== undefined) return releaseAll(store, client)
   return client.script[client.at]!.act === "upgrade" ? send(store, client, "convert") : { ...client, phase: "look" }
 }

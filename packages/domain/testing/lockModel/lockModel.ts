@@ -29,7 +29,7 @@ const initial = ({ faults, onlyFirstCrashes, scripts }: Scenario): State => {
     new ModelStore(),
     scripts.map((_, i) => sessionName(names[i]!, 0))
   )
-  const { heartbeats = 0, cancels = 0, crashes = 0, expiries = 0 } = faults
+  const { heartbeats = 0, cancels = 0, crashes = 0, expiries = 0, gaps = 0 } = faults
   const clients = scripts.map((script, i): Client => {
     const name = names[i]!
     const noActivity = {
@@ -57,7 +57,7 @@ const initial = ({ faults, onlyFirstCrashes, scripts }: Scenario): State => {
       Sessions.makeJanitor(sessionName(name, sessionNumber), client)
     )
   )
-  const counts = { cancels, crashes, expiries, heartbeats }
+  const counts = { cancels, crashes, expiries, gaps, heartbeats }
   return { store, clients, janitors, ...counts, seenTokens: new Map(), overtaken: [], violation: undefined }
 }
 
@@ -91,7 +91,7 @@ const checkEnd = ({ clients, store }: State): string | undefined => {
 
 const stateKey = (state: State): string => {
   const { heartbeats, cancels, clients, crashes, expiries, janitors, seenTokens, overtaken, store } = state
-  const words: Array<string | Version> = [store.version, `${cancels}${crashes}${expiries}${heartbeats}`]
+  const words: Array<string | Version> = [store.version, `${cancels}${crashes}${expiries}${heartbeats}${state.gaps}`]
   for (const client of clients) addClient(client, words)
   for (const { pending, phase, lastHeartbeat } of janitors)
     words.push(`${phase}${pendingMark(pending)}${lastHeartbeat}`)
@@ -112,6 +112,8 @@ const addClient = (client: Client, words: Array<string | Version>): void => {
     `${at}${phase}${sessionNumber}${isEnding ? "e" : ""}${isDead ? "d" : ""}${pendingMark(heartbeat)}${pendingMark(watch)}`,
     `${sent?.kind ?? ""}${pendingMark(sent?.pending)}${asking === undefined ? "" : asking.nonce}`
   )
+  for (const key of watch?.ahead?.tickets.keys() ?? [])
+    words.push(key.slice(0, -stampLength), versionOf(key.slice(-stampLength)))
   if (asking?.stamp !== undefined) words.push(asking.version)
   for (const { at: stamp, sid, token } of held) words.push(sid, stamp, token)
   if (tokenInFlight !== undefined)

@@ -20,8 +20,9 @@ import {
 } from "./state.ts"
 
 /** Whether a lock exists and is granted. */
-export const isGranted = (store: ModelStore, { nodes, recordKey }: HeldLock): boolean =>
-  runOperation(store, (tx) => lockOps.stateOf(tx, recordKey, tree, nodes)).value === "granted"
+export const isGranted = (store: ModelStore, { nodes, recordKey, stamp }: HeldLock): boolean =>
+  store.cell(recordKey) !== undefined &&
+  runOperation(store, (tx) => lockOps.latestBlocker(tx, tree, nodes, stamp)).value === undefined
 
 const isSame = (a: HeldLock, b: HeldLock): boolean => a.recordKey === b.recordKey
 

@@ -7,6 +7,7 @@ import type { Key } from "../../src/core/keys/Key.ts"
 import * as Cells from "../../src/core/locks/LockCells.ts"
 import * as Rules from "../../src/core/locks/LockRules.ts"
 import type { NodeMode } from "../../src/core/locks/LockRules.ts"
+import type { TicketsAhead } from "../../src/core/locks/TicketsAhead.ts"
 import type { Version } from "../../src/core/commits/Version.ts"
 import * as Lock from "../../src/locks/LockTree.ts"
 import type { Janitor } from "../internal/ModelSessions.ts"
@@ -36,6 +37,8 @@ export interface Faults {
   readonly expiries?: number
   /** Heartbeats that may arrive while a session is being removed. */
   readonly heartbeats?: number
+  /** Gaps in the feed of changes, after which a waiter reads again. */
+  readonly gaps?: number
 }
 
 export interface Scenario {
@@ -103,8 +106,8 @@ export interface Client {
    */
   readonly phase: "sent" | "cycle" | "look" | "waits" | "use" | "done"
   readonly sent: SentCommit | undefined
-  /** What a waiting client has read. It checks again when that changes. */
-  readonly watch: Pending | undefined
+  /** What a waiting client has read. An upgrade checks again when that changes. A request follows the tickets `ahead`. */
+  readonly watch: (Pending & { readonly ahead?: TicketsAhead }) | undefined
   /** The current request. Its stamp is set when it is known. */
   readonly asking: { readonly nonce: string; readonly stamp: Key | undefined; readonly version: Version } | undefined
   readonly held: ReadonlyArray<HeldLock>
@@ -124,6 +127,7 @@ export interface State {
   readonly crashes: number
   readonly expiries: number
   readonly heartbeats: number
+  readonly gaps: number
   /** The tokens that the outside resource of each node remembers. */
   readonly seenTokens: ReadonlyMap<string, Maxima>
   readonly overtaken: ReadonlyArray<Overtaken>

@@ -37,24 +37,30 @@ const withJanitor = (state: State, i: number, janitor: Janitor): State => ({
   janitors: state.janitors.with(i, janitor)
 })
 
-/** Returns the state after a commit. Requests that have read a changed cell are now stale. */
+/** Returns the state after a commit. Requests that have read a changed cell are now stale, and waiters hear of it. */
 const withCommit = (state: State, store: ModelStore, changes: ReadonlyArray<KeyChange>): State => {
   if (changes.length === 0) return state
   const updatePending = <P extends Pending | undefined>(pending: P): P =>
     (pending === undefined ? undefined : markStale(pending, changes)) as P
-  return {
+  const committed: State = {
     ...state,
     store,
     clients: state.clients.map((client) => ({
       ...client,
       sent: client.sent === undefined ? undefined : { ...client.sent, pending: updatePending(client.sent.pending) },
-      watch: updatePending(client.watch),
+      watch: client.watch?.ahead === undefined ? updatePending(client.watch) : client.watch,
       heartbeat: updatePending(client.heartbeat)
     })),
     janitors: state.janitors.map((janitor) =>
       janitor.pending === undefined ? janitor : { ...janitor, pending: updatePending(janitor.pending) }
     )
   }
+  return committed.clients.reduce((before, client, i) => {
+    const next = Clients.hear(store, client, changes)
+    if (next === client) return before
+    const violation = before.violation ?? findOvertaken(before, i, next)
+    return recordOvertaken({ ...withClient(before, i, next), violation }, before, i)
+  }, committed)
 }
 
 // Clients
@@ -141,6 +147,10 @@ const addFaultSteps = (state: State, client: Client, i: number, found: Array<Ste
       name: `${client.name} is cancelled`,
       to: { ...withClient(state, i, next), cancels: state.cancels - 1 }
     })
+  }
+  if (state.gaps > 0 && client.watch?.ahead !== undefined) {
+    const to = { ...withClient(state, i, Clients.lookAgain(client)), gaps: state.gaps - 1 }
+    found.push({ isOptional: true, name: `the feed of ${client.name} has a gap`, to })
   }
   if (state.crashes === 0 || !client.mayCrash) return
   const dead: Client = { ...client, isDead: true, watch: undefined }

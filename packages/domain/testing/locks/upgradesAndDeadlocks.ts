@@ -234,6 +234,20 @@ export const upgradeTests = ({
         assert.deepStrictEqual((yield* waitUntilFree(tree)).length, 0)
       }))
 
+    test("a request that waits for another path also waits for an upgrade ahead of it, until the downgrade", (tree) =>
+      Effect.gen(function* () {
+        const writer = yield* requestLock(tree.write("/b"))
+        yield* awaitLock(writer)
+        const held = yield* tree.read("/a").scoped
+        const reader = yield* requestLock(tree.read("/a", "/b"))
+        yield* held.upgrade({ write: ["/a"] })
+        yield* writer.end
+        assert.isFalse(reader.hasLock())
+        yield* held.downgrade({ read: ["/a"] })
+        yield* awaitLock(reader)
+        yield* reader.end
+      }))
+
     test("if two readers of a path upgrade, the second gets a Deadlock, and the first continues", (tree) =>
       Effect.scoped(
         Effect.gen(function* () {

@@ -213,6 +213,8 @@ describe("a user of a store", () => {
             Stream.runCollect
           )
         expect(keysOf(seen)).toEqual([price])
+        // Her rights are newer than `from`. A waiter for a lock must not take the changes that they hide for none.
+        expect(seen[0]).toMatchObject({ _tag: "Gap" })
         expect((yield* Effect.flip(Stream.runDrain(adaOn({}).changes(request)))).reason._tag).toBe("Denied")
       })
     ))

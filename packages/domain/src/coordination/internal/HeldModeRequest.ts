@@ -14,6 +14,7 @@ import { retry, type TxView } from "../../transaction/kernel/TxView.ts"
 import { assume } from "../../transaction/reads/guesses.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import { versioned } from "../../transaction/run/withVersion.ts"
+import { amongLocalWaiters } from "./localWaiters.ts"
 import * as modeOps from "./modeOps.ts"
 
 type Failure = LockError | StoreError
@@ -70,7 +71,10 @@ export class HeldPermits<Id> extends HeldModeRequest<Id> {
   }
 
   awaitGrant(maxWaiters: number): Effect.Effect<void, Failure, Id> {
-    return this.waitInLine(this.queue.prefix, maxWaiters, (tx) => this.readAhead(tx))
+    const { demand, engine, queue, stamp } = this
+    return amongLocalWaiters({ engine, queue: queue.prefix, stamp, permits: demand.permits }, (untilNear) =>
+      this.waitInLine(queue.prefix, maxWaiters, (tx) => this.readAhead(tx), untilNear)
+    )
   }
 
   get isGranted(): Effect.Effect<boolean, Failure, Id> {

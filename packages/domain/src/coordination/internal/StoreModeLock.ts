@@ -166,14 +166,11 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
     const front = modeOps.frontOf(queue)
     // For a client, the server has fetched the cell and the range already.
     const guesses = client === undefined
-    return lookingOnce(
-      (tx, looks) => {
-        if (guesses && session.existsCell !== undefined) assume(tx, session.existsKey, session.existsCell)
-        const isEmpty = looks && ((guesses && assumeEmpty(tx, [front])) || tx.range(front).length === 0)
-        return modeOps.requestPermits(tx, queue, session, nonce, wanted, isEmpty)
-      },
-      !this.shared.has(engine)
-    )
+    return lookingOnce((tx, looks) => {
+      if (guesses && session.existsCell !== undefined) assume(tx, session.existsKey, session.existsCell)
+      const isEmpty = looks && ((guesses && assumeEmpty(tx, [front])) || tx.range(front).length === 0)
+      return modeOps.requestPermits(tx, queue, session, nonce, wanted, isEmpty)
+    }, !this.shared.has(engine))
   }
 
   private toHeld(requester: Requester, stamp: Key, { owner, weight }: modeOps.RequestFields): HeldModeRequest<Id> {

@@ -2,6 +2,7 @@
  * Requests, grants and releases semaphores and locks with custom modes in a store. Each function is synchronous and is one
  * step of a transaction.
  */
+import { memoize } from "effect/Function"
 import type { Range } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { stampBytes } from "../../core/keys/KeyCodec.ts"
@@ -10,7 +11,15 @@ import * as Cells from "../../core/locks/CoordinationCells.ts"
 import { stampOf } from "../../core/locks/LockCells.ts"
 import { countGrantable, type Modes, permitModes, tally, reasonNeverGranted } from "../../core/locks/ModeRules.ts"
 import { countGranted, type Demand, maxTicketsRead, TicketsAhead } from "../../core/locks/TicketsAhead.ts"
-import { type Remove, type Ticket, cleanupOf, cleanupValue, isOpen, type SessionRef } from "../../core/sessions/SessionCells.ts"
+import {
+  type Remove,
+  type Ticket,
+  cleanupOf,
+  cleanupValue,
+  isOpen,
+  type SessionRef
+} from "../../core/sessions/SessionCells.ts"
+import type { Value } from "../../core/values/Value.ts"
 import * as lockErrors from "../../locks/internal/lockErrors.ts"
 import type { Appended } from "../../locks/internal/requestUnderSession.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
@@ -62,6 +71,9 @@ const demandOf = ({ definition, weight }: Cells.StoredModeRequest): Demand => ({
   weight,
   permits: Cells.permitsOf(definition)
 })
+
+/** The waiters of a process read the same values, and decoding them would take most of their time. */
+const storedDemandOf = /* @__PURE__ */ memoize((value: Value): Demand => demandOf(Cells.fromValue(value)))
 
 /** Marks the requests for a semaphore that hold their permits. */
 const withGrants = <R extends StoredRequest>(requests: ReadonlyArray<R>): ReadonlyArray<R> => {
@@ -135,7 +147,7 @@ export const ticketsAhead = (tx: TxView, queue: Key, recordKey: Key, own: Demand
   const range = { start: queue, end: queue + stampOf(recordKey), limit: maxTicketsRead(own), reverse: true }
   tx.prefetch([recordKey], [range])
   if (tx.get(recordKey) === undefined) return undefined
-  return TicketsAhead.of(own, [tx.range(range).map(({ key, value }) => [key, demandOf(Cells.fromValue(value))])])
+  return TicketsAhead.of(own, [tx.range(range).map(({ key, value }) => [key, storedDemandOf(value)])])
 }
 
 /** Queues a request with a custom mode, and grants it if the queue is empty. Returns `undefined` if the session has ended. */

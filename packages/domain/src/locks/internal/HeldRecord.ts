@@ -76,12 +76,21 @@ export abstract class HeldRecord<Id> extends Guard<Id> implements Fence {
     return Context.add(context, Fences, [...Context.get(context, Fences), this])
   }
 
-  /** Waits until the request is granted. `queue` is the prefix of its queue, in which `maxWaiters` may wait. */
-  protected waitInLine(queue: Key, maxWaiters: number, read: ReadAhead): Effect.Effect<void, Failure, Id> {
+  /**
+   * Waits until the request is granted. `queue` is the prefix of its queue, in which `maxWaiters` may wait. A request that
+   * is known to be far back reads nothing before `untilNear` has ended.
+   */
+  protected waitInLine(
+    queue: Key,
+    maxWaiters: number,
+    read: ReadAhead,
+    untilNear?: Effect.Effect<void>
+  ): Effect.Effect<void, Failure, Id> {
     const { label, store } = this
     return withinQuota({ label, prefix: queue, store, max: maxWaiters }, this, ({ admit, tryAdmit }) => {
       const look = this.look(read, tryAdmit)
-      return Effect.flatMap(look, (isGranted) => (isGranted ? Effect.void : Effect.asVoid(Effect.andThen(admit, look))))
+      const wait = admit.pipe(Effect.andThen(untilNear ?? Effect.void), Effect.andThen(look), Effect.asVoid)
+      return untilNear === undefined ? Effect.flatMap(look, (isGranted) => (isGranted ? Effect.void : wait)) : wait
     })
   }
 

@@ -177,7 +177,10 @@ export class ChangeFeed {
   }
 
   /** Whether a commit after `since` ends the wait of an attempt. `undefined` if no longer known. */
-  hasTouched({ journal, wakes }: Pick<Attempt, "journal" | "wakes">, since: Version): boolean | undefined {
+  hasTouched(
+    { journal, wakes }: Pick<Attempt, "journal"> & Pick<Waiter, "wakes">,
+    since: Version
+  ): boolean | undefined {
     if (this.position <= since) return false
     if (since < this.recentFrom) return undefined
     const isRead = (key: Key) =>

@@ -1,0 +1,234 @@
+/** What it costs to hand a lock or a permit to the next process, and that faults never make too many holders. */
+import * as Clock from "effect/Clock"
+import * as Deferred from "effect/Deferred"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Logger from "effect/Logger"
+import * as Queue from "effect/Queue"
+import type * as Scope from "effect/Scope"
+import * as Stream from "effect/Stream"
+import { assert, describe, it } from "vitest"
+import type { Backend } from "../../src/backend/Backend.ts"
+import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import type { Change } from "../../src/core/commits/Commit.ts"
+import type { Key } from "../../src/core/keys/Key.ts"
+import * as SystemKeys from "../../src/core/SystemKeys.ts"
+import { Coordination, Lock, type Store } from "../../src/index.ts"
+import type { HeldRecord } from "../../src/locks/internal/HeldRecord.ts"
+import { type AnyLock, Holding } from "../../src/locks/LockTree.ts"
+import * as FarStore from "../../testing/FarStore.ts"
+import * as FaultyBackend from "../../testing/FaultyBackend.ts"
+import { Prng } from "../../testing/Prng.ts"
+import { isFullScale } from "../../testing/scale.ts"
+import { Sim } from "../../testing/Sim.ts"
+import { farStore } from "../transaction/verify/support/farStore.ts"
+
+type Service = Backend["Service"]
+
+const simulated = <A, E>(self: Effect.Effect<A, E, Scope.Scope>, seed = 1) =>
+  new Sim({ seed, taskMillis: 0.0001 }).run(Effect.provide(Effect.scoped(self), Logger.layer([])))
+
+const isTicket = (key: Key) => key.startsWith(SystemKeys.shared.locks) || key.startsWith(SystemKeys.shared.modeLocks)
+
+/** A round trip takes 2 ms, and a change arrives after 1 ms. Returns means for one hand-over, after a warm-up. */
+const measure = Effect.fnUntraced(function* (lock: AnyLock<Store>, callers: number, holdMillis: number) {
+  const server = MemoryBackend.make()
+  const counts = { grants: 0, commits: 0, reads: 0 }
+  const counting: Service = {
+    ...server,
+    read: (request) => {
+      if (request.ranges.some(({ start }) => isTicket(start))) counts.reads++
+      return server.read(request)
+    },
+    commit: (requests) => {
+      for (const { writes } of requests)
+        if (writes.some((write) => isTicket("key" in write ? write.key : "prefix" in write ? write.prefix : "")))
+          counts.commits++
+      return server.commit(requests)
+    },
+    changes: (request) =>
+      Stream.flattenIterable(Stream.tap(Stream.chunks(server.changes(request)), () => Effect.sleep(1)))
+  }
+  const prng = new Prng(1)
+  let heldMillis = 0
+  const work = Effect.suspend(() => {
+    const millis = holdMillis * (0.5 + prng.unit())
+    counts.grants++
+    heldMillis += millis
+    return Effect.sleep(millis)
+  })
+  const loops: Array<Fiber.Fiber<never, unknown>> = []
+  for (let i = 0; i < callers; i++) {
+    const { run } = yield* FarStore.openProcess(FarStore.remote(counting))
+    loops.push(yield* Effect.forkScoped(run(Effect.forever(lock.withLock(work)))))
+  }
+  const afterGrants = Effect.fnUntraced(function* (grants: number) {
+    const granted = Effect.repeat(Effect.sleep(1), { until: () => counts.grants >= grants })
+    yield* Effect.raceFirst(granted, Fiber.joinAll(loops))
+    return { ...counts, heldMillis, millis: yield* Clock.currentTimeMillis }
+  })
+  const from = yield* afterGrants(callers + 8)
+  const to = yield* afterGrants(from.grants + 32)
+  const mean = (name: keyof typeof to) => (to[name] - from[name]) / (to.grants - from.grants)
+  const inUse = mean("heldMillis") / mean("millis")
+  return { commits: mean("commits"), reads: mean("reads"), inUse, idleTrips: (mean("millis") - mean("heldMillis")) / 2 }
+})
+
+describe("a hand-over", () => {
+  const locks = { mutex: Coordination.mutex("a"), permit: Coordination.semaphore("a", { permits: 1 }).take() }
+  for (const [name, lock] of Object.entries(locks)) {
+    it.each(isFullScale || name === "mutex" ? [2, 64] : [2, 16])(
+      `of a ${name} among %i processes takes one round trip and two commits`,
+      async (processes) => {
+        const cost = await simulated(measure(lock, processes, 20))
+        assert.isBelow(cost.idleTrips, 1.6)
+        assert.isBelow(cost.commits, 2.1)
+        assert.isBelow(cost.reads, 3.1)
+      }
+    )
+  }
+
+  it("keeps most permits of a busy semaphore in use", async () => {
+    const { inUse } = await simulated(measure(Coordination.semaphore("a", { permits: 10 }).take(), 20, 20))
+    assert.isAbove(inUse, 8)
+  })
+})
+
+it("of many waiters for a semaphore in one process, only the first wait in the store", () =>
+  simulated(
+    Effect.gen(function* () {
+      const { engine, run } = yield* FarStore.openProcess(FarStore.remote(MemoryBackend.make()))
+      const mayEnd = yield* Deferred.make<void>()
+      const use = Coordination.semaphore("a", { permits: 2 }).take().withLock(Deferred.await(mayEnd))
+      const fibers = yield* Effect.replicateEffect(Effect.forkScoped(run(use)), 40)
+      yield* Effect.sleep(100)
+      assert.strictEqual(engine.waiters.size, 8)
+      // These are the requests that the next ones watch.
+      yield* Fiber.interruptAll(fibers.splice(2, 8))
+      yield* Deferred.succeed(mayEnd, undefined)
+      yield* Fiber.joinAll(fibers)
+    })
+  ))
+
+it("a waiter does not trust the commits behind a gap, which may hide an upgrade", () =>
+  simulated(
+    Effect.gen(function* () {
+      const server = MemoryBackend.make()
+      const feed = yield* Queue.unbounded<Change>()
+      const tree = Lock.make("tree")
+      const holder = yield* FarStore.openProcess(FarStore.remote(server))
+      const waiter = yield* FarStore.openProcess({ ...FarStore.remote(server), changes: () => Stream.fromQueue(feed) })
+      const mayEnd = yield* Deferred.make<void>()
+      const writer = yield* Effect.forkScoped(holder.run(tree.write("/b").withLock(Deferred.await(mayEnd))))
+      const reader = yield* Effect.delay(holder.run(tree.read("/a").scoped), 50)
+      const waiting = yield* Effect.forkScoped(waiter.run(tree.read("/a", "/b").withLock(Effect.void)))
+      const from = yield* Effect.delay(
+        Effect.sync(() => server.sync!.version),
+        50
+      )
+      yield* holder.run(reader.upgrade({ write: ["/a"] }))
+      const to = server.sync!.version
+      yield* Effect.andThen(Deferred.succeed(mayEnd, undefined), Fiber.join(writer))
+      yield* Effect.sleep(50)
+      const changes = server.changes({ from: to, values: false })
+      const [release] = yield* Stream.runCollect(Stream.take(changes, 1))
+      yield* Queue.offerAll(feed, [{ _tag: "Gap", from, to, reason: "trimmed" }, release!])
+      yield* Effect.sleep(50)
+      assert.isUndefined(waiting.pollUnsafe())
+      yield* Effect.forkScoped(Stream.runForEach(changes, (change) => Queue.offer(feed, change)))
+      yield* holder.run(reader.downgrade({ read: ["/a"] }))
+      yield* Fiber.join(waiting)
+    })
+  ))
+
+/** What a caller holds: permits, or for a path all of them to write and one to read. */
+interface Holder {
+  readonly of: string
+  readonly weight: number
+  readonly permits: number
+  readonly recordKey: Key
+}
+
+/** Callers of three processes, while feeds are cut, epochs begin, a process is paused beyond its lease, and one dies. */
+const disturbed = Effect.fnUntraced(function* (seed: number) {
+  const prng = new Prng(seed)
+  const server = MemoryBackend.make()
+  const open = farStore(server)
+  const tree = Lock.make("tree")
+  const holders = new Set<Holder>()
+  const grants = [0, 0, 0]
+  const hold = (process: number, claims: ReadonlyArray<Omit<Holder, "recordKey">>) =>
+    Effect.gen(function* () {
+      const { recordKey } = (yield* Holding).at(-1) as HeldRecord<Store>
+      const own = claims.map((claim) => ({ ...claim, recordKey }))
+      for (const each of own) holders.add(each)
+      // A holder whose record is gone can commit nothing, and is about to learn that.
+      const valid = [...holders].filter((each) => server.sync!.cell(each.recordKey) !== undefined)
+      for (const { of } of own) {
+        const same = valid.filter((each) => each.of === of)
+        const taken = same.reduce((sum, { weight }) => sum + weight, 0)
+        assert.isAtMost(taken, Math.max(0, ...same.map(({ permits }) => permits)), `the holders of ${of}, seed ${seed}`)
+      }
+      grants[process]!++
+      const leave = Effect.sync(() => own.forEach((each) => holders.delete(each)))
+      yield* Effect.ensuring(Effect.sleep(600 * prng.unit()), leave)
+    })
+  const reads = (of: string) => ({ of, weight: 1, permits: 100 })
+  const writes = (of: string) => ({ of, weight: 100, permits: 100 })
+  const programs = (process: number) => {
+    const demand = { of: "permits", weight: prng.pick([1, 1, 2]), permits: 2 + process }
+    const upgrade = Effect.gen(function* () {
+      const held = yield* tree.read("/a").scoped
+      yield* held.guard(hold(process, [reads("a")]))
+      yield* held.upgrade({ write: ["/a"] })
+      yield* held.guard(hold(process, [writes("a")]))
+      yield* held.downgrade({ read: ["/a"] })
+      yield* held.guard(hold(process, [reads("a")]))
+    })
+    return [
+      Coordination.semaphore("a", demand)
+        .take(demand.weight)
+        .withLock(hold(process, [demand])),
+      tree.write("/b").withLock(hold(process, [writes("b")])),
+      tree.read("/a", "/b").withLock(hold(process, [reads("a"), reads("b")])),
+      Effect.scoped(upgrade)
+    ]
+  }
+  const rates = { loseWakeup: 0.05, cutFeed: 0.02, delayChange: 0.1, dropReply: 0.01, delayReply: 0.05 }
+  const faults = grants.map((_, i) => FaultyBackend.make({ seed: seed * 10 + i, rates }))
+  const silentUntil = [0, 0, 0]
+  const callers: Array<Fiber.Fiber<never>> = []
+  for (const process of grants.keys()) {
+    const silence = Effect.flatMap(Clock.currentTimeMillis, (now) =>
+      Effect.sleep(Math.max(0, silentUntil[process]! - now))
+    )
+    const wrap = (backend: Service): Service => ({
+      ...backend,
+      ...FarStore.delayed(backend, { there: silence, back: silence }),
+      changes: (request) => Stream.tap(backend.changes(request), () => silence)
+    })
+    const { run } = yield* open({ hasCache: process > 0, faults: faults[process]!, wrap })
+    const next = Effect.suspend(() => Effect.catch(prng.pick(programs(process)), () => Effect.sleep(100)))
+    for (let i = 0; i < 4; i++) callers.push(yield* Effect.forkScoped(run(Effect.forever(next))))
+  }
+  const later = (millis: number) => Effect.raceFirst(Effect.sleep(millis), Fiber.joinAll(callers))
+  yield* later(3000)
+  yield* server.raiseEpoch!(server.sync!.version)
+  yield* later(3000)
+  silentUntil[1] = (yield* Clock.currentTimeMillis) + 20_000
+  silentUntil[2] = (yield* Clock.currentTimeMillis) + 60_000
+  yield* later(22_000)
+  for (const each of faults) each.heal()
+  const before = [...grants]
+  yield* later(8000)
+  for (const process of [0, 1]) assert.isAbove(grants[process]!, before[process]! + 4, `service, seed ${seed}`)
+  assert.isAbove(
+    faults.reduce((sum, { counts }) => sum + (counts.loseWakeup ?? 0), 0),
+    0
+  )
+})
+
+it.each(isFullScale ? Array.from({ length: 200 }, (_, i) => i + 1) : [1])(
+  "faults never make too many holders, and service returns: seed %i",
+  (seed) => simulated(disturbed(seed), seed)
+)
