@@ -192,13 +192,13 @@ export const make = Effect.fnUntraced(function* (given: Options) {
   const label = `namespace "${namespace}" in ${place}`
   if (!(yield* MayCreate) && !(yield* hasStore(server, schema, namespace, label))) return yield* noStore(label)
   if (temporary) yield* Effect.addFinalizer(() => dropStore(server, schema, namespace, label))
-  const { announce } = notifier
+  const { announcer } = notifier
   const own = { namespace, label, limits, recentBytes, restartEpochs, fastPath: (yield* MakeCircuitBreaker)() }
   const clock = yield* StoreClock.make(`the server of ${place}`)
   yield* checkEffectKeys
   const cache = yield* ReadCache.make
   const store = new PostgresStore(
-    { server, announce, schema, clock, background: yield* FiberHandle.make(), ...own },
+    { server, announcer, schema, clock, background: yield* FiberHandle.make(), ...own },
     cache
   )
   const { commit } = store

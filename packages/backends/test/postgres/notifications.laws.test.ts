@@ -1,7 +1,7 @@
 /** Which notifications a commit sends. A poll would find the commit, too, so the laws of streams don't show that. */
 import * as PgConnection from "@effect/sql-pg/PgConnection"
 import { assert, it } from "@effect/vitest"
-import { Effect, Queue, Redacted, Stream } from "effect"
+import { Effect, Fiber, Option, Queue, Redacted, Stream } from "effect"
 import { prefixEnd } from "@weft/domain/core/keys/Key"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { until } from "@weft/domain/testing/until"
@@ -35,6 +35,31 @@ onPostgres("notifications", ({ fresh, url }) => {
           }
         }
       })
+  )
+
+  it.live("a quiet process announces its commit before it has the response, and shows only a version", () =>
+    Effect.gen(function* () {
+      const { schema, url: address } = fresh()
+      const tap = new Wiretap(url())
+      const writer = new Client(yield* PostgresBackend.make({ ...tap.options, schema, namespace }))
+      const connection = yield* (yield* PgConnection.make({ url: Redacted.make(address) })).pin
+      yield* connection.query(registerListenerSql(`"${schema}"`))
+      // From this commit, the process learns that somebody listens.
+      yield* writer.set(mails, "")
+      const heard = yield* connection.listen(listenNameOf(schema, namespace, users))
+      const announcedAhead = Effect.gen(function* () {
+        yield* Effect.andThen(Effect.sleep(20), Queue.clear(heard))
+        const request = writer.request(yield* writer.version, [{ _tag: "Add", key: users, delta: 1 }])
+        tap.holdResponses()
+        const commit = yield* Effect.forkChild(writer.store.commit([request]))
+        const early = yield* Effect.timeoutOption(Queue.take(heard), 1000)
+        tap.releaseResponses()
+        yield* Fiber.join(commit)
+        return Option.getOrUndefined(early)?.payload === `${tagOf(namespace)}:${yield* writer.version}`
+      })
+      // On a busy machine, the last notification may still be on its way.
+      yield* until(announcedAhead, (wasAhead) => wasAhead)
+    })
   )
 
   it.live("a process that waits does not read the log after each of its commits on other channels", () =>

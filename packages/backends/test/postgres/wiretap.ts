@@ -10,15 +10,26 @@ export class Wiretap {
   readonly calls: Array<string> = []
   /** Options of a store. Without prepared statements, each call has its SQL. A slow machine sends none twice. */
   readonly options: { readonly client: { readonly config: object }; readonly replyMillis: number }
+  private readonly sockets = new Set<net.Socket>()
 
   constructor(url: string) {
     const config = { url: Redacted.make(url), prepare: false, stream: () => this.connect(new URL(url)) }
     this.options = { client: { config }, replyMillis: patientMillis }
   }
 
+  /** The open connections read nothing until `releaseResponses`. */
+  holdResponses(): void {
+    for (const socket of this.sockets) socket.pause()
+  }
+
+  releaseResponses(): void {
+    for (const socket of this.sockets) socket.resume()
+  }
+
   private connect({ hostname, port }: URL): net.Socket {
     const socket = net.connect({ host: hostname, port: Number(port), noDelay: true })
     this.maxConnections = Math.max(this.maxConnections, ++this.openConnections)
+    this.sockets.add(socket)
     socket.once("close", () => this.openConnections--)
     const write = socket.write.bind(socket)
     socket.write = (bytes: Uint8Array) => {

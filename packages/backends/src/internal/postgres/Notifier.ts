@@ -1,10 +1,9 @@
 /**
  * Tells the processes of one schema about each other's commits, with one connection for all its stores.
  *
- * A notification is only a hint to read the log. It is a statement of its own after the commit, because `NOTIFY` within a
- * commit makes all such commits of the server sync one by one. So a process can die between the two, and a poll finds
- * what was not announced. Behind a pooler, which drops notifications, there is only the poll. A commit that finds
- * no listener (`listenersSql.ts`) is not announced.
+ * A notification is only a hint to read the log. It is a statement of its own after the commit (`Announcer.ts`). So a
+ * process can die between the two, and a poll finds what was not announced. Behind a pooler, which drops notifications,
+ * there is only the poll. A commit that finds no listener (`listenersSql.ts`) is not announced.
  *
  * Each channel of a store (`core/keys/Channels.ts`) has a name of its own for `LISTEN`, so a process hears only of the commits
  * that concern it. All listen to the name of the schema, too. It has new epochs, and a version now and then (`logSql.ts`).
@@ -22,6 +21,7 @@ import type { SqlError } from "effect/sql/SqlError"
 import type { Range } from "@weft/domain/core/commits/Commit"
 import type { Version } from "@weft/domain/core/commits/Version"
 import type { Channel } from "@weft/domain/core/keys/Channels"
+import { type Announcer, makeAnnouncer } from "./Announcer.ts"
 import { bytesOf } from "./columns.ts"
 import type { Connection, Endpoint } from "./connections/Endpoint.ts"
 import { type Server, withRealClock } from "./connections/Server.ts"
@@ -44,7 +44,8 @@ export interface Watcher {
   readonly namespace: string
   /** The version that it has reached. */
   readonly version: () => Version
-  readonly wake: () => void
+  /** `version`: the watcher need not read if it has reached that by then. */
+  readonly wake: (version?: Version) => void
 }
 
 /** Someone who waits for the jobs that SQL adds to a queue. */
@@ -56,8 +57,7 @@ export interface InboxWatcher extends Relay {
 }
 
 export interface Notifier {
-  /** Tells the processes that listen to these channels soon that a store has reached a version. `"all"` tells every one. */
-  readonly announce: (namespace: string, version: Version, channels: Iterable<Channel> | "all") => void
+  readonly announcer: Announcer
   /** Whether notifications arrive. Otherwise watchers depend on the poll. */
   readonly isListening: () => boolean
   /**
@@ -77,16 +77,8 @@ const listeningPollMillis = 3000
 /** A poll of many stores waits at least so long for each of them, in milliseconds. */
 const pollMillisPerStore = 0.5
 
-/** Least time between two notifications of a process, in milliseconds. The first after a quiet time goes out at once. */
-const announceMillis = 5
-
 /** The `application_name` of a listening connection. All users of the server can see it. */
 const listenerName = "weft listener"
-
-const notifySql = "select count(pg_notify(name, payload))::int from unnest($1::text[], $2::text[]) n(name, payload)"
-
-/** Notifications of one statement. The server compares each with the earlier ones. */
-const maxAnnounced = 1000
 
 /** How long the listening connection stays after the last watcher, and how long after a failure it comes back. */
 const lingerMillis = 10_000
@@ -131,7 +123,7 @@ class Watchers {
   notify(name: string | undefined, payload: string): void {
     const [tag = "", version] = payload.split(":")
     for (const watcher of (name === undefined ? this.byTag.get(tag) : this.byName.get(name)) ?? [])
-      if (!isOfInbox(watcher) && Number(version) > watcher.version()) watcher.wake()
+      if (!isOfInbox(watcher) && Number(version) > watcher.version()) watcher.wake(Number(version))
   }
 
   inboxesOf(name: string): ReadonlyArray<InboxWatcher> {
@@ -234,44 +226,6 @@ const poll = Effect.fnUntraced(function* ({ pollMillis, schema, server }: Option
   inboxes.forEach((watcher, i) => hasRows[i] !== false && watcher.wake())
 })
 
-/** Returns `announce`. What is not sent when the scope closes is sent then, unless the server is slow. */
-const makeAnnouncer = Effect.fnUntraced(function* ({ schema, server }: Options) {
-  /** The last version of each store and channel, by a key of both. */
-  const pending = new Map<
-    string,
-    { readonly namespace: string; readonly channel: Channel | undefined; readonly version: Version }
-  >()
-  const hasPending = Latch.makeUnsafe()
-  const sendPending = Effect.suspend(() => {
-    const announced = [...pending].slice(0, maxAnnounced)
-    if (announced.length === 0) return hasPending.close
-    const names = announced.map(([, { channel, namespace }]) =>
-      channel === undefined ? schema : listenNameOf(schema, namespace, channel)
-    )
-    const payloads = announced.map(([, { namespace, version }]) => `${tagOf(namespace)}:${version}`)
-    return Effect.map(Effect.ignore(server.query(notifySql, [names, payloads])), () => {
-      for (const [key, entry] of announced) {
-        // An entry that was replaced meanwhile goes last, so that busy channels don't keep others waiting.
-        const newest = pending.get(key) ?? entry
-        pending.delete(key)
-        if (newest !== entry) pending.set(key, newest)
-      }
-      if (pending.size === 0) hasPending.closeUnsafe()
-    })
-  })
-  yield* Effect.addFinalizer(() => withRealClock(Effect.timeoutOption(Effect.interruptible(sendPending), 1000)))
-  const sendSoon = Effect.flatMap(hasPending.whenOpen(sendPending), () => Effect.sleep(announceMillis))
-  yield* Effect.forkScoped(withRealClock(Effect.forever(sendSoon)))
-  const announce: Notifier["announce"] = (namespace, version, channels) => {
-    for (const channel of channels === "all" ? [undefined] : channels) {
-      const key = `${namespace.length}:${namespace}${channel === undefined ? "" : `:${channel}`}`
-      if (version > (pending.get(key)?.version ?? -1)) pending.set(key, { namespace, channel, version })
-    }
-    hasPending.openUnsafe()
-  }
-  return announce
-})
-
 /** Sends nothing while nobody commits or watches. */
 export const make = Effect.fnUntraced(function* (options: Options): Effect.fn.Return<Notifier, never, Scope.Scope> {
   const { listenAt } = options
@@ -282,7 +236,7 @@ export const make = Effect.fnUntraced(function* (options: Options): Effect.fn.Re
   })
   const running = yield* withRealClock(RcRef.make({ acquire: withRealClock(start), idleTimeToLive: lingerMillis }))
   return {
-    announce: yield* makeAnnouncer(options),
+    announcer: yield* makeAnnouncer(options.server, options.schema),
     isListening: () => watchers.isListening,
     watch: Effect.fnUntraced(function* (watcher) {
       yield* inScope(() => watchers.add(watcher))

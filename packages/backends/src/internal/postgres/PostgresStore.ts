@@ -20,14 +20,14 @@ import { type Channel, channelsOf } from "@weft/domain/core/keys/Channels"
 import { closedError, commitUnknown } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import type { Interest, LogPage } from "../shared/ChangeReader.ts"
+import type { Announcer } from "./Announcer.ts"
 import { arrayText, bytesOf, cellOf, channelParams, keyOf, commitKeysOf } from "./columns.ts"
 import { commitResults, decodeReplies, encodeBatch, type RepliesRow, settingFields } from "./commitCodec.ts"
-import { type Response, type Server, withRealClock } from "./connections/Server.ts"
+import { type Behind, type Response, type Server, withRealClock } from "./connections/Server.ts"
 import { changeParameters, changesOf, type Knowledge } from "./fastPath/Changes.ts"
 import type { CircuitBreaker } from "./fastPath/CircuitBreaker.ts"
 import { Fronts } from "./Fronts.ts"
 import { LargeValues } from "./largeValues.ts"
-import type { Notifier } from "./Notifier.ts"
 import { type CallFailed, toStoreError } from "./postgresError.ts"
 import { quoted } from "./sql/schemaSql.ts"
 import { originOf } from "@weft/domain/core/StoreIdentity"
@@ -37,7 +37,7 @@ import { type OpenedRow, serverNameSql } from "./sql/openSql.ts"
 export interface Options {
   readonly server: Server
   /** Tells other processes of a commit. */
-  readonly announce: Notifier["announce"]
+  readonly announcer: Announcer
   readonly schema: string
   readonly namespace: string
   /** How messages name the store. */
@@ -150,6 +150,8 @@ export class PostgresStore {
   private readonly knownClient: { ofBatches?: string | undefined; withSql?: string | undefined } = {}
   /** The clients that may have a turn, as far as this process knows. */
   private readonly holders = new Set<string>()
+  /** Whether the last commit has found a process that listens. */
+  private hasListeners = false
   readonly known: KnownStore
   private readonly openLock = Semaphore.makeUnsafe(1)
 
@@ -207,7 +209,7 @@ export class PostgresStore {
       if (next !== undefined) return StoreError.is(next) ? Effect.fail(next) : this.openStep(next)
       if (epochOf(this.seen) === epochOf(seen)) return Effect.void
       this.cache.addCommits([], [], { version: this.seen }, this.cache.ask())
-      if (seen >= 0) options.announce(namespace, this.seen, "all")
+      if (seen >= 0) options.announcer.announce(namespace, this.seen, "all")
       this.onNewVersion?.("all")
       return Effect.void
     })
@@ -261,11 +263,13 @@ export class PostgresStore {
   private query<Row, A>(
     [sql, params]: Statement,
     toError: (failure: CallFailed) => StoreError,
-    onResponse: (response: Response<Row>) => Effect.Effect<A, StoreError>
+    onResponse: (response: Response<Row>) => Effect.Effect<A, StoreError>,
+    behind?: Behind
   ): Effect.Effect<A, StoreError> {
     const { clock, server } = this.options
     const mark = clock.mark()
-    return Effect.matchEffect(server.query<Row & { readonly seconds: number | null }>(sql, params, this.seen < 0), {
+    const sent = server.query<Row & { readonly seconds: number | null }>(sql, params, this.seen < 0, behind)
+    return Effect.matchEffect(sent, {
       onFailure: (failure) => Effect.fail(toError(failure)),
       onSuccess: (response) => {
         const { seconds } = response.rows[0]!
@@ -360,7 +364,8 @@ export class PostgresStore {
       const id = mayBeCommitted || failure.mayHaveRun ? firstId(requests) : undefined
       return id ? this.unknown(id, failure.message, failure.cause) : this.toError(failure)
     }
-    return this.query(call, toError, onResponse)
+    const behind = this.hasListeners ? this.options.announcer.behind(this.namespace, requests) : undefined
+    return this.query(call, toError, onResponse, behind)
   }
 
   private unknown(id: Commit.CommitId, why: string, cause?: unknown): StoreError {
@@ -387,7 +392,8 @@ export class PostgresStore {
       // A request with a known id is answered with the version of its first copy, which may have had other writes.
       if (reply._tag === "Committed" && reply.version > version - own.length) this.fronts.addCommit(requests[i]!, reply)
     })
-    if (own.length > 0 && row.has_listeners) this.options.announce(this.namespace, version, channelsIn(own))
+    this.hasListeners = row.has_listeners
+    if (own.length > 0 && row.has_listeners) this.options.announcer.announce(this.namespace, version, channelsIn(own))
     this.see(row, own)
   }
 

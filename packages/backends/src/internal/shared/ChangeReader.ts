@@ -44,8 +44,8 @@ export interface LogPage {
 export interface Listener {
   /** The version that the follower has reached. -1 until a stream has read the log. */
   readonly version: () => Version
-  /** Makes the follower read the log. */
-  readonly wake: () => void
+  /** Makes the follower read the log, unless a read in flight takes it to `version`. */
+  readonly wake: (version?: Version) => void
   /**
    * Hands over commits, which saves that read. `records` must have all that meet a confirmed subscription, after the
    * version `after` and up to `upTo`.
@@ -116,6 +116,8 @@ class Follower implements Listener {
   private readonly waiting = new WaitingStreams()
   private readonly hasLog = Latch.makeUnsafe()
   private readonly isBehind = Latch.makeUnsafe()
+  /** The highest version for which the follower was woken since it last began to read. */
+  private wantedVersion: Version = -1
   private isLost = false
   private error: StoreError | undefined
 
@@ -126,7 +128,10 @@ class Follower implements Listener {
 
   readonly version = (): Version => this.log?.version ?? -1
 
-  readonly wake = (): void => void this.isBehind.openUnsafe()
+  readonly wake = (version: Version = Infinity): void => {
+    this.wantedVersion = Math.max(this.wantedVersion, version)
+    this.isBehind.openUnsafe()
+  }
 
   readonly push: Listener["push"] = (after, upTo, records) => {
     const { log } = this
@@ -192,6 +197,8 @@ class Follower implements Listener {
     this.isBehind.closeUnsafe()
     const log = this.log!
     const { version: from } = log
+    if (this.wantedVersion <= from) return Effect.void
+    this.wantedVersion = -1
     const asked = new Set(this.subscriptions)
     return Effect.match(this.source.readLog(from, [...asked]), {
       // Each stream then reads by itself, and reports the error.

@@ -176,7 +176,14 @@ export const make = Effect.fnUntraced(function* (configs: Configs, label: string
       opened.socket.destroy()
       throw new Error("a call of the store is never cancelled")
     }
-    const made = yield* pg.make({ ...config, applicationName: listenerName ?? config.applicationName, stream })
+    // Only a multiplexed connection sends a statement before the response to the last one (`Behind` in `Server.ts`).
+    const multiplex = listenerName === undefined
+    const made = yield* pg.make({
+      ...config,
+      applicationName: listenerName ?? config.applicationName,
+      multiplex,
+      stream
+    })
     const driver: PgConnection.PgConnection = listenerName === undefined ? made : yield* made.pin
     const { socket, tag, watched }: WatchedSocket = opened!
     const connection: Connection = { driver, tag, watched }

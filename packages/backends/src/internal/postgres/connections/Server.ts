@@ -11,6 +11,7 @@ import * as Latch from "effect/Latch"
 import type * as Option from "effect/Option"
 import * as Pool from "effect/Pool"
 import * as Semaphore from "effect/Semaphore"
+import type { SqlError } from "effect/sql/SqlError"
 import { CallFailed, callFailed, transientMillis } from "../postgresError.ts"
 import { serverNameSql } from "../sql/openSql.ts"
 import { type Connection, type Endpoint, Silence } from "./Endpoint.ts"
@@ -38,15 +39,25 @@ export interface Response<Row> {
   readonly isResent: boolean
 }
 
+/**
+ * Sends a statement behind a call on the same connection, without waiting for the response to that call. Nobody retries the
+ * statement, and it may even overtake the call. So it must be a mere shortcut.
+ */
+export type Behind = (
+  query: (sql: string, params: ReadonlyArray<unknown>) => Effect.Effect<PgConnection.Result, SqlError>
+) => Effect.Effect<void>
+
 export interface Server {
   /**
    * Runs a statement, and retries it for `patienceMillis`. The caller vouches for the type of its rows.
    * `isOpening`: the caller has had no response yet, so it does not wait for a restore or a failover to end.
+   * `behind` is left out behind a pooler.
    */
   readonly query: <Row>(
     sql: string,
     params?: ReadonlyArray<unknown>,
-    isOpening?: boolean
+    isOpening?: boolean,
+    behind?: Behind
   ) => Effect.Effect<Response<Row>, CallFailed>
   /**
    * Like `query`, for a statement that may wait for long. No other call waits for it, and such statements leave half of the
@@ -85,6 +96,9 @@ const maxIdleMillis = 60_000
 /** How often the pool looks for unused connections while it has several, in milliseconds. It closes all but one. */
 const spareMillis = 10_000
 
+/** An interrupted call keeps its connection if its response comes within this time, in milliseconds. */
+const drainMillis = 10
+
 const sessionSql = `select pg_backend_pid() as pid, current_setting('transaction_isolation') as isolation,
   pg_is_in_recovery() as is_standby, current_setting('fsync') as fsync, ${serverNameSql} as server`
 
@@ -120,6 +134,10 @@ const send = ({ driver, tag, watched }: Connection, session: Session, sql: strin
   return Effect.map(watched(driver.batch(statements)), (results) => results[1]!)
 }
 
+/** The fiber starts after its parent has sent the call. It ends with the connection at the latest. */
+const forkBehind = ({ driver, tag }: Connection, behind: Behind) =>
+  Effect.forkDetach(Effect.suspend(() => behind((sql, params) => driver.query(tag + sql, params))))
+
 type Attempt = Effect.Effect<PgConnection.Result, CallFailed>
 
 const makePool = Effect.fnUntraced(function* ({ endpoint, maxConnections }: Options) {
@@ -154,6 +172,13 @@ const makePool = Effect.fnUntraced(function* ({ endpoint, maxConnections }: Opti
   const retireAll = (except?: Connection): void => {
     for (const connection of open) if (connection !== except) retire(connection)
   }
+  // The server still works on an interrupted call, perhaps for ever, and the next call would wait behind it. A pin waits
+  // until the connection is idle.
+  const drain = (connection: Connection) =>
+    Effect.timeoutOrElse(Effect.interruptible(Effect.asVoid(Effect.scoped(connection.driver.pin))), {
+      duration: drainMillis,
+      orElse: () => Pool.invalidate(pool, connection)
+    }).pipe(withRealClock)
   // A NAT or a failover silences all connections at once. A call would otherwise wait on one after the other.
   endpoint.onSilence.add(retireAll)
   yield* Effect.forkScoped(Effect.forever(hasSeveral.whenOpen(Effect.delay(closeSpares, spareMillis))))
@@ -163,7 +188,7 @@ const makePool = Effect.fnUntraced(function* ({ endpoint, maxConnections }: Opti
     use: <A>(call: (connection: Connection) => Effect.Effect<A, CallFailed>) =>
       Pool.use(pool, (connection) => {
         used.add(connection)
-        return call(connection)
+        return Effect.onInterrupt(call(connection), () => drain(connection))
       })
   }
 })
@@ -194,12 +219,13 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   const sessions = new WeakMap<Connection, Session>()
   let newest: Session | undefined
   const readOnly = new ReadOnlyPeriod()
-  const sendOn = (connection: Connection, sql: string, params: ReadonlyArray<unknown>): Attempt => {
+  const sendOn = (connection: Connection, sql: string, params: ReadonlyArray<unknown>, behind?: Behind): Attempt => {
     const known = sessions.get(connection)
-    if (known !== undefined)
-      return Effect.catch(send(connection, known, sql, params), (error) =>
-        onFailure(connection, callFailed(error, true))
-      )
+    if (known !== undefined) {
+      const call = send(connection, known, sql, params)
+      const sent = behind !== undefined && known.isDirect ? Effect.andThen(forkBehind(connection, behind), call) : call
+      return Effect.catch(sent, (error) => onFailure(connection, callFailed(error, true)))
+    }
     return Effect.matchEffect(inspect(connection), {
       onFailure: (failure) => onFailure(connection, failure),
       onSuccess: (session) => {
@@ -211,7 +237,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
           options.endpoint.closeAll(connection)
         }
         newest = session
-        return sendOn(connection, sql, params)
+        return sendOn(connection, sql, params, behind)
       }
     })
   }
@@ -235,8 +261,8 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   const quietCalls = new QuietCalls()
   const waits = Semaphore.makeUnsafe(maxWaitsOf(options))
   const server: Server = {
-    query: (sql, params = [], isOpening = newest === undefined) =>
-      retrying(() => quietCalls.inTurn(pool.use((connection) => sendOn(connection, sql, params))), isOpening),
+    query: (sql, params = [], isOpening = newest === undefined, behind) =>
+      retrying(() => quietCalls.inTurn(pool.use((connection) => sendOn(connection, sql, params, behind))), isOpening),
     wait: (sql, params) =>
       waits.withPermitsIfAvailable(1)(retrying(() => pool.use((connection) => sendOn(connection, sql, params)), false)),
     session: () => newest,

@@ -1,0 +1,150 @@
+/**
+ * Sends the notifications of a process. Each has only a tag of its store and a version, because any role may listen.
+ *
+ * `NOTIFY` within a commit would make all such commits of the server sync one by one. So it is a statement of its own. A
+ * process that has been quiet sends that statement *behind* its commit on the same connection, without waiting for the
+ * response. The server runs it as soon as the commit is durable. That wakes another process in two round trips instead of
+ * three. Whatever such a statement has not announced follows after the response.
+ */
+import * as Effect from "effect/Effect"
+import * as Latch from "effect/Latch"
+import type { CommitRequest, Write } from "@weft/domain/core/commits/Commit"
+import type { Version } from "@weft/domain/core/commits/Version"
+import { type Channel, channelsOf } from "@weft/domain/core/keys/Channels"
+import type { Key } from "@weft/domain/core/keys/Key"
+import { type Behind, type Server, withRealClock } from "./connections/Server.ts"
+import { quoted } from "./sql/schemaSql.ts"
+import { listenNameOf, tagOf } from "./tags.ts"
+
+export interface Announcer {
+  /** Tells the processes that listen to these channels soon that a store has reached a version. `"all"` tells every one. */
+  readonly announce: (namespace: string, version: Version, channels: Iterable<Channel> | "all") => void
+  /** Returns what to send behind a commit, if this process has been quiet. Call `announce` after the response all the same. */
+  readonly behind: (namespace: string, requests: ReadonlyArray<CommitRequest>) => Behind | undefined
+}
+
+/** Least time between two notifications of a process, in milliseconds. The first after a quiet time goes out at once. */
+const announceMillis = 5
+
+/** Notifications of one statement. The server compares each with the earlier ones. */
+const maxAnnounced = 1000
+
+/** A larger batch is announced only after its response, which names its keys. */
+const maxWritesAhead = 256
+
+const notifySql = "select count(pg_notify(name, payload))::int from unnest($1::text[], $2::text[]) n(name, payload)"
+
+/** Announces the durable version of a store, and returns it. */
+const notifyBehindSql = (
+  schema: string
+): string => `select count(pg_notify(name, $2::text || ':' || version::bigint))::int,
+  max(version) as version
+from unnest(${quoted(schema)}.read_versions(array[$1::text])) v(version), unnest($3::text[]) n(name)
+where version is not null`
+
+/** Keys on the channels that a write is likely to change. Only the server knows all keys. */
+const keysOf = (write: Write): ReadonlyArray<Key> => {
+  if ("key" in write) return [write.key]
+  if (write._tag === "Append") return [write.prefix + write.suffix]
+  if (write._tag === "DeleteRange") return [write.start]
+  return write.to === undefined ? [write.from] : [write.from, write.to + write.suffix]
+}
+
+interface Announcement {
+  readonly namespace: string
+  readonly channel: Channel | undefined
+  readonly version: Version
+}
+
+const idOf = (namespace: string, channel: Channel | undefined): string =>
+  `${namespace.length}:${namespace}${channel === undefined ? "" : `:${channel}`}`
+
+class Outbox implements Announcer {
+  /** The last version of each store and channel, by `idOf`. */
+  private readonly pending = new Map<string, Announcement>()
+  private readonly hasPending = Latch.makeUnsafe()
+  /** What the last statement behind a commit has announced. */
+  private sentBehind: { readonly ids: ReadonlySet<string>; readonly version: Version } = { ids: new Set(), version: -1 }
+  /** Closed while such a statement has no response. */
+  private readonly isAnswered = Latch.makeUnsafe(true)
+  private lastSentMillis = -Infinity
+  private readonly server: Server
+  private readonly schema: string
+
+  constructor(server: Server, schema: string) {
+    this.server = server
+    this.schema = schema
+  }
+
+  readonly announce: Announcer["announce"] = (namespace, version, channels) => {
+    const { pending, sentBehind } = this
+    for (const channel of channels === "all" ? [undefined] : channels) {
+      const id = idOf(namespace, channel)
+      if (version <= sentBehind.version && sentBehind.ids.has(id)) continue
+      if (version > (pending.get(id)?.version ?? -1)) pending.set(id, { namespace, channel, version })
+    }
+    if (pending.size > 0) this.hasPending.openUnsafe()
+  }
+
+  readonly behind: Announcer["behind"] = (namespace, requests) => {
+    const { isAnswered, pending, schema } = this
+    if (pending.size > 0 || performance.now() - this.lastSentMillis < announceMillis) return undefined
+    const count = requests.reduce((sum, { writes }) => sum + writes.length, 0)
+    if (count === 0 || count > maxWritesAhead) return undefined
+    this.lastSentMillis = performance.now()
+    const channels = [...new Set(requests.flatMap(({ writes }) => writes.flatMap(keysOf)).flatMap(channelsOf))]
+    const names = channels.map((channel) => listenNameOf(schema, namespace, channel))
+    const ids = new Set(channels.map((channel) => idOf(namespace, channel)))
+    return (query) => {
+      isAnswered.closeUnsafe()
+      const sent = Effect.map(query(notifyBehindSql(schema), [namespace, tagOf(namespace), names]), ({ rows }) => {
+        const version = Number(rows[0]!["version"] ?? -1)
+        this.sentBehind = { ids, version }
+        for (const id of ids) if ((pending.get(id)?.version ?? Infinity) <= version) pending.delete(id)
+      })
+      return Effect.ensuring(Effect.ignore(sent), isAnswered.open)
+    }
+  }
+
+  readonly sendPending: Effect.Effect<void> = Effect.suspend(() => {
+    const { hasPending, pending, schema } = this
+    const announced = [...pending].slice(0, maxAnnounced)
+    if (announced.length === 0) {
+      hasPending.closeUnsafe()
+      return Effect.void
+    }
+    this.lastSentMillis = performance.now()
+    const names = announced.map(([, { channel, namespace }]) =>
+      channel === undefined ? schema : listenNameOf(schema, namespace, channel)
+    )
+    const payloads = announced.map(([, { namespace, version }]) => `${tagOf(namespace)}:${version}`)
+    return Effect.map(Effect.ignore(this.server.query(notifySql, [names, payloads])), () => {
+      for (const [id, entry] of announced) {
+        // An entry that was replaced meanwhile goes last, so that busy channels don't keep others waiting.
+        const newest = pending.get(id) ?? entry
+        pending.delete(id)
+        if (newest !== entry) pending.set(id, newest)
+      }
+      if (pending.size === 0) hasPending.closeUnsafe()
+    })
+  })
+
+  /** The response to a statement behind a commit comes just after that of the commit, and mostly leaves nothing to send. */
+  readonly sendSoon: Effect.Effect<void> = this.hasPending.await.pipe(
+    Effect.flatMap(() =>
+      this.isAnswered.isOpen() ? Effect.void : Effect.timeoutOption(this.isAnswered.await, announceMillis)
+    ),
+    Effect.flatMap(() =>
+      this.pending.size === 0 ? this.sendPending : Effect.andThen(this.sendPending, Effect.sleep(announceMillis))
+    )
+  )
+}
+
+/** What is not sent when the scope closes is sent then, unless the server is slow. */
+export const makeAnnouncer = Effect.fnUntraced(function* (server: Server, schema: string) {
+  const outbox = new Outbox(server, schema)
+  yield* Effect.addFinalizer(() => withRealClock(Effect.timeoutOption(Effect.interruptible(outbox.sendPending), 1000)))
+  yield* Effect.forkScoped(withRealClock(Effect.forever(outbox.sendSoon)))
+  const announcer: Announcer = outbox
+  return announcer
+})
