@@ -48,6 +48,12 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
     isApplication: true,
     load: () => workloadsOf(import("./applications/counters.ts"))
   },
+  "hand-overs": {
+    title: "a mutex and a semaphore between processes, beside a list in Redis",
+    needs: [redis, postgres],
+    isApplication: true,
+    load: () => workloadsOf(import("./applications/handOvers.ts"))
+  },
   requests: {
     title: "the latency of single requests of a web service, beside ioredis and BullMQ",
     needs: [redis],
