@@ -32,9 +32,13 @@ interface State {
 const session = { id: "s", existsKey: existsKey("s") }
 const prefix = Cells.modesPrefix("semaphore", "s")
 
-const queueOf = (permits: number): modeOps.LockQueue => {
-  return { label: "", prefix, modes: permitModes(permits), definition: Cells.semaphoreDefinition(permits), permits }
-}
+const queueOf = (permits: number): modeOps.LockQueue => ({
+  label: "",
+  prefix,
+  modes: permitModes(permits),
+  definition: Cells.semaphoreDefinition(permits),
+  permits
+})
 
 const grantInOrder = (queue: ReadonlyArray<Request>, holders: number): number => {
   const all = queue.map(({ permits, weight }) => ({
