@@ -15,6 +15,7 @@ import { inMillis } from "@weft/domain/extension"
 import { isPauseNear, withoutYield } from "@weft/domain/internal"
 import { invalidInput, limitExceeded, overloaded } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
+import { endOfLease, isDeadLetter } from "@weft/domain/core/sessions/TupleRules"
 import { typeId } from "@weft/domain/core/typeId"
 import { type Entry, SpaceTable } from "./core/SpaceTable.ts"
 import * as Template from "./core/Template.ts"
@@ -124,7 +125,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
           this.leased++
           return { entry, done: false }
         }),
-        (lease) => Effect.map(this.now(), (now) => lease.done || this.requeue(lease.entry, now)),
+        (lease, exit) => Effect.map(this.now(), (now) => lease.done || this.endLease(lease.entry, exit, now)),
         { interruptible: true }
       ),
       (lease): Leased<Match<T, P>> => ({
@@ -171,7 +172,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
 
   /** Requeues a tuple that its taker never saw. This doesn't count as a return. */
   private undoTake(entry: Entry<T>): void {
-    this.table.requeue({ ...entry, returns: entry.returns - 1 })
+    this.table.requeue(entry, entry.returns)
     this.resumeWaiters()
   }
 
@@ -200,11 +201,12 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     if (this.listeners.size > 0) for (const listener of Array.from(this.listeners)) notifyOne(listener, tuple)
   }
 
-  private requeue(entry: Entry<T>, now: number): void {
+  private endLease(entry: Entry<T>, exit: Exit.Exit<unknown, unknown>, now: number): void {
     this.leased--
-    if (entry.returns + 1 > this.limits.maxReturns) this.deadLetters.push(entry.tuple)
+    const returns = entry.returns + (endOfLease(exit) === "released" ? 1 : 0)
+    if (isDeadLetter(returns, this.limits.maxReturns)) this.deadLetters.push(entry.tuple)
     // Otherwise it has expired. A waiting taker must not get it.
-    else if (entry.expiresAtMillis > now) this.table.requeue(entry)
+    else if (entry.expiresAtMillis > now) this.table.requeue(entry, returns)
     this.resumeWaiters()
   }
 

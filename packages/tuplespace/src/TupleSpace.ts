@@ -18,7 +18,7 @@ export type { Any, Is, Match, Template, Where } from "./core/Template.ts"
 /** A leased tuple. If the scope closes before `done`, the tuple goes back to its old position. */
 export interface Leased<A> {
   readonly tuple: A
-  /** How often the tuple was leased and returned before. */
+  /** How often the tuple was leased and returned before. Interruptions don't count. */
   readonly returns: number
   /**
    * Removes the tuple permanently. Call it when the work is done.
@@ -192,7 +192,8 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
   readonly count: <const P extends Template<T, Ps>>(template: P) => Effect.Effect<number, StoreError, R>
   /**
    * Takes a tuple on a lease. If the scope closes without `done`, the tuple goes back. After `maxReturns` returns it
-   * becomes a dead letter. It can't run inside a transaction.
+   * becomes a dead letter. An interruption, as in an orderly stop, counts as no return. So put a time limit inside the
+   * scope, where it is a failure. It can't run inside a transaction.
    *
    * - Conflicts: as `take`.
    * - Cost: as `take`, a session for the process, and 1 commit to end the lease.

@@ -107,7 +107,8 @@ const kinds: Kinds = {
       maxReturns: Schema.Finite
     }),
     prefixes: ({ dead, index, inFlight, ready, registry }) => [inFlight, ready, dead, registry, ...index],
-    run: (tx, action) => requeueTuple(tx, action, settleTake(action.kind, "died") === "return")
+    run: (tx, action, key) =>
+      requeueTuple(tx, action, settleTake(action.kind, isPlanned(tx, key) ? "cancelled" : "died") === "return")
   },
   jobs: {
     schema: Schema.Struct({

@@ -120,9 +120,8 @@ export class SpaceTable<T extends ReadonlyArray<unknown>> {
   }
 
   /** Returns a leased tuple with its old age. Waiting takers come first. */
-  requeue(entry: Entry<T>): void {
-    const { expiresAtMillis, returns, stamp, tuple } = entry
-    this.deliverOrKeep(new StoredEntry(tuple, stamp, returns + 1, expiresAtMillis))
+  requeue({ expiresAtMillis, stamp, tuple }: Entry<T>, returns: number): void {
+    this.deliverOrKeep(new StoredEntry(tuple, stamp, returns, expiresAtMillis))
   }
 
   /** Returns the oldest match. Throws `PredicateFailed`. */

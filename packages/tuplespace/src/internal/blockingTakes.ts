@@ -28,6 +28,7 @@ import {
 import type { Restore } from "@weft/domain/internal/client"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { encodePart, stampBytes } from "@weft/domain/core/keys/KeyCodec"
+import { endOfLease } from "@weft/domain/core/sessions/TupleRules"
 import * as Sessions from "@weft/domain/internal/Sessions"
 import { invalidInput, overloaded } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -285,7 +286,9 @@ export const takeLeased = <T extends ReadonlyArray<unknown>>(
       const readTuple = cells.base.operation("lease", (tx) => cells.receivedTuple(tx, cleanupKey))
       const receivedTuple = yield* orRequeue(cells, cleanupKey, restore(readTuple))
       // An interruption that was noticed too late closes the scope.
-      yield* Effect.addFinalizer(() => requeueLater(cells, (tx) => void cells.settle(tx, cleanupKey, "released")))
+      yield* Effect.addFinalizer((exit) =>
+        requeueLater(cells, (tx) => void cells.settle(tx, cleanupKey, endOfLease(exit)))
+      )
       if (receivedTuple === undefined || receivedTuple === "gone") return yield* restore(takeLeased(context))
       const shape = yield* cells.base.store
       const countDone = yield* countLease(cells.base)

@@ -5,13 +5,15 @@
  * This is not in the package of tuple spaces, because any process may have to clean up after another one, even if it does
  * not use that package. Numbers in brackets are steps of the algorithm in docs/internals/TUPLES.md.
  */
+import * as Cause from "effect/Cause"
+import * as Exit from "effect/Exit"
 
 /** What a take leaves behind: its ticket while it waits, or a tuple to requeue. `undefined` if it has ended. */
 export type TakeCleanup = "ticket" | "restore" | undefined
 
 /**
  * How a take ends: `received` by its caller [14], `done` or `released` by a lease [17], `cancelled` [15], or `died`
- * with its session [16].
+ * with its session [16]. An interrupted lease and the planned end of a session are `cancelled`.
  */
 export type TakeEnd = "received" | "done" | "cancelled" | "released" | "died"
 
@@ -33,6 +35,13 @@ export const settleTake = (cleanup: TakeCleanup, end: TakeEnd): Settlement => {
   if (end === "received" || end === "done") return "deleteTuple"
   return end === "cancelled" ? "requeue" : "return"
 }
+
+/**
+ * Returns how a lease ends whose scope closes without `done`. An interruption, as in an orderly stop, says nothing about
+ * the tuple. So it counts as no return, just as it costs a job no attempt.
+ */
+export const endOfLease = (exit: Exit.Exit<unknown, unknown>): "cancelled" | "released" =>
+  Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause) ? "cancelled" : "released"
 
 /** Returns whether a tuple becomes a dead letter at this return. */
 export const isDeadLetter = (returns: number, maxReturns: number): boolean => returns > maxReturns

@@ -11,6 +11,7 @@ import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
+import { endOfLease } from "@weft/domain/core/sessions/TupleRules"
 import { commitUnknown, invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { byLength } from "@weft/tuplespace/internal/client"
@@ -197,8 +198,10 @@ const waitingTakes = ({ name, send, store }: Stub<StoredTuplesTable<any>>) => {
       Effect.fnUntraced(function* (restore) {
         const { call, end, id, item, session } = yield* acquire(leases(p), restore)
         let isDone = false
-        yield* Effect.addFinalizer(() =>
-          isDone ? Effect.sync(() => session.requests.release(id)) : end({ _tag: "Interrupted" })
+        yield* Effect.addFinalizer((exit) =>
+          isDone
+            ? Effect.sync(() => session.requests.release(id))
+            : end({ _tag: endOfLease(exit) === "cancelled" ? "Cancelled" : "Interrupted" })
         )
         const remove = Effect.flatMap(call<boolean | "unknown">(send("done", { id }), "unknown"), (wasHeld) => {
           if (wasHeld === "unknown") return Effect.fail(doneUnknown(name, id))
