@@ -15,7 +15,7 @@ import * as DMap from "@weft/domain/DMap"
 import * as DRef from "@weft/domain/DRef"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as StoreServer from "@weft/server/StoreServer"
-import * as LocalTupleSpace from "@weft/tuplespace/LocalTupleSpace"
+import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { listen } from "../../packages/server/test/support/connection.ts"
 
 export const KEYS = 64
@@ -27,7 +27,7 @@ const tuple = Schema.Tuple([Schema.String, Schema.String, Schema.Int])
 export const collections = {
   users: DMap.make("users", { key: Schema.String, value: Schema.String }),
   number: DRef.make("number", { value: Schema.Int, initial: 0 }),
-  space: LocalTupleSpace.make("space", { tuple })
+  space: StoreTupleSpace.make("space", { tuple })
 }
 
 /** The same reads and writes without Weft. */

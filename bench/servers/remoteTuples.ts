@@ -1,5 +1,5 @@
 /**
- * A tuple space in the memory of a server, used over TCP, beside Rinda over DRb. Rates are per second of CPU time
+ * A tuple space on a store in the memory of a server, used over TCP, beside Rinda over DRb. Rates are per second of CPU time
  * of the server and its clients together.
  */
 import { spawnSync } from "node:child_process"

@@ -181,8 +181,6 @@ const hostileRun = Effect.fnUntraced(function* (address: string) {
     if (isFullScale && checks % 5 === 4) process.stderr.write(`${(checks + 1) * perCheck * perRound} requests\n`)
   }
   expect(yield* Effect.provideContext(busy.done.get, admin)).toBe(2 * checks + 2)
-  for (const { localSpace } of [world.known, world.hidden])
-    expect(yield* localSpace.readAll([canary, 1])).toHaveLength(1)
 
   // The run has reached every RPC, and the allowed ones have worked.
   expect(tags.filter((tag) => !eve.sent.has(tag)).length).toBeLessThan(tags.length / 20)

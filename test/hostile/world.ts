@@ -6,7 +6,6 @@ import * as Coordination from "@weft/domain/Coordination"
 import * as Lock from "@weft/domain/Lock"
 import * as ServerFunction from "@weft/server/ServerFunction"
 import * as ServerQuery from "@weft/server/ServerQuery"
-import * as LocalTupleSpace from "@weft/tuplespace/LocalTupleSpace"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 
 /** It is in names, keys and values of the victims. The hostile user never sends it, and must never receive it. */
@@ -34,7 +33,6 @@ const membersOf = (prefix: string) => {
     topic: D.DTopic.make(`${prefix} topic`, { value, timeToLive: "1 day" }),
     bytes: D.DBytes.make(`${prefix} bytes`),
     doc: D.DDoc.make(`${prefix} doc`, { value: Schema.Struct({ field: value }), initial: { field: "" } }),
-    localSpace: LocalTupleSpace.make(`${prefix} local space`, { tuple }),
     space: StoreTupleSpace.make(`${prefix} space`, { tuple }),
     query: ServerQuery.make(`${prefix.replace(canary, "")} query`, {
       payload,
@@ -85,6 +83,5 @@ export const fill = (members: Members) =>
     members.bytes.write(0, new TextEncoder().encode(canary)),
     members.doc.set({ field: canary }),
     members.space.out([canary, 2]),
-    members.localSpace.out([canary, 1]),
     members.map.by.length.get(canary.length)
   ])

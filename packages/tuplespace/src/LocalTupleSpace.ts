@@ -24,25 +24,21 @@ import { aritiesOf, arityMismatch } from "./internal/arities.ts"
 import { describer } from "./internal/describer.ts"
 import { type Listener, makeListener, noticesOf, notifyOne } from "./internal/listeners.ts"
 import { type SpaceLimits, limitsOf } from "./internal/limits.ts"
-import type { Definition, Interest, Leased, LocalTupleSpace, Notice, TupleSpace } from "./TupleSpace.ts"
+import type { Definition, Interest, Leased, Notice, TupleSpace } from "./TupleSpace.ts"
 import { reportListening } from "@weft/domain/internal/client"
 
-/** Makes a space in this process. Every call makes a new space, even with the same name. */
+/** Makes a space in this process. Every call makes a new space, even with the same name. A server can't offer it. */
 export const make = <TS extends Schema.Constraint, Ps extends Predicates = {}>(
   name: string,
   definition: Definition<TS, Ps> & (TS["Type"] extends ReadonlyArray<unknown> ? unknown : "A space holds tuples")
-): LocalTupleSpace<Extract<TS["Type"], ReadonlyArray<unknown>>, Ps> => new Space(name, definition)
-
-/** Whether a value is a space that `make` has made. */
-export const isLocal = (value: unknown): value is LocalTupleSpace<any, any> => Space.is(value)
+): TupleSpace<Extract<TS["Type"], ReadonlyArray<unknown>>, Ps> => new Space(name, definition)
 
 /** After so many new tuples with a time to live, expired tuples are removed. */
 const tuplesPerCleanup = 1024
 
-class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements LocalTupleSpace<T, Ps> {
+class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements TupleSpace<T, Ps> {
   static readonly is = typeId(this, "LocalTupleSpace")
   readonly name: string
-  readonly definition: Definition<Schema.Constraint, Ps>
   /** The takes and reads that wait now, with their templates. Stamps show the order in which they came. */
   readonly interests: Effect.Effect<ReadonlyArray<Interest>>
   readonly takeDeadLetters: Effect.Effect<ReadonlyArray<T>>
@@ -63,7 +59,6 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
 
   constructor(name: string, definition: Definition<Schema.Constraint, Ps>) {
     this.name = name
-    this.definition = definition
     this.isTuple = Schema.is(definition.tuple)
     this.describe = describer(definition.tuple)
     this.predicates = definition.predicates ?? {}
@@ -153,22 +148,6 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
         return noticesOf(listener) as Stream.Stream<Notice<Match<T, P>>>
       })
     )
-
-  /** Takes for a caller in another process, who may requeue the tuples. See `ShareableSpace`. */
-  readonly takeFor = <A>(
-    template: unknown,
-    max: number | undefined,
-    taken: (tuples: ReadonlyArray<T>, requeue: () => void) => A
-  ): Effect.Effect<A, StoreError> => {
-    const toResult = (found: ReadonlyArray<Entry<T>>): A =>
-      taken(
-        found.map(({ tuple }) => tuple),
-        () => found.forEach((entry) => this.undoTake(entry))
-      )
-    return max === undefined
-      ? this.match(template, true, (entry) => toResult([entry]))
-      : this.matchAll(template, true, max, toResult)
-  }
 
   /** Requeues a tuple that its taker never saw. This doesn't count as a return. */
   private undoTake(entry: Entry<T>): void {

@@ -270,20 +270,3 @@ export interface Definition<TS extends Schema.Constraint, Ps extends Predicates>
   /** Notices to keep for a slow listener. Default 1,024. */
   readonly listenerBuffer?: number | undefined
 }
-
-/** A space in this process. `@weft/server` can share it with other processes. */
-export type LocalTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates> = TupleSpace<T, Ps> &
-  ShareableSpace<T, Ps>
-
-interface ShareableSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates> {
-  readonly definition: Definition<Schema.Constraint, Ps>
-  /**
-   * Takes for a caller in another process: one tuple, or with `max` only what is there. Calls `taken` in the step that
-   * removes the tuples, with a function that requeues them.
-   */
-  readonly takeFor: <A>(
-    template: unknown,
-    max: number | undefined,
-    taken: (tuples: ReadonlyArray<T>, requeue: () => void) => A
-  ) => Effect.Effect<A, StoreError>
-}

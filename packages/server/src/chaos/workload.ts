@@ -105,7 +105,12 @@ const applicationOn = (
     const { done, tuple } = yield* h.space.takeLeased([any])
     // A tuple comes again only if its process has lost its lease, which no fault may cause.
     yield* patiently(h.add(once("tuple", tuple[0])))
-    yield* done
+    // The session may end before a server confirms this. If the tuple comes again then, the ledger finds it counted twice.
+    yield* Effect.catchIf(
+      done,
+      ({ reason }) => reason._tag === "CommitUnknown",
+      () => Effect.void
+    )
   })
   const lead = h.election.lead(() => Effect.andThen(patiently(h.add({ key: "terms", amount: 1 })), Effect.never))
   const untilHandled = (id: string) => Stream.runDrain(Stream.takeUntil(h.isHandled.live({ id }), (is) => is))

@@ -287,7 +287,7 @@ const writer = (
   return (tag: string, payload: unknown, mode: Mode, fiber: Fiber.Fiber<unknown, unknown>) => {
     const { isTransaction, isUpkeep, store } = routes.get(tag)!
     const isMutation = !isUpkeep && isInMutation(fiber)
-    if (isMutation && (!isTransaction || mode === "await")) return Effect.fail(noMutation(tag))
+    if (isMutation && !isTransaction) return Effect.fail(noMutation(tag))
     const { ids, requeue, undoUnknown } = isMutation ? ofMutations : ofCalls
     const id = ids.next()
     // A take that waits may be open for hours, so its age says nothing.

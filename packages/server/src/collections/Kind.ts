@@ -23,12 +23,6 @@ import type { Change, Frame, Opening } from "../protocol/live/liveFrames.ts"
 import type { ClockSkew } from "../protocol/protocolError.ts"
 import type { Locks, Sessions } from "./locks/handlerTypes.ts"
 
-/**
- * Reports the result of a call. No interruption may come between the change and this. `requeue` undoes it. Returns the
- * result.
- */
-export type Done<A> = (result: A, requeue?: Effect.Effect<unknown, StoreError, any>) => A
-
 /** Requeues what a call has taken. */
 type Undo = (taken: string) => Effect.Effect<void, StoreError, any>
 
@@ -51,7 +45,7 @@ export interface IdempotencyKey {
 
 /** What a server lends to an operation for one call. */
 export interface ServerCall {
-  /** For operations that run `unguarded`, and for streams that check the right again with what they read. */
+  /** For operations that check their `own` right, and for streams that check the right again with what they read. */
   readonly permit: Permit
   /** Streams the frames of a client's live queries in the store of the member. */
   openLive(opening: Opening): Stream.Stream<Frame, StoreError>
@@ -59,10 +53,6 @@ export interface ServerCall {
   changeLive(change: Change): Effect.Effect<boolean>
   /** Compares a client's signature of the member with the server's. */
   fitOf(text: string): Fit
-  /** Runs a change of a member in the server's memory at most once, and not after a later call of its pipeline. */
-  readonly once: <A, E>(
-    run: (done: Done<A>) => Effect.Effect<A, E, any>
-  ) => Effect.Effect<A, E | ClockSkew | StoreError, any>
   /** The sessions of the calling user in the store of the member. */
   readonly sessions: Sessions
   /** Takes and releases locks in the store of the member, under the session of the call. */
@@ -95,21 +85,17 @@ export interface ServerCall {
   named(name: string): ReadonlyArray<unknown>
 }
 
-/**
- * How a server runs an operation. Without this option, it checks the right and runs the operation in one transaction. A
- * call that writes stores its result there, so that it takes effect once. The transaction of a `wait` changes nothing.
- *
- * - `standalone`: outside of transactions, and again if the client retries. The server checks the right first, and
- *   interrupts a waiting call when the right ends.
- * - `unguarded`: like `standalone`, but the operation calls `permit` itself. So a retried call can get its result
- *   without the right.
- */
-export type Runs = "standalone" | "unguarded"
-
 interface Options<ES> {
   /** The errors of the operation besides `StoreError`. */
   readonly error?: ES | undefined
-  readonly runs?: Runs | undefined
+  /**
+   * Without this option, a server checks the right and runs the operation in one transaction. A call that writes stores
+   * its result there, so that it takes effect once. The transaction of a `wait` changes nothing.
+   *
+   * `standalone`: outside of transactions, and again if the client retries. The server checks the right first, and
+   * interrupts a waiting call when the right ends.
+   */
+  readonly runs?: "standalone" | undefined
   /** The right that a user needs. Default: `write` in the modes that write. `own`: the operation checks rights itself. */
   readonly right?: "read" | "write" | "own" | undefined
   /**
@@ -219,7 +205,7 @@ export interface Member {
   readonly name: string
   /** Which kind of right users need. Default: that to a collection. */
   readonly need?: Target["kind"]
-  /** `undefined` if it lives in the memory of the server. */
+  /** `undefined` only for the member that compares signatures. */
   readonly store: StoreKey<any> | undefined
   readonly table: Table
   /** Only for a query. On a client, it has no body. */

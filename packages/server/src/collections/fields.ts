@@ -19,8 +19,8 @@ export const optionsOf = (payload: { readonly timeToLiveMillis?: number; readonl
 /** Requeues what an earlier call of this client took, if its caller was interrupted before the result arrived. */
 export const requeueCall = (how?: Requeuing) =>
   rpc("read", callIdFields, Schema.Void, (id, server) => server.requeue(id, how), {
-    runs: "unguarded",
-    right: "write",
+    runs: "standalone",
+    right: "own",
     isUpkeep: true
   })
 

@@ -27,7 +27,6 @@ import { functionKind } from "./serverFunction.ts"
 import { setKind } from "./set.ts"
 import { structKind } from "./struct.ts"
 import { topicKind } from "./topic.ts"
-import { localTuplesKind } from "./tuples/local.ts"
 import { storedTuplesKind } from "./tuples/stored.ts"
 
 /** A handle is of the first kind that accepts it. */
@@ -44,7 +43,6 @@ export const kinds = [
   topicKind,
   bytesKind,
   docKind,
-  localTuplesKind,
   storedTuplesKind,
   treeKind,
   coordinationKind,
@@ -60,6 +58,10 @@ export const memberOf = (tag: string, handle: unknown): Member => {
     const member = kind.memberOf(handle)
     if (member !== undefined) return member
   }
+  if (hasProperty(handle, "takeLeased"))
+    throw new TypeError(
+      `"${tag}" is a tuple space without a store, which a server can't offer. Make it with StoreTupleSpace.make. To keep it in memory, give the server MemoryBackend.layer()`
+    )
   throw new TypeError(`"${tag}" is no collection: give the handles of DMap.make and the like`)
 }
 
@@ -112,7 +114,9 @@ type CodecServices<H> = H extends (payload: never) => unknown ? never : Exclude<
  */
 export type Check<C> = {
   readonly [N in keyof C]: [TypesOf<C[N]>] extends [never]
-    ? "This has no calls over RPC. Give the handles of collections"
+    ? C[N] extends { readonly takeLeased: unknown }
+      ? "A server can't offer a LocalTupleSpace. Use StoreTupleSpace.make, with a store in memory if you like"
+      : "This has no calls over RPC. Give the handles of collections"
     : [CodecServices<C[N]>] extends [never]
       ? [Extract<TypesOf<C[N]>["services"], NamespaceMismatch<unknown>>] extends [never]
         ? C[N]

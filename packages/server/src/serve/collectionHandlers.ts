@@ -11,12 +11,11 @@ import { asReader, Description, IsYielding, outsideTransactions } from "@weft/do
 import { Store } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
-import { sharedByCopies } from "@weft/domain/internal/copies"
 import { administrator, Caller, currentCaller, endUserOf } from "../auth/Caller.ts"
 import type { AnyLogin } from "../auth/identity.ts"
 import { ifPermitted, type Permit, permitted, requireRights } from "../auth/permitted.ts"
 import { notOffered, ReachesRawStore } from "../auth/rawStore.ts"
-import type { Call, Done, IdempotencyKey, Member, Operation, Requeuing, ServerCall } from "../collections/Kind.ts"
+import type { Call, IdempotencyKey, Member, Operation, Requeuing, ServerCall } from "../collections/Kind.ts"
 import type { Check, Rpcs, Services } from "../collections/kinds.ts"
 import type { Locks } from "../collections/locks/handlerTypes.ts"
 import { planOf } from "../collections/plan.ts"
@@ -25,12 +24,10 @@ import { type CallId, fromHeaders } from "../protocol/calls/callId.ts"
 import { waits, writes } from "../protocol/calls/Mode.ts"
 import { signatureHeader } from "../protocol/calls/signatures.ts"
 import type { Change, Opening } from "../protocol/live/liveFrames.ts"
-import type { ClockSkew } from "../protocol/protocolError.ts"
 import * as idempotency from "./calls/idempotency.ts"
 import { type Call as Request, guards, type Guards } from "./calls/middleware.ts"
 import { Mutation } from "./calls/Mutation.ts"
 import { inOrder, type PipelinedCall } from "./calls/PipelinedCall.ts"
-import { RecentCalls } from "./calls/RecentCalls.ts"
 import { requireFit, verdictOn } from "./calls/verdicts.ts"
 import { conforming } from "./conforming.ts"
 import { reportingDefects, streamReportingDefects } from "./errors/defects.ts"
@@ -48,9 +45,6 @@ export interface ServerOptions extends WorkLimits, MemoryLimits {
   /** Makes each call one of nobody, unless your transport runs it by `login.as`. Without this, no right is checked there. */
   readonly login?: AnyLogin | undefined
 }
-
-/** All servers of a member in this process share them. */
-const recentCalls = sharedByCopies("recentCallsOfMembers", () => new WeakMap<Member, RecentCalls>())
 
 /** What a call may need of the other members. */
 interface Others {
@@ -79,16 +73,6 @@ class MemberCall implements ServerCall {
     this.id = id
     this.permit = permit
     this.#request = request
-  }
-
-  get recentCalls(): RecentCalls {
-    let calls = recentCalls.get(this.#member)
-    if (calls === undefined) recentCalls.set(this.#member, (calls = new RecentCalls()))
-    return calls
-  }
-
-  once<A, E>(run: (done: Done<A>) => Effect.Effect<A, E, any>): Effect.Effect<A, E | ClockSkew | StoreError, any> {
-    return this.recentCalls.once(this.id, (done) => this.pipelined?.checkedInMemory(run(done)) ?? run(done))
   }
 
   get locks() {
@@ -159,9 +143,7 @@ class MemberCall implements ServerCall {
   }
 
   requeue(id: CallId, how?: Requeuing) {
-    const { name, store } = this.#member
-    if (store === undefined) return this.recentCalls.requeue(id, this.permit)
-    return idempotency.requeue({ name, store }, id, this.permit, how)
+    return idempotency.requeue({ name: this.#member.name, store: this.#member.store! }, id, this.permit, how)
   }
 
   noteTaken(taken: string) {
@@ -187,8 +169,7 @@ const dryRun = (operation: Effect.Effect<unknown, any, any>, label: string, stor
   )
 
 /** The store in whose transaction an operation runs, if any. */
-const storeOf = ({ store }: Member, { runs }: Operation) =>
-  runs === "standalone" || runs === "unguarded" ? undefined : store
+const storeOf = ({ store }: Member, { runs }: Operation) => (runs === "standalone" ? undefined : store)
 
 /** Returns what runs around an operation and the check of its right. */
 const wrapperOf = (
@@ -256,7 +237,7 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
     if (signature !== undefined) call.fit = requireFit(member, signature)
     const run = call.fit === undefined ? body : Effect.andThen(call.fit, body)
     // A refusal names the member, so it needs the right even if the operation would check that itself.
-    const work = refusal === undefined && (runs === "unguarded" || right === "own") ? run : permit(run)
+    const work = refusal === undefined && right === "own" ? run : permit(run)
     const transact = (checked: typeof work) => around(checked, call)
     const inTurn = call.mutation?.run(transact(work)) ?? inOrder(pipelined, ordered, work, transact)
     const handled = others.live.reporting(request, inTurn)

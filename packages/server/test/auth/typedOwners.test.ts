@@ -20,7 +20,7 @@ import { Operation } from "@weft/domain/extension"
 import { ClientSessions, sessionOps } from "@weft/domain/internal"
 import * as Lock from "@weft/domain/Lock"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
-import * as LocalTupleSpace from "@weft/tuplespace/LocalTupleSpace"
+import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { toData } from "@weft/tuplespace/internal/client"
 import { Caller, userNamed } from "../../src/auth/Caller.ts"
 import { maxSessions } from "../../src/auth/ownCells.ts"
@@ -37,7 +37,7 @@ import * as Headers from "effect/http/Headers"
 
 const tokens = { admin: Redacted.make("administrator"), ada: Redacted.make("a"), bob: Redacted.make("b") }
 const secrets = DMap.make("hidden name", { key: Schema.String, value: Schema.String })
-const space = LocalTupleSpace.make("space", { tuple: Schema.Tuple([Schema.String]) })
+const space = StoreTupleSpace.make("space", { tuple: Schema.Tuple([Schema.String]) })
 
 /** Runs between the two reads of the query. */
 let between: Effect.Effect<unknown> = Effect.void
@@ -88,9 +88,10 @@ describe("a user of typed RPCs", () => {
         const message = yield* refusal(ada["secrets.remove"]({ key: "a" }, { headers }))
         expect(message).toContain('may not write the collection of "secrets.remove"')
         expect(message).not.toContain("hidden name")
-        const remote = { template: JSON.stringify(toData(["secret"])) }
-        yield* bob["space.take"](remote, { headers })
-        expect(yield* refusal(ada["space.take"](remote, { headers }))).toContain("Denied")
+        const remote = { template: JSON.stringify(toData(["secret"])), which: "oldest" as const }
+        const next = { headers: toHeaders({ series: "same", sequence: 2 }) }
+        yield* bob["space.take"](remote, next)
+        expect(yield* refusal(ada["space.take"](remote, next))).toContain("Denied")
         // Even with the right to all collections. A made-up result could name any cell to put back.
         expect(yield* refusal(raw("bob")(lastCallsOf(Store).size))).toContain("Denied")
       })

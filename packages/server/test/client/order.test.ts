@@ -12,7 +12,8 @@ import { DList, DMap, DRef, Store, Tx } from "@weft/domain"
 import type { Backend } from "@weft/domain/Backend"
 import { overloaded, unavailable } from "@weft/domain/internal/errors"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
-import * as LocalTupleSpace from "@weft/tuplespace/LocalTupleSpace"
+import { toData } from "@weft/tuplespace/internal/client"
+import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
@@ -231,10 +232,10 @@ it("if the store fails at one call, later ones do not pass it while it is retrie
     })
   ))
 
-it("in the server's memory, a late copy does nothing, and a copy of a call that has run gets its result", () =>
+it("on a store in memory, a late copy does nothing, and a copy of a call that has run gets its result", () =>
   simulated(
     Effect.gen(function* () {
-      const space = LocalTupleSpace.make("space", { tuple: Schema.Tuple([Schema.Int]) })
+      const space = StoreTupleSpace.make("space", { tuple: Schema.Tuple([Schema.Int]) })
       const inMemory = { log, space }
       const { port } = yield* serveRecord(inMemory, MemoryBackend.layer(), { rawStore: false })
       const connect = Effect.flatMap(
@@ -258,7 +259,7 @@ it("in the server's memory, a late copy does nothing, and a copy of a call that 
         yield* write(old, 1)
       }
       expect(yield* current["log.values"]({})).toEqual([1, 3])
-      expect(yield* space.readAll([any])).toEqual([[1], [3]])
+      expect(yield* current["space.readAll"]({ template: JSON.stringify(toData([any])) })).toEqual([[1], [3]])
     })
   ))
 

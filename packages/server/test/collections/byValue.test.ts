@@ -6,13 +6,14 @@ import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
 import { DList, Store } from "@weft/domain"
 import * as LocalTupleSpace from "@weft/tuplespace/LocalTupleSpace"
+import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
 import * as Collections from "../../src/Collections.ts"
 import { protocol, serve } from "../support/connection.ts"
 
 const collections = {
   visits: DList.make("visits", { value: Schema.Struct({ at: Schema.Date }) }),
-  space: LocalTupleSpace.make("space", {
+  space: StoreTupleSpace.make("space", {
     tuple: Schema.Union([Schema.Tuple([Schema.String]), Schema.Tuple([Schema.String, Schema.Int])])
   })
 }
@@ -37,3 +38,11 @@ it("a client finds items of a list by value, and tuples by length", () =>
     const port = yield* serve(Collections.rpcs(collections), Collections.layerHandlers(collections), "binary")
     yield* Effect.provide(use, Layer.provide(Collections.layerRemote(collections), protocol(port, "binary")))
   }).pipe(Effect.scoped, Effect.provide(Store.layerMemory), Effect.runPromise))
+
+it("a server refuses a local tuple space, and says what to use instead", () => {
+  const local = LocalTupleSpace.make("local", { tuple: Schema.Tuple([Schema.String]) })
+  // @ts-expect-error A local space has no calls over RPC.
+  expect(() => Collections.layerHandlers({ local })).toThrow(
+    /"local" is a tuple space without a store.*StoreTupleSpace/
+  )
+})

@@ -15,7 +15,6 @@ import * as Coordination from "@weft/domain/Coordination"
 import * as Lock from "@weft/domain/Lock"
 import { make as storeError, Overloaded } from "@weft/domain/StoreError"
 import { until } from "@weft/domain/testing/until"
-import * as LocalTupleSpace from "@weft/tuplespace/LocalTupleSpace"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import * as Collections from "../../src/Collections.ts"
 import { RecentSpans } from "../../src/monitoring/recentSpans.ts"
@@ -65,21 +64,16 @@ it("a template may have any value of the space's Schema", () =>
       const tuple: Schema.Codec<ReadonlyArray<any>, any> = Schema.Union(
         fields.map(([field], i) => Schema.Tuple([Schema.Literal(i), field]))
       )
-      const served = {
-        stored: StoreTupleSpace.make("stored", { tuple }),
-        local: LocalTupleSpace.make("local", { tuple })
-      }
+      const served = { stored: StoreTupleSpace.make("stored", { tuple }) }
       const { client, local: onServer } = yield* twoServers(served)
       const { failOver, use } = yield* client()
-      const { local, stored } = Collections.remote(served)
-      for (const space of [stored, local]) {
-        for (const [i, [, valueOf]] of fields.entries()) {
-          for (const n of [1, 2]) yield* use(space.out([i, valueOf(n)]))
-          expect(yield* use(space.takeAll([i, valueOf(2)]))).toEqual([[i, valueOf(2)]])
-        }
-        const { message } = yield* use(Effect.flip(space.count([4, { id: 1n, more: true }])))
-        expect(message).toContain("field 1 is a value that the space's Schema does not allow")
+      const { stored } = Collections.remote(served)
+      for (const [i, [, valueOf]] of fields.entries()) {
+        for (const n of [1, 2]) yield* use(stored.out([i, valueOf(n)]))
+        expect(yield* use(stored.takeAll([i, valueOf(2)]))).toEqual([[i, valueOf(2)]])
       }
+      const { message } = yield* use(Effect.flip(stored.count([4, { id: 1n, more: true }])))
+      expect(message).toContain("field 1 is a value that the space's Schema does not allow")
       const waiting = yield* Effect.forkChild(use(stored.take([0, new Date(3)])))
       yield* until(onServer(served.stored.interests), ({ length }) => length > 0)
       yield* failOver

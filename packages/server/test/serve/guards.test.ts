@@ -16,7 +16,7 @@ import { DMap, DQueue, Store, type StoreError } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import * as Catalog from "@weft/domain/Catalog"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
-import * as LocalTupleSpace from "@weft/tuplespace/LocalTupleSpace"
+import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { toData } from "@weft/tuplespace/internal/client"
 import { any } from "@weft/tuplespace/TupleSpace"
 import * as Collections from "../../src/Collections.ts"
@@ -33,7 +33,7 @@ const collections = {
   inbox,
   /** The store of the test fails whenever it is read. */
   faulty: DMap.make("faulty", { key: Schema.String, value: Schema.String }),
-  tasks: LocalTupleSpace.make("tasks", { tuple: Schema.Tuple([Schema.String, Schema.Int]) })
+  tasks: StoreTupleSpace.make("tasks", { tuple: Schema.Tuple([Schema.String, Schema.Int]) })
 }
 const client = Collections.remote(collections)
 
@@ -176,12 +176,12 @@ describe("a user of served collections", () => {
           const raw = yield* RpcClient.make(Collections.rpcs(collections))
           const template = JSON.stringify(toData(["job", any]))
           const out = raw["tasks.out"]({ tuple: ["job", 1] }, { headers: { "weft-call": "out:1" } })
-          const take = raw["tasks.take"]({ template }, { headers: { "weft-call": "take:1" } })
+          const take = raw["tasks.take"]({ template, which: "oldest" }, { headers: { "weft-call": "take:1" } })
           yield* out
-          expect(yield* take).toEqual(["job", 1])
+          expect(yield* take).toEqual([["job", 1]])
           yield* Effect.provide(rights.remove("ada"), shared)
           yield* out
-          expect(yield* take).toEqual(["job", 1])
+          expect(yield* take).toEqual([["job", 1]])
           expect(yield* reasonOf(client.tasks.out(["job", 2]))).toBe("Denied")
         })
         yield* connect(Effect.scoped(repeated), users.ada)

@@ -9,7 +9,7 @@ import * as RpcServer from "effect/rpc/RpcServer"
 import { SocketServer } from "effect/socket/SocketServer"
 import { expect, it } from "vitest"
 import { DMap, DQueue, Store } from "@weft/domain"
-import * as LocalTupleSpace from "@weft/tuplespace/LocalTupleSpace"
+import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
 import * as Collections from "../../src/Collections.ts"
 import * as Tcp from "../../src/Tcp.ts"
@@ -21,7 +21,7 @@ const collections = {
   notes,
   inbox,
   photos: DQueue.make("photos", { value: Schema.Uint8Array }),
-  tasks: LocalTupleSpace.make("tasks", { tuple: Schema.Tuple([Schema.String, Schema.Int]) })
+  tasks: StoreTupleSpace.make("tasks", { tuple: Schema.Tuple([Schema.String, Schema.Int]) })
 }
 const client = Collections.remote(collections)
 
@@ -55,11 +55,11 @@ it("a call or a response that is too long fails, and nothing is lost", () =>
         expect((yield* Effect.flip(client.photos.offerAll(all))).reason).toMatchObject(limit)
         expect(yield* client.photos.size).toBe(0)
         yield* Effect.forEach(all, (photo) => client.photos.offer(photo))
-        // A queue gives no more than one commit could requeue. A tuple space in memory gives all.
+        // A queue gives no more than one commit could requeue.
         const taken = yield* client.photos.pollUpTo(all.length)
         expect(yield* client.photos.size).toBe(all.length - taken.length)
         yield* Effect.forEach(all, (_, i) => collections.tasks.out(["x".repeat(15 * 1024 * 1024), i]))
-        expect((yield* Effect.flip(client.tasks.takeAll([any, any]))).reason).toMatchObject(limit)
+        expect((yield* Effect.flip(client.tasks.readAll([any, any]))).reason).toMatchObject(limit)
         expect(yield* client.tasks.count([any, any])).toBe(all.length)
         yield* client.inbox.offer(7)
         expect(yield* Fiber.join(waits)).toBe(7)

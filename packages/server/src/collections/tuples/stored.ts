@@ -255,9 +255,12 @@ const storedTuplesHandle = (
   }
 }
 
+/** A space that requires no store is a local one. */
 export interface StoredTuplesKind extends KindTypes {
   readonly types: this["handle"] extends TupleSpace<infer T, infer Ps, infer R>
-    ? Types<StoredTuplesTable<T>, TupleSpace<T, Ps, Remote>, R>
+    ? [R] extends [never]
+      ? never
+      : Types<StoredTuplesTable<T>, TupleSpace<T, Ps, Remote>, R>
     : never
 }
 

@@ -89,13 +89,7 @@ export const templatesOf = (
       mode,
       payload: { ...templateField, ...fields },
       success,
-      run: (p, server) =>
-        Effect.matchEffect(decode(p, server), {
-          // The error names the space, which a caller without the right must not learn.
-          onFailure: (error) =>
-            options?.runs === "unguarded" ? server.permit(Effect.fail(error)) : Effect.fail(error),
-          onSuccess: (template) => run(template, p, server)
-        }),
+      run: (p, server) => Effect.flatMap(decode(p, server), (template) => run(template, p, server)),
       ...options
     }),
     /** Makes a method of a client from a call. The types of the method are those of the space. */

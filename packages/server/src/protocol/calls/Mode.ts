@@ -4,14 +4,13 @@
  * - `read`: may be retried.
  * - `write`: must take effect once.
  * - `take`: like `write`, and what it took is requeued if its caller was interrupted.
- * - `await`: like `take`, but may wait for a long time.
  * - `wait`: may be retried, and answers when there is a result. It runs in a transaction that changes nothing.
  * - `feed`: a stream.
  */
-export type Mode = "read" | "write" | "take" | "await" | "wait" | "feed"
+export type Mode = "read" | "write" | "take" | "wait" | "feed"
 
 /** Whether calls have an id, so that they take effect once. */
-export const writes = (mode: Mode): boolean => mode === "write" || mode === "take" || mode === "await"
+export const writes = (mode: Mode): boolean => mode === "write" || mode === "take"
 
 /** Whether calls may take any time. */
-export const waits = (mode: Mode): boolean => mode === "wait" || mode === "await" || mode === "feed"
+export const waits = (mode: Mode): boolean => mode === "wait" || mode === "feed"

@@ -23,22 +23,19 @@
  * | `checked` | An attempt has reached it. | Further attempts don't wait there. |
  * | `early` | The check has missed the previous call. | The call waits outside, and runs again as `checked`. |
  *
- * A local tuple space has no store, and so no entry (`RecentPipelines.ts`). The queue of a page has a stricter
- * check (`Mutation.ts`).
+ * The queue of a page has a stricter check (`Mutation.ts`).
  */
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import { invariant } from "@weft/domain/core/invariant"
-import { heldFor } from "@weft/domain/core/sessions/SessionCells"
 import type { StoreKey } from "@weft/domain/extension"
 import { isInTransaction } from "@weft/domain/internal"
 import { unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
-import { callerOf, currentCaller } from "../../auth/Caller.ts"
+import { callerOf } from "../../auth/Caller.ts"
 import type { Order } from "../../protocol/calls/callOrder.ts"
 import { readEntry, writeEntry } from "./pipelineEntries.ts"
-import { aloneInPipeline, lastOfPipeline } from "./RecentPipelines.ts"
 
 export type AnyEffect<A = any> = Effect.Effect<A, any, any>
 
@@ -209,18 +206,6 @@ export class PipelinedCall {
       const before = this.#before
       if (before === undefined || before.#writes > 0) return Effect.void
       return Effect.andThen(before.#untilProgress(), this.#untilEarlierWrite())
-    })
-  }
-
-  /** Refuses a late copy, for a local tuple space. A copy whose outcome is known must not get as far as `work`. */
-  checkedInMemory<A>(work: AnyEffect<A>): AnyEffect<A> {
-    return Effect.flatMap(currentCaller, ({ user }) => {
-      const key = heldFor(user, this.#order.pipeline)
-      const checked = Effect.suspend(() => {
-        invariant(this.#before === undefined, "a call without a store runs after the calls before it")
-        return this.#refusal(lastOfPipeline(key)) ?? work
-      })
-      return aloneInPipeline(key, this.#mustRecordNumber ? this.#order.number : 0, checked)
     })
   }
 
