@@ -199,6 +199,11 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
     needs: [ruby],
     load: () => workloadsOf(import("./servers/remoteTuples.ts"))
   },
+  "tuple-hand-over": {
+    title: "a tuple that takers wait for on Redis, beside BLPOP",
+    needs: [redis],
+    load: () => workloadsOf(import("./servers/tupleHandOver.ts"))
+  },
   "remote-locks": {
     title: "a lock over typed RPC, beside the same on a RemoteStore",
     load: () => workloadsOf(import("./servers/remoteLocks.ts"))

@@ -21,7 +21,7 @@ interface Subject {
 const tuple = Schema.Tuple([Schema.Int])
 const held = {
   jobs: DJobs.make("jobs", { value: Schema.Int, retry: Schedule.recurs(5) }),
-  queue: DQueue.make("queue", { value: Schema.Int }),
+  queue: DQueue.make("queue", { value: Schema.Int, redeliverAfter: 0 }),
   space: StoreTupleSpace.make("space", { tuple })
 }
 
@@ -91,8 +91,8 @@ describe.each(["job", "item", "tuple"] as const)("a held %s", (kind) => {
     ["its store closes first", 1],
     ["its store moves", 1],
     ["its process dies", 2]
-  ] as const)("after %s, the next attempt is number %i", (event, expected) =>
-    simulate(
+  ] as const)("after %s, the next attempt is number %i", async (event, expected) => {
+    await simulate(
       Effect.gen(function* () {
         const [world, link, scope] = [new World(), new Link(), yield* Scope.fork(yield* Effect.scope)]
         const first = within(yield* Scope.provide(world.start("first", { link }), scope), subject)
@@ -107,7 +107,7 @@ describe.each(["job", "item", "tuple"] as const)("a held %s", (kind) => {
         expect(attempt).toEqual(Option.some(expected))
       })
     )
-  )
+  })
 })
 
 it("a tuple of a local space loses no attempt when its worker stops, and one when it fails", () =>

@@ -188,8 +188,8 @@ const hostileRun = Effect.fnUntraced(function* (address: string) {
   expect(succeeded.filter((tag) => tag.startsWith("mine ")).length).toBeGreaterThan(40)
   // A call that only changes what the user holds needs no right, and finds nothing.
   const upkeep = planOf(world.served).served.flatMap(([tag, { table }]) =>
-    Object.entries(table).flatMap(([name, { isUpkeep, right, runs }]) =>
-      isUpkeep === true || right === "own" || runs === "unguarded" ? [`${tag}.${name}`] : []
+    Object.entries(table).flatMap(([name, { isUpkeep, right }]) =>
+      isUpkeep === true || right === "own" ? [`${tag}.${name}`] : []
     )
   )
   expect(succeeded.filter((tag) => /^(known|hidden) /.test(tag) && !upkeep.includes(tag))).toEqual([])

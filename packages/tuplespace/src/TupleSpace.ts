@@ -67,7 +67,7 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
      *
      * - Errors: `LimitExceeded` if the space has `maxTuples` tuples.
      * - Conflicts: none with other new tuples. With `maxTuples`, about one in 16 of the other outs and takes.
-     * - Cost: 1 read and 1 commit, with 1 write for the tuple and 1 per index.
+     * - Cost: 1 commit, with 1 write for the tuple and 1 per index. Also 1 read the first time, in a transaction, or with `maxTuples`.
      *
      * @example
      * ```ts run
@@ -97,7 +97,7 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
    *
    * - Errors: `Overloaded` if more than `maxWaiters` wait.
    * - Conflicts: other takers of the same tuple.
-   * - Cost: 1 or 2 reads and 1 commit if a match is there. Waiting adds a ticket in the store, and no polling.
+   * - Cost: 1 or 2 reads and 1 commit if a match is there. Waiting adds a few reads and a commit for a ticket, and no polling. A new tuple wakes one taker, which has it after 1 commit.
    *
    * @example
    * ```ts run

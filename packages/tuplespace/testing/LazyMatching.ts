@@ -90,9 +90,9 @@ const matchLazily = (events: ReadonlyArray<Event>, random: Prng): Outcome => {
   const space = new LazySpace(random)
   events.forEach((event, position) => {
     space.addEvent(event, stampOf(position))
-    if (random.chance(0.4)) space.match()
+    if (random.chance(0.4)) space.match(0.5)
   })
-  while (space.isBusy) space.match()
+  space.match(1)
   return space.outcome
 }
 
@@ -103,21 +103,14 @@ class LazySpace {
   private readonly random: Prng
   private tuples: Array<Tuple> = []
   private tickets: Array<Ticket> = []
-  private newItems: { tickets: Array<Ticket>; tuples: Array<Tuple> } = { tickets: [], tuples: [] }
 
   constructor(random: Prng) {
     this.random = random
   }
 
-  get isBusy(): boolean {
-    return this.newItems.tickets.length + this.newItems.tuples.length > 0
-  }
-
   addEvent(event: Event, stamp: string): void {
     if ("kind" in event) {
-      const tuple = { stamp, kind: event.kind }
-      this.tuples.push(tuple)
-      this.newItems.tuples.push(tuple)
+      this.tuples.push({ stamp, kind: event.kind })
       return
     }
     const ticket = { stamp, takes: event.takes }
@@ -128,29 +121,17 @@ class LazySpace {
       return
     }
     this.tickets.push(ticket)
-    this.newItems.tickets.push(ticket)
   }
 
-  /** Matches some of the new takes and tuples. */
-  match(): void {
-    const { random } = this
-    const isChosen = () => random.chance(0.7)
-    const chosen = { tickets: this.newItems.tickets.filter(isChosen), tuples: this.newItems.tuples.filter(isChosen) }
-    const stillWaiting = {
-      tickets: chosen.tickets.filter((ticket) => this.tickets.includes(ticket)),
-      tuples: chosen.tuples.filter((tuple) => this.tuples.includes(tuple))
-    }
+  /** Lets each waiting taker look with this chance. It takes its own tuple, and leaves those of earlier takers. */
+  match(chance: number): void {
+    const chosen = this.tickets.filter(() => this.random.chance(chance))
     const reader = {
       fits: (ticket: Ticket) => this.fits(ticket),
       first: ({ kind }: Tuple, except: ReadonlySet<string>) => this.first(kind, except)
     }
-    const { isIncomplete, pairs } = matchTakers.plan(reader, stillWaiting, 1 + random.below(3))
-    for (const { ticket, tuple } of pairs) this.recordPair(ticket, tuple)
-    if (isIncomplete) return
-    this.newItems = {
-      tickets: this.newItems.tickets.filter((ticket) => !chosen.tickets.includes(ticket)),
-      tuples: this.newItems.tuples.filter((tuple) => !chosen.tuples.includes(tuple))
-    }
+    for (const { ticket, tuple } of matchTakers.plan(reader, chosen))
+      if (chosen.includes(ticket)) this.recordPair(ticket, tuple)
   }
 
   private fits({ takes }: Ticket): ReadonlyArray<Tuple> {

@@ -111,11 +111,14 @@ export const privateTemplates = (faults: Faults): ReadonlyArray<Model<State>> =>
   )
 ]
 
-/** Processes that only know the tuples that they have seen, and help each other, as real ones do. */
-export const watchers = (faults: Faults): ReadonlyArray<Model<State>> => [
-  scenario("a taker alone", inOwnProcesses([out(1), out(2)], [take()]), faults, { isFollowing: true }),
-  scenario("two takers of one process", [[[out(1)]], [[take()], [take()]]], faults, { isFollowing: true }),
-  scenario("two takers apart", inOwnProcesses([out(1)], [take()], [take()]), faults, { isFollowing: true })
+/** Takers whose templates overlap, so that one is due a tuple only because an earlier one gets another. */
+export const overlaps = (faults: Faults): ReadonlyArray<Model<State>> => [
+  scenario(
+    "a wide and a narrow taker",
+    inOwnProcesses([out(1, "other"), out(2)], [take()], [take([is(Schema.Literal("job")), any])]),
+    faults
+  ),
+  scenario("a taker, and a passer-by behind it", inOwnProcesses([out(1), out(2), takeIfPresent()], [take()]), faults)
 ]
 
 /** The models of `npm test`, which take about five seconds. */
@@ -129,7 +132,7 @@ export const short = (): ReadonlyArray<Group> => [
   { name: "tuples: time to live", models: timeToLive({}) },
   { name: "tuples: masks", models: masks({}).filter(({ name }) => name !== "a mask and none") },
   { name: "tuples: private templates", models: privateTemplates({}).slice(0, 1) },
-  { name: "tuples: followers", models: watchers({}).slice(0, 2) }
+  { name: "tuples: overlaps", models: overlaps({}) }
 ]
 
 const oneOfEach: Faults = { cancels: 1, crashes: 1, expiries: 1 }
@@ -151,7 +154,7 @@ export const full = (): ReadonlyArray<Group> => [
   { name: "tuples: time to live, cancel and crash", models: timeToLive({ cancels: 1, crashes: 1 }) },
   { name: "tuples: masks, cancel and crash", models: masks({ cancels: 1, crashes: 1 }) },
   { name: "tuples: private templates, cancel and crash", models: privateTemplates({ cancels: 1, crashes: 1 }) },
-  { name: "tuples: followers, cancel", models: watchers({ cancels: 1 }) },
-  { name: "tuples: followers, crash", models: watchers({ crashes: 1 }) },
-  { name: "tuples: followers, live expiry", models: watchers({ expiries: 1 }) }
+  { name: "tuples: overlaps, cancel", models: overlaps({ cancels: 1 }) },
+  { name: "tuples: overlaps, crash", models: overlaps({ crashes: 1 }) },
+  { name: "tuples: overlaps, live expiry", models: overlaps({ expiries: 1 }) }
 ]

@@ -36,7 +36,7 @@ const served = Effect.map(
   (context) => {
     const { port } = Context.get(context, SocketServer).address as { port: number }
     const remote = Collections.layerRemote(collections, { timeout: "1 minute" })
-    return <A, E>(program: Effect.Effect<A, E, Collections.Remote>) =>
+    return <A, E>(program: Effect.Effect<A, E, Collections.Remote | Store>) =>
       Effect.provide(program, Layer.provide(remote, Tcp.layerClient({ port })))
   }
 )

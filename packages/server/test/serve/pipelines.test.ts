@@ -19,15 +19,12 @@ const pipelineOf = (pipeline: string) => {
     pipelines
       .call(client, { pipeline, number, previous: number - 1, followsUnknown: false }, (pipelined) => {
         if (ready === undefined) return Effect.void
-        const checked = pipelined.checkedInMemory(Effect.void)
+        const checked = pipelined.checked(Store, Effect.void, { store: Store, takes: false, isFunction: false })
         return Effect.andThen(ready, inTurn ? pipelined.afterEarlier(checked) : checked)
       })
-      .pipe(
-        Effect.provideService(Caller, administrator),
-        Effect.match({ onSuccess: () => "ran", onFailure: () => "refused" }),
-        (call) =>
-          // The check in memory needs no other service.
-          Effect.forkChild(call as Effect.Effect<string>, { startImmediately: true })
+      .pipe(Effect.match({ onSuccess: () => "ran", onFailure: () => "refused" }), (call) =>
+        // `withServices` provides what the check needs.
+        Effect.forkChild(call as Effect.Effect<string>, { startImmediately: true })
       )
 }
 
@@ -42,7 +39,7 @@ it.effect("a call behind a failed one is refused, although a new copy of that on
     yield* call(1, Effect.never)
     yield* second.open
     assert.strictEqual(yield* Fiber.join(behind), "refused")
-  })
+  }).pipe(withServices)
 )
 
 it.effect("a new copy of the first call does not let the third pass the second", () =>
@@ -52,7 +49,7 @@ it.effect("a new copy of the first call does not let the third pass the second",
     assert.strictEqual(yield* Fiber.join(yield* call(1, Effect.void)), "ran")
     assert.strictEqual(yield* Fiber.join(yield* call(3, Effect.void)), "refused")
     for (const number of [2, 3]) assert.strictEqual(yield* Fiber.join(yield* call(number, Effect.void)), "ran")
-  })
+  }).pipe(withServices)
 )
 
 it.effect("a new copy of the first call does not hide the second, which still runs, from the third", () =>
@@ -64,7 +61,7 @@ it.effect("a new copy of the first call does not hide the second, which still ru
     const third = yield* call(3, Effect.void, true)
     yield* second.open
     assert.strictEqual(yield* Fiber.join(third), "refused")
-  })
+  }).pipe(withServices)
 )
 
 it.effect("a call with a stored result does not let the third pass a first that has failed", () =>
@@ -73,7 +70,7 @@ it.effect("a call with a stored result does not let the third pass a first that 
     yield* Fiber.join(yield* call(1, outage))
     assert.strictEqual(yield* Fiber.join(yield* call(2)), "ran")
     assert.strictEqual(yield* Fiber.join(yield* call(3, Effect.void)), "refused")
-  })
+  }).pipe(withServices)
 )
 
 it.effect("if a whole burst fails, each failure is told only to the next call", () =>
@@ -102,7 +99,7 @@ it.effect("a connection that never sends its failed calls again holds a bounded 
     // No call is the first of its pipeline, so nothing else lets the server forget one.
     for (let i = 1; i <= 40_000; i++) yield* Fiber.join(yield* call(2 * i, outage))
     assert.strictEqual(yield* Fiber.join(yield* call(3, Effect.void)), "ran")
-  })
+  }).pipe(withServices)
 )
 
 const runs = DCounter.make("runs")

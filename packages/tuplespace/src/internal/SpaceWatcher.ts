@@ -1,31 +1,46 @@
 /**
- * Serves the takes and reads of one process that wait for a tuple in a store. It follows new tuples, tells the readers,
- * and decides which taker gets which tuple.
+ * Serves the takes and reads of one process that wait for a tuple in a store. It follows the tuples and tickets of the
+ * space, tells the readers, and offers each take the tuple that it is due (`WaitingTakes.ts`).
  *
- * If the first waiting taker belongs to another process, that process gets a short time to act first.
+ * Every waiting process hears of a new tuple, but only that of its taker calls the store. When any process could hand
+ * a tuple to any taker, all of them read after each `out`. With 8 takers, a hand-over on Redis then took 7.5 round trips.
  */
+import { chunksOf } from "effect/Array"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Queue from "effect/Queue"
 import * as Stream from "effect/Stream"
-import type { Change } from "@weft/domain/core/commits/Commit"
-import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
-import type { Value } from "@weft/domain/core/values/Value"
+import type { Change, CommitRecord, Entry } from "@weft/domain/core/commits/Commit"
+import { type Key, successor } from "@weft/domain/core/keys/Key"
 import type { Version } from "@weft/domain/core/commits/Version"
-import { GroupTake, isExpiredNow, outsideLocks, type Source, type StoreShape } from "@weft/domain/extension"
+import {
+  GroupTake,
+  inSmallSteps,
+  isExpiredNow,
+  outsideLocks,
+  type Source,
+  type StoreShape
+} from "@weft/domain/extension"
+import { acknowledgedCell, StepLimit } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Compiled, Predicates } from "../core/Template.ts"
+import type { FollowedTuple } from "./FollowedSpace.ts"
 import * as matchInStore from "./matchInStore.ts"
 import type { SpaceCells } from "./SpaceCells.ts"
 import type { Taken } from "./SpaceTypes.ts"
-import { stampOf } from "./SpaceKeys.ts"
+import { rangeOf } from "./SpaceKeys.ts"
+import type { FoundTicket } from "./TakerQueue.ts"
 import { type TakeFailure, Templates } from "./TakerTickets.ts"
 import { TupleClaims } from "./TupleClaims.ts"
-import { StepLimit } from "@weft/domain/internal"
+import { type Offer, WaitingTakes } from "./WaitingTakes.ts"
 
-/** Time that the process of the first taker has before another process acts for it, in milliseconds. */
-const helpMillis = 10
+/** Most tickets for one look. A look begins again whenever it needs something that is not in memory. */
+const maxTicketsPerLook = 256
+/** Most tickets that one read gets when the watcher begins to follow. */
+const maxTicketsPerRead = 4_096
+/** Time for which a ticket may hold back a tuple before the watcher checks that it has a session, in milliseconds. */
+export const orphanMillis = 1000
 /** It stops after this time without anything that waits, in milliseconds. */
 export const idleMillis = 1000
 
@@ -41,11 +56,9 @@ export interface Reader<T> {
   stamp: Version
 }
 
-/** A take that waits. */
-interface WaitingTake {
-  /** Key of its ticket, once known. */
-  key: Key | undefined
-  readonly fail: (error: TakeFailure) => void
+/** The fibers that wait for one take. */
+interface Taker {
+  offer: Deferred.Deferred<Offer, TakeFailure>
   /** More than 1 if a client has asked again, and this process has not noticed that its old connection is lost. */
   copies: number
 }
@@ -55,17 +68,19 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
   readonly templates: Templates
   readonly claims: TupleClaims<T>
   private takeCount = 0
-  private readonly waitingTakes = new Map<string, WaitingTake>()
+  private readonly takers = new Map<string, Taker>()
+  private readonly takes: WaitingTakes<T>
   private readonly cells: SpaceCells<T>
   private readonly store: StoreShape
-  /** Keys of tickets (stored requests of waiting takers) and tuples that are new since the last round. */
-  private tickets = new Set<Key>()
-  private tuples = new Set<Key>()
-  private readonly wakeUps = Effect.runSync(Queue.dropping<void>(1))
+  /** A taker goes on at once and changes `takes`. So it gets its offer only when `takes` has made all. */
+  private readonly offers: Array<readonly [nonce: string, Effect.Effect<Offer, TakeFailure>]> = []
+  private readonly wakeUps = { decide: makeWakeUp(), look: makeWakeUp(), orphans: makeWakeUp() }
+  /** Whether `takes` has the tickets of one version. It has not while the feed catches up with several reads of them. */
+  private isConsistent = false
   private isFollowing: Deferred.Deferred<void, StoreError> = Deferred.makeUnsafe()
   private isStarted = false
-  /** Most tuples to hand over in one commit. Fewer after the store has refused so many, because they are large. */
-  private readonly handOvers = new StepLimit(matchInStore.maxHandOvers)
+  /** Fewer after the store has refused a look, because the tuples are large. */
+  private readonly ticketsPerLook = new StepLimit(maxTicketsPerLook)
 
   /** Groups of takes with equal templates, by template. */
   private readonly takeGroups = new Map<string, GroupTake<Taken<T> | undefined>>()
@@ -74,6 +89,7 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
     this.cells = cells
     this.store = store
     this.templates = new Templates(predicates, store.capabilities.user)
+    this.takes = new WaitingTakes(this.templates, (nonce, offer) => this.offers.push([nonce, Effect.succeed(offer)]))
     this.claims = new TupleClaims(cells, this.templates)
   }
 
@@ -98,7 +114,9 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
 
   /** An application may make a handle for each request, so nothing may go on after the last wait. */
   private runWhileNeeded(): Effect.Effect<void> {
-    const all = Effect.all([this.followChanges, this.matchForever], { concurrency: 2 })
+    const all = Effect.all([this.followChanges, this.decideForever, this.lookForever, this.removeOrphansForever], {
+      concurrency: "unbounded"
+    })
     return Effect.flatMap(Effect.forkChild(all), (running) =>
       Effect.flatMap(this.untilIdle(), () => {
         // Whatever begins to wait now needs the next round.
@@ -140,49 +158,44 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
   }
 
   get waiting(): number {
-    return this.waitingTakes.size + this.readers.size
+    return this.takers.size + this.readers.size
   }
 
   /** Registers a waiting take. Returns its nonce. The take of a client has its own, and may come in several copies. */
-  addTake(template: Compiled, fail: WaitingTake["fail"], ofClient?: string): string {
+  addTake(template: Compiled, ofClient?: string): string {
     const { engine } = this.store
     this.takeCount++
     const nonce = ofClient ?? `${engine.clientId}:${engine.uniqueNumber()}`
-    const earlier = this.waitingTakes.get(nonce)
-    this.waitingTakes.set(nonce, { key: earlier?.key, fail, copies: (earlier?.copies ?? 0) + 1 })
-    this.templates.add(nonce, template)
+    const earlier = this.takers.get(nonce)
+    if (earlier !== undefined) earlier.copies++
+    else {
+      this.takers.set(nonce, { offer: Deferred.makeUnsafe(), copies: 1 })
+      this.takes.add(nonce, template)
+    }
     return nonce
   }
 
   hasTake(nonce: string): boolean {
-    return this.waitingTakes.has(nonce)
+    return this.takers.has(nonce)
   }
 
-  /** Records the key of a take's ticket, so that it can be matched. */
-  setTicketKey(nonce: string, key: Key): void {
-    const take = this.waitingTakes.get(nonce)
-    if (take === undefined) return
-    take.key = key
-    this.tickets.add(key)
-    this.wakeMatcher()
+  /** Waits until the take with this ticket is due a tuple. Call it again if that tuple has gone. */
+  nextOffer(nonce: string, ticketKey: Key): Effect.Effect<Offer, TakeFailure> {
+    return Effect.suspend(() => {
+      const taker = this.takers.get(nonce)!
+      if (Deferred.isDoneUnsafe(taker.offer)) taker.offer = Deferred.makeUnsafe()
+      const offered = Deferred.await(taker.offer)
+      this.takes.wait(nonce, ticketKey)
+      wake(this.wakeUps.look)
+      return offered
+    })
   }
 
   /** Forgets a take that has its tuple or was cancelled. */
   dropTake(nonce: string): void {
-    const take = this.waitingTakes.get(nonce)
-    if (take !== undefined && --take.copies > 0) return
-    this.waitingTakes.delete(nonce)
-    this.templates.remove(nonce)
-  }
-
-  /** Lets each waiting take look at the space again. */
-  private readonly matchAllTickets = (): void => {
-    for (const { key } of this.waitingTakes.values()) if (key !== undefined) this.tickets.add(key)
-    this.wakeMatcher()
-  }
-
-  private wakeMatcher(): void {
-    Queue.offerUnsafe(this.wakeUps, undefined)
+    if (--this.takers.get(nonce)!.copies > 0) return
+    this.takers.delete(nonce)
+    this.takes.remove(nonce)
   }
 
   private withStore<A, E>(self: Effect.Effect<A, E, any>): Effect.Effect<A, E> {
@@ -192,18 +205,36 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
 
   private get followChanges(): Effect.Effect<never, StoreError> {
     const { backend, outages } = this.store.engine
-    const { tuples } = this.cells.keys
-    const ranges = [{ start: tuples, end: prefixEnd(tuples) }]
-    const from = Effect.map(backend.read({ keys: [], ranges: [] }), ({ version }) => version)
+    const ranges = [rangeOf(this.cells.keys.tickets), rangeOf(this.cells.keys.tuples)]
     let position: Version | undefined
+    let consistentFrom: Version = 0
+    let hasGap = false
     const followOnce = Effect.gen({ self: this }, function* () {
-      position ??= yield* from
+      if (position === undefined) {
+        const { first, last, tickets } = yield* this.readTickets
+        position = first
+        consistentFrom = last
+        this.isConsistent = first === last
+        this.takes.follow(tickets)
+        wake(this.wakeUps.look)
+        if (hasGap) for (const reader of this.readers) reader.lookAgain()
+      }
       Deferred.doneUnsafe(this.isFollowing, Effect.void)
-      yield* Stream.runForEach(backend.changes({ from: position, ranges, values: true }), (change) =>
-        Effect.tap(this.onChange(change), () =>
-          Effect.sync(() => void (position = change._tag === "Gap" ? change.to : change.version))
-        )
-      )
+      const onChange = (change: Change): Effect.Effect<boolean, StoreError> => {
+        if (change._tag === "Gap") {
+          position = undefined
+          hasGap = true
+          this.isConsistent = false
+          return Effect.succeed(false)
+        }
+        return Effect.map(change._tag === "Commit" ? this.onCommit(change) : Effect.void, () => {
+          position = change.version
+          this.isConsistent = position >= consistentFrom
+          if (change._tag === "Commit") wake(this.wakeUps.decide)
+          return true
+        })
+      }
+      yield* Stream.runForEachWhile(backend.changes({ from: position, ranges, values: true }), onChange)
     })
     const followOrTell = Effect.tapError(followOnce, (error) => Effect.sync(() => this.tellRefusal(error)))
     return Effect.forever(outages.retry(followOrTell, () => true))
@@ -220,115 +251,133 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
     Deferred.doneUnsafe(before, Effect.fail(error))
   }
 
-  private onChange(change: Change): Effect.Effect<void, StoreError> {
-    if (this.waiting === 0 || change._tag === "Progress") return Effect.void
-    if (change._tag === "Gap") {
-      this.matchAllTickets()
-      for (const reader of this.readers) reader.lookAgain()
-      return Effect.void
-    }
-    const added: Array<{ readonly key: Key; readonly value: Value }> = []
-    for (const { after, key } of change.changes) if (after !== undefined) added.push({ key, value: after.value })
-    if (added.length === 0) return Effect.void
-    if (this.waitingTakes.size > 0) {
-      for (const { key } of added) this.tuples.add(key)
-      this.wakeMatcher()
-    }
-    if (this.readers.size === 0) return Effect.void
-    const { base } = this.cells
-    const decoded = this.withStore(
-      base.operation("hear", (tx) => {
-        const live = added.filter(({ value }) => !isExpiredNow(tx, value))
-        return base.values.convertAll(live, ({ key, value }) =>
-          base.values.decodePastOrError(tx, value, key, change.version)
+  /** Reads all tickets, in pages from the version `first` to `last`. */
+  private get readTickets() {
+    const { backend } = this.store.engine
+    const { start, end } = rangeOf(this.cells.keys.tickets)
+    return Effect.gen(function* () {
+      const tickets: Array<Entry> = []
+      let first: Version | undefined
+      for (;;) {
+        const from = tickets.length === 0 ? start : successor(tickets.at(-1)!.key)
+        const { isLast, page, version } = yield* inSmallSteps(maxTicketsPerRead, (limit) =>
+          Effect.map(backend.read({ keys: [], ranges: [{ start: from, end, limit }] }), ({ ranges, version }) => ({
+            version,
+            page: ranges[0]!,
+            isLast: ranges[0]!.length < limit
+          }))
         )
-      })
+        first ??= version
+        tickets.push(...page)
+        if (isLast) return { tickets, first, last: version }
+      }
+    })
+  }
+
+  private onCommit({ changes, version }: CommitRecord): Effect.Effect<void, StoreError> {
+    const { base, keys } = this.cells
+    const tickets = changes.filter(({ key }) => key.startsWith(keys.tickets))
+    const tuples = changes.filter(({ key }) => key.startsWith(keys.tuples))
+    const changed = tuples.map(({ key }) => key)
+    const added = tuples.flatMap(({ after, key }) => (after === undefined ? [] : [{ key, cell: after }]))
+    if (this.waiting === 0 || added.length === 0) return Effect.sync(() => this.takes.apply(tickets, changed, []))
+    const decoded = base.operation("hear", (tx) =>
+      base.values.convertAll(
+        added.filter(({ cell }) => !isExpiredNow(tx, cell.value)),
+        ({ cell, key }) => ({ cell, key, read: base.values.decodePastOrError(tx, cell.value, key, version) })
+      )
     )
-    return Effect.map(decoded, (tuples) => {
-      for (const read of tuples) {
+    return Effect.map(this.withStore(decoded), (all) => {
+      const readable = all.flatMap(({ cell, key, read }): ReadonlyArray<FollowedTuple<T>> =>
+        read._tag === "Success" ? [{ cell, key, tuple: read.success }] : []
+      )
+      this.takes.apply(tickets, changed, readable)
+      // The index tells whether an unreadable tuple may match. If so, the take or read fails.
+      if (readable.length < all.length) this.takes.lookAgain()
+      for (const { read } of all) {
         for (const reader of this.readers) {
-          if (read._tag === "Success") reader.see(read.success, change.version)
-          // The index tells whether the tuple may match. If so, the read fails.
+          if (read._tag === "Success") reader.see(read.success, version)
           else reader.lookAgain()
         }
       }
     })
   }
 
-  private get matchForever(): Effect.Effect<never, StoreError> {
-    const round = Effect.suspend(() => {
-      const newKeys = {
-        tickets: takeSome(this.tickets).sort(byStamp),
-        tuples: takeSome(this.tuples).sort(),
-        onUnreadable: this.matchAllTickets
-      }
-      return Effect.tapError(this.matchNewItems(newKeys, false), () =>
-        Effect.sync(() => this.keepForNextRound(newKeys))
-      )
-    })
+  /** Runs once for all commits that arrive together. */
+  private get decideForever(): Effect.Effect<never> {
+    return Effect.forever(Effect.map(Queue.take(this.wakeUps.decide), () => this.decide()))
+  }
+
+  private decide(): void {
+    if (this.isConsistent) this.takes.decide()
+    for (const [nonce, error] of this.templates.takeFailures()) this.offers.push([nonce, Effect.fail(error)])
+    for (const [nonce, offer] of this.offers.splice(0)) {
+      const taker = this.takers.get(nonce)
+      if (taker !== undefined) Deferred.doneUnsafe(taker.offer, offer)
+    }
+    if (this.takes.isLookDue) wake(this.wakeUps.look)
+    if (this.takes.holders.size > 0) wake(this.wakeUps.orphans)
+  }
+
+  private get lookForever(): Effect.Effect<never, StoreError> {
+    const look = Effect.suspend(() => this.ticketsPerLook.run((max) => this.look(max)))
     return Effect.forever(
       Effect.andThen(
-        Queue.take(this.wakeUps),
+        Queue.take(this.wakeUps.look),
         Effect.whileLoop({
-          while: () => this.tickets.size + this.tuples.size > 0 && this.waitingTakes.size > 0,
-          body: () => this.store.engine.outages.retry(round, () => true),
-          step: () => undefined
+          while: () => this.takes.isLookDue,
+          body: () => this.store.engine.outages.retry(look, () => true),
+          step: () => this.decide()
         })
       )
     )
   }
 
-  private keepForNextRound({ tickets, tuples }: matchInStore.NewKeys): void {
-    for (const key of tickets) this.tickets.add(key)
-    for (const key of tuples) this.tuples.add(key)
-  }
-
-  /** Hands over for another process, unless it has done so in the meantime. */
-  private helpLater(newKeys: matchInStore.NewKeys): Effect.Effect<void> {
-    const handOverLater = Effect.andThen(Effect.sleep(helpMillis), this.matchNewItems(newKeys, true))
-    const again = Effect.sync(() => {
-      this.keepForNextRound(newKeys)
-      this.wakeMatcher()
+  /** Reads from the store what some takes are due. */
+  private look(max: number): Effect.Effect<void, StoreError> {
+    return Effect.suspend(() => {
+      const look = this.takes.beginLook(max)
+      const plan = this.cells.base.operation("plan", (tx) =>
+        matchInStore.plan(tx, this.cells, this.templates, [...look.keys()]).map((pair) => {
+          const [ticketCell, tupleCell] = [pair.ticket, pair.tuple].map(({ key }) => acknowledgedCell(tx, key))
+          return { ...pair, offer: { tupleKey: pair.tuple.key, tupleCell, ticketCell } }
+        })
+      )
+      return this.withStore(plan).pipe(
+        Effect.map((pairs) => this.takes.endLook(look, pairs)),
+        Effect.tapError(() => Effect.sync(() => this.takes.endLook(look, undefined)))
+      )
     })
-    return Effect.asVoid(Effect.forkChild(Effect.catch(handOverLater, () => again)))
   }
 
-  /** Finds the pairs that new tickets and tuples make, and hands the tuples over. */
-  private matchNewItems(newKeys: matchInStore.NewKeys, isHelping: boolean): Effect.Effect<void, StoreError> {
-    return this.handOvers.run((limit) => this.matchOnce(newKeys, isHelping, limit))
-  }
-
-  private matchOnce(newKeys: matchInStore.NewKeys, isHelping: boolean, limit: number): Effect.Effect<void, StoreError> {
-    const { base } = this.cells
-    const findPairs = base.operation("plan", (tx) => matchInStore.plan(tx, this.cells, this.templates, newKeys, limit))
-    return Effect.flatMap(this.withStore(findPairs), ({ isIncomplete, pairs }): Effect.Effect<void, StoreError> => {
-      for (const [nonce, error] of this.templates.takeFailures()) this.waitingTakes.get(nonce)?.fail(error)
-      if (pairs.length === 0) return Effect.void
-      // The process of the first taker acts first. If all did, all but one would fail with a conflict.
-      const isOurs = this.waitingTakes.has(pairs[0]!.ticket.record.nonce)
-      if (!isOurs && !isHelping) return this.helpLater(newKeys)
-      const handOver = base.operation("handOver", (tx) => matchInStore.handOver(tx, this.cells, pairs))
-      return Effect.map(this.withStore(handOver), (isHandedOver) => {
-        if (isHandedOver && !isIncomplete) return
-        this.keepForNextRound(newKeys)
-        this.wakeMatcher()
-      })
+  /** Checks each ticket once that holds back a tuple for long. Its taker is slow or dead, or it has none. */
+  private get removeOrphansForever(): Effect.Effect<never, StoreError> {
+    const { holders } = this.takes
+    const checked = new WeakSet<FoundTicket>()
+    const check = (tickets: ReadonlyArray<FoundTicket>) => {
+      const remove = this.cells.base.operation("orphans", (tx) => matchInStore.removeOrphans(tx, tickets))
+      return Effect.map(
+        this.store.engine.outages.retry(this.withStore(remove), () => true),
+        (gone) => {
+          for (const ticket of tickets) checked.add(ticket)
+          for (const key of gone) holders.delete(key)
+        }
+      )
+    }
+    const round = Effect.gen({ self: this }, function* () {
+      yield* Queue.take(this.wakeUps.orphans)
+      const unchecked = [...holders.values()].filter((ticket) => !checked.has(ticket))
+      yield* Effect.sleep(orphanMillis)
+      const late = unchecked.filter(({ key }) => holders.has(key))
+      yield* Effect.forEach(chunksOf(late, maxTicketsPerLook), check, { discard: true })
     })
+    return Effect.forever(round)
   }
 }
 
-/** Removes and returns the first keys of a set, as many as one plan looks at. */
-const takeSome = (keys: Set<Key>): Array<Key> => {
-  const some: Array<Key> = []
-  for (const key of keys) {
-    if (some.length === matchInStore.maxNewKeys) break
-    some.push(key)
-    keys.delete(key)
-  }
-  return some
-}
+const makeWakeUp = (): Queue.Queue<void> => Effect.runSync(Queue.dropping<void>(1))
 
-const byStamp = (a: Key, b: Key): number => (stampOf(a) < stampOf(b) ? -1 : 1)
+const wake = (wakeUp: Queue.Queue<void>): void => void Queue.offerUnsafe(wakeUp, undefined)
 
 export const make = <T extends ReadonlyArray<unknown>>(
   cells: SpaceCells<T>,

@@ -33,7 +33,6 @@ type Taking<A> = Effect.Effect<ReadonlyArray<A>, StoreError, any>
 
 /** A ticket of a claim. */
 interface ClaimTicket {
-  readonly session: Sessions.Session
   readonly cleanupKey: Key
   readonly nonce: string
 }
@@ -50,8 +49,6 @@ export interface TakeRequest<T, A> {
   readonly skipsClaimed?: boolean
   /** Takes the tuple of a ticket that was just removed. */
   readonly accept: (tx: TxView, found: Found<T>, ticket: ClaimTicket) => A
-  /** Takes the tuple that another process has handed over to a ticket. */
-  readonly receive: (tx: TxView, ticket: ClaimTicket) => A
   /** Runs each transaction that may take tuples. Default: as any operation. */
   readonly operation?: TakingOperation<A>
 }
@@ -121,7 +118,7 @@ export class TupleClaims<T extends ReadonlyArray<unknown>> {
     const { base } = cells
     return Effect.flatMap(Sessions.current(base.store), (session) => {
       const nonce = `${session.id}:${session.nextSlot()}`
-      const record = { ...makeRecord(session.id, nonce, request.compiled.fields), isClaim: true }
+      const record = makeRecord(session.id, nonce, request.compiled.fields)
       // It needn't check the session. If that has ended, observers find the cleanup actions as orphans.
       const append = base.operation("claim", (tx) =>
         Array.from({ length: request.wanted(tx) }, () => cells.appendTicket(tx, ticketsOf(claimants), record))
@@ -167,11 +164,8 @@ export class TupleClaims<T extends ReadonlyArray<unknown>> {
     const { nonce, request, session, stamps } = claim
     const isOpen = Sessions.exists(tx, session)
     return stamps.flatMap((stamp) => {
-      const ticket = { session, nonce, cleanupKey: takesPrefix(session.id) + stamp }
-      const received = this.#cells.receivedTuple(tx, ticket.cleanupKey)
-      if (received === "gone") return []
-      if (received !== undefined && isOpen) return [request.receive(tx, ticket)]
-      this.#cells.settle(tx, ticket.cleanupKey, "cancelled")
+      const ticket = { nonce, cleanupKey: takesPrefix(session.id) + stamp }
+      if (this.#cells.settle(tx, ticket.cleanupKey, "cancelled") === "nothing") return []
       const found = tuples.get(stamp)
       return found === undefined || !isOpen ? [] : [request.accept(tx, found, ticket)]
     })

@@ -3,7 +3,6 @@
  * taker's ticket is removed, and a tuple that it was given goes back to its old position. Numbers in brackets are steps
  * of the algorithm in docs/internals/TUPLES.md.
  */
-import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Scope from "effect/Scope"
@@ -17,6 +16,7 @@ import {
   type TxView
 } from "@weft/domain/extension"
 import {
+  assume,
   isInTransaction,
   patiently,
   requeueInBackground,
@@ -27,19 +27,21 @@ import {
 } from "@weft/domain/internal"
 import type { Restore } from "@weft/domain/internal/client"
 import type { Key } from "@weft/domain/core/keys/Key"
-import { encodePart, stampBytes } from "@weft/domain/core/keys/KeyCodec"
-import { endOfLease } from "@weft/domain/core/sessions/TupleRules"
+import { encodePart, stampBytes, stampLength } from "@weft/domain/core/keys/KeyCodec"
+import { cleanupValue } from "@weft/domain/core/sessions/SessionCells"
 import * as Sessions from "@weft/domain/internal/Sessions"
 import { invalidInput, overloaded } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { isNewFor } from "../core/matchTakers.ts"
 import { type Compiled, doesMatch, keyOfPlainTemplate, fieldToText, PredicateFailed } from "../core/Template.ts"
+import { endOfLease } from "./endOfLease.ts"
 import type { SpaceWatcher, Reader } from "./SpaceWatcher.ts"
 import type { SpaceCells } from "./SpaceCells.ts"
-import type { Taken } from "./SpaceTypes.ts"
+import type { Found, Taken, TicketKeys } from "./SpaceTypes.ts"
 import { takesPrefix } from "./SpaceKeys.ts"
-import { makeRecord, type TakeFailure } from "./TakerTickets.ts"
-import type { TakeRequest, TakingOperation } from "./TupleClaims.ts"
+import { makeRecord } from "./TakerTickets.ts"
+import type { TakingOperation } from "./TupleClaims.ts"
+import type { Offer } from "./WaitingTakes.ts"
 
 /** What a take or read needs. */
 export interface TakeContext<T extends ReadonlyArray<unknown>> {
@@ -65,18 +67,11 @@ const takeOrWait = <T extends ReadonlyArray<unknown>>(
 ): StoreEffect<Taken<T>> =>
   Effect.flatMap(takeInGroup(context, restore), (found) => {
     if (found !== undefined) return Effect.succeed(found)
-    return Effect.flatMap(waitForDelivery(context, restore), (cleanupKey) => {
-      const receive = undoneIfUnknown(context.cells)("receive", (tx) => {
-        const received = context.cells.receivedTuple(tx, cleanupKey)
-        const isThere = typeof received === "object"
-        context.cells.settle(tx, cleanupKey, isThere ? "received" : "cancelled")
-        return isThere ? [received] : []
-      })
-      return Effect.flatMap(orRequeue(context.cells, cleanupKey, receive), ([received]) =>
-        // The session ended after the hand-over, so the tuple went back. Or the space was removed. Take again.
-        received === undefined ? takeOrWait(context, restore) : Effect.succeed(received)
-      )
-    })
+    const { cells } = context
+    const receive: Accept<T, Taken<T>> = (tx, due, { cleanupKey }) => cells.receive(tx, due, cleanupKey)
+    return Effect.flatMap(waitInQueue(context, restore, receive, undoneIfUnknown(cells)), (taken) =>
+      taken === undefined ? takeOrWait(context, restore) : Effect.succeed(taken)
+    )
   })
 
 /** Takes a match if there is one. All takes with an equal template in this process share one transaction. */
@@ -99,7 +94,7 @@ const takeInGroup = <T extends ReadonlyArray<unknown>>(
           return count
         }
         const taking = watcher.claims.take({
-          ...forGood(cells),
+          accept: (tx, due) => cells.take(tx, due),
           label: "take",
           operation: undoneIfUnknown(cells),
           compiled,
@@ -116,19 +111,6 @@ const takeInGroup = <T extends ReadonlyArray<unknown>>(
         )
     })
   })
-
-/** How a claim removes its tuples permanently. */
-export const forGood = <T extends ReadonlyArray<unknown>>(
-  cells: SpaceCells<T>
-): Pick<TakeRequest<T, Taken<T>>, "accept" | "receive"> => ({
-  accept: (tx, found) => cells.take(tx, found),
-  receive: (tx, { cleanupKey }) => {
-    // The claim has just read it.
-    const received = cells.receivedTuple(tx, cleanupKey) as Taken<T>
-    cells.settle(tx, cleanupKey, "received")
-    return received
-  }
-})
 
 /** Takes the oldest match, unless a taker already waits for it. */
 const takeIfUnawaited = <T extends ReadonlyArray<unknown>>({ name, cells, compiled, watcher }: TakeContext<T>) =>
@@ -212,21 +194,28 @@ const requeueLater = <T extends ReadonlyArray<unknown>>(
   undone?: Exit.Exit<unknown, unknown>
 ): Effect.Effect<void, never, any> => releaseInBackground(base.store, base.operation("requeue", run), undone)
 
-/** Waits in the queue until a tuple is in flight for this take. Returns the key of its cleanup action. */
-const waitForDelivery = <T extends ReadonlyArray<unknown>>(
+/** Takes the tuple of a ticket that was just removed. */
+type Accept<T, A> = (tx: TxView, due: Found<T>, ticket: TicketKeys & { readonly nonce: string }) => A
+
+/**
+ * [10] Adds a ticket, and waits until the take has its tuple. Returns `undefined` if the session has ended or the space
+ * was removed. The caller takes again then.
+ */
+const waitInQueue = <T extends ReadonlyArray<unknown>, A>(
   context: TakeContext<T>,
-  restore: Restore
-): StoreEffect<Key> =>
+  restore: Restore,
+  accept: Accept<T, A>,
+  operation?: TakingOperation<A>
+): StoreEffect<A | undefined> =>
   Effect.suspend(() => {
     const { cells, compiled, watcher } = context
     const { base } = cells
     // Check and count in one step, so that the limit is exact.
     if (watcher.waiting >= context.maxWaiters) return Effect.fail(tooManyWaiters(context))
-    const failed = Deferred.makeUnsafe<never, Failure>()
-    const nonce = watcher.addTake(compiled, failWith(context.name, failed))
+    const nonce = watcher.addTake(compiled)
     let session: Sessions.Session | undefined
-    let cleanupKey: Key | undefined
-    const requestTuple = Effect.gen(function* () {
+    let keys: TicketKeys | undefined
+    const addTicket = Effect.gen(function* () {
       yield* watcher.waitUntilFollowing
       const currentSession = (session = yield* Sessions.current(base.store))
       const record = makeRecord(currentSession.id, nonce, compiled.fields)
@@ -235,35 +224,66 @@ const waitForDelivery = <T extends ReadonlyArray<unknown>>(
         `${base.name}.wait`,
         base.operation("wait", (tx) => cells.addTicket(tx, currentSession, compiled, record))
       )
-      if (value === undefined) {
-        yield* Sessions.renew(base.store, currentSession)
-        return undefined
-      }
+      if (value === undefined) return yield* Effect.asVoid(Sessions.renew(base.store, currentSession))
       const stamp = stampBytes(version, value.index)
-      watcher.setTicketKey(nonce, value.prefix + stamp)
-      const ownKey = (cleanupKey = takesPrefix(currentSession.id) + stamp)
-      const waitForTuple = base.operation("await", (tx) => {
-        if (cells.isWaiting(tx, ownKey, value.prefix + stamp)) throw retry
-      })
-      yield* Effect.raceFirst(waitForTuple, Deferred.await(failed))
-      return ownKey
+      keys = { ticketKey: value.prefix + stamp, cleanupKey: takesPrefix(currentSession.id) + stamp }
     })
-    const requestOrCancel = Effect.onExit(restore(outsideLocks(requestTuple)), (exit) => {
+    const wait = Effect.flatMap(restore(addTicket), () =>
+      keys === undefined ? Effect.undefined : takeWhenDue(context, { ...keys, nonce }, restore, accept, operation)
+    )
+    return Effect.onExit(outsideLocks(wait), (exit) => {
       watcher.dropTake(nonce)
-      if (Exit.isSuccess(exit) || session === undefined) return Effect.void
+      if (session === undefined || (Exit.isSuccess(exit) && (exit.value !== undefined || keys === undefined)))
+        return Effect.void
       const { id } = session
       const cancel = (tx: TxView): void => {
         // The response to its commit may be lost. A search reads all takes of this process.
-        if (cleanupKey === undefined) cells.cancelByNonce(tx, id, nonce)
-        else cells.settle(tx, cleanupKey, "cancelled")
+        if (keys === undefined) cells.cancelByNonce(tx, id, nonce)
+        else cells.settle(tx, keys.cleanupKey, "cancelled")
       }
       return requeueLater(cells, cancel, exit)
     })
-    // If the session had ended, the next round opens another one.
-    return Effect.flatMap(requestOrCancel, (key) =>
-      key === undefined ? waitForDelivery(context, restore) : Effect.succeed(key)
-    )
   })
+
+/**
+ * [13] Waits until a ticket is due a tuple, and takes it in one commit. Returns `undefined` if the ticket has gone. Only
+ * the wait runs under `restore`.
+ */
+export const takeWhenDue = <T extends ReadonlyArray<unknown>, A>(
+  { cells, compiled, name, watcher }: TakeContext<T>,
+  ticket: Parameters<Accept<T, A>>[2],
+  restore: Restore,
+  accept: Accept<T, A>,
+  operation: TakingOperation<A> = (label, run) => cells.base.operation(label, run)
+): StoreEffect<A | undefined> => {
+  const { cleanupKey, nonce, ticketKey } = ticket
+  const untilGone = cells.base.operation("await", (tx): undefined => {
+    if (cells.isWaiting(tx, ticket)) throw retry
+  })
+  const untilOffered = Effect.mapError(watcher.nextOffer(nonce, ticketKey), (error) =>
+    PredicateFailed.is(error) ? predicateFailed(name, error) : error
+  )
+  const takeOffered = ({ ticketCell, tupleCell, tupleKey }: Offer) =>
+    operation("receive", (tx) => {
+      if (ticketCell !== undefined && tupleCell !== undefined) {
+        // One commit has written the ticket and its cleanup action.
+        const cleanup = cleanupValue({ kind: "ticket", prefix: ticketKey.slice(0, -stampLength), nonce })
+        assume(tx, cleanupKey, { value: cleanup, version: ticketCell.version })
+        assume(tx, ticketKey, ticketCell)
+        assume(tx, tupleKey, tupleCell)
+      }
+      const due = cells.redeem(tx, ticket, compiled, tupleKey)
+      return due === undefined ? [] : [accept(tx, due, ticket)]
+    })
+  const round: StoreEffect<A | undefined> = Effect.flatMap(
+    restore(Effect.raceFirst(untilOffered, untilGone)),
+    (offer) =>
+      offer === undefined
+        ? Effect.undefined
+        : Effect.flatMap(takeOffered(offer), ([taken]) => (taken === undefined ? round : Effect.succeed(taken)))
+  )
+  return round
+}
 
 // Leases ---------------------------------------------------------------------------------------------------------------
 
@@ -307,6 +327,14 @@ export const takeLeased = <T extends ReadonlyArray<unknown>>(
     })
   )
 
+/** Leases a tuple under the cleanup action of its ticket, and returns the key of that action. */
+const leaseTo =
+  <T extends ReadonlyArray<unknown>>(cells: SpaceCells<T>) =>
+  (tx: TxView, due: Found<T>, { cleanupKey, nonce }: { readonly cleanupKey: Key; readonly nonce: string }): Key => {
+    cells.handOver(tx, due, cleanupKey, nonce)
+    return cleanupKey
+  }
+
 /** Returns the key of the cleanup action that requeues the tuple if the lease ends. */
 const takeUnderLease = <T extends ReadonlyArray<unknown>>(
   context: TakeContext<T>,
@@ -329,17 +357,13 @@ const takeUnderLease = <T extends ReadonlyArray<unknown>>(
         cells.handOver(tx, found, cleanupKey, cleanupKey)
         return [cleanupKey]
       },
-      accept: (tx, found, ticket) => {
-        cells.handOver(tx, found, ticket.cleanupKey, ticket.nonce)
-        return ticket.cleanupKey
-      },
-      receive: (_, ticket) => ticket.cleanupKey
+      accept: leaseTo(cells)
     })
     const [leased] = yield* orRequeue(cells, cleanupKey, first)
     if (leased !== undefined) return leased
-    if (isOpen) return yield* waitForDelivery(context, restore)
-    yield* Sessions.renew(cells.base.store, session)
-    return yield* takeUnderLease(context, restore)
+    if (!isOpen) yield* Sessions.renew(cells.base.store, session)
+    const awaited = isOpen ? yield* waitInQueue(context, restore, leaseTo(cells)) : undefined
+    return awaited ?? (yield* takeUnderLease(context, restore))
   })
 
 // Reads ----------------------------------------------------------------------------------------------------------------
@@ -435,10 +459,6 @@ export const catchPredicateErrors = <A>(space: string, look: () => A): A => {
     throw PredicateFailed.is(error) ? predicateFailed(space, error) : error
   }
 }
-
-/** Returns the function by which the watcher fails a waiting take. */
-export const failWith = (space: string, failed: Deferred.Deferred<never, Failure>) => (error: TakeFailure) =>
-  Deferred.doneUnsafe(failed, Effect.fail(PredicateFailed.is(error) ? predicateFailed(space, error) : error))
 
 const predicateFailed = (space: string, error: PredicateFailed): Failure =>
   invalidInput(`Invalid template for "${space}": ${error.message}. No tuple was taken`)

@@ -3,8 +3,8 @@
  * names it by the id of a request. So the client finds its ticket or its tuple again at any server of the store. Unlike
  * in `blockingTakes.ts`, an interruption undoes nothing: the connection may only have broken. The client ends each take.
  */
-import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
+import { identity } from "effect/Function"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type { Key } from "@weft/domain/core/keys/Key"
@@ -13,12 +13,12 @@ import { type CleanupAction, cleanupOf, type RequeueTuple } from "@weft/domain/c
 import type { TakeEnd } from "@weft/domain/core/sessions/TupleRules"
 import { Value } from "@weft/domain/core/values/Value"
 import { deliveriesOf } from "@weft/domain/core/values/ValueMetadata"
-import { outsideLocks, retry, type TxView, versionedOf } from "@weft/domain/extension"
+import { outsideLocks, type TxView, versionedOf } from "@weft/domain/extension"
 import { ClientSessions, ClientRequests } from "@weft/domain/internal"
 import * as Sessions from "@weft/domain/internal/Sessions"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import { catchPredicateErrors, failWith, tooManyWaiters, type TakeContext } from "./blockingTakes.ts"
+import { catchPredicateErrors, takeWhenDue, tooManyWaiters, type TakeContext } from "./blockingTakes.ts"
 import type { SpaceCells } from "./SpaceCells.ts"
 import { stampOf, takesPrefix } from "./SpaceKeys.ts"
 import type { Taken } from "./SpaceTypes.ts"
@@ -129,7 +129,6 @@ const waitInQueue = <T extends Tuple>(context: TakeContext<T>, session: Sessions
   const { cells, compiled, name, watcher } = context
   const { base } = cells
   const nonce = nonceOf(session, id)
-  const failed = Deferred.makeUnsafe<never, StoreError>()
   const enqueue = base.operation("wait", (tx) => {
     const take = find(tx, cells, session, id)
     if (take !== "new") return take
@@ -144,18 +143,22 @@ const waitInQueue = <T extends Tuple>(context: TakeContext<T>, session: Sessions
     if (take === "ended") return Option.none()
     const stamp = "index" in take ? stampBytes(version, take.index) : stampOf(take.cleanupKey)
     const ticket = "index" in take ? take : take.cleanup
-    if ("prefix" in ticket) watcher.setTicketKey(nonce, ticket.prefix + stamp)
-    const delivery = base.operation("await", (tx) => {
-      const cleanupKey = takesPrefix(session.id) + stamp
-      if ("prefix" in ticket && cells.isWaiting(tx, cleanupKey, ticket.prefix + stamp)) throw retry
-      return tupleAt(tx, cells, cleanupKey) ?? Option.none()
-    })
-    return yield* Effect.raceFirst(delivery, Deferred.await(failed))
+    const cleanupKey = takesPrefix(session.id) + stamp
+    if ("prefix" in ticket) {
+      const own = { cleanupKey, nonce, ticketKey: ticket.prefix + stamp }
+      const leased = yield* takeWhenDue(context, own, identity, (tx, due) => {
+        cells.handOver(tx, due, cleanupKey, nonce)
+        return { tuple: due.tuple, returns: deliveriesOf(due.value) }
+      })
+      if (leased !== undefined) return Option.some(leased)
+    }
+    // Another copy of the request may have got the tuple.
+    return yield* base.operation("lease", (tx) => tupleAt(tx, cells, cleanupKey) ?? Option.none())
   })
   // Check and count in one step, so that the limit is exact.
   const register = Effect.suspend(() => {
     if (watcher.waiting >= context.maxWaiters && !watcher.hasTake(nonce)) return Effect.fail(tooManyWaiters(context))
-    watcher.addTake(compiled, failWith(name, failed), nonce)
+    watcher.addTake(compiled, nonce)
     return Effect.void
   })
   return Effect.acquireUseRelease(

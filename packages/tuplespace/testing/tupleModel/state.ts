@@ -10,7 +10,6 @@ import type { ModelStore, Pending } from "@weft/domain/testing/internal/ModelSto
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type { Compiled } from "../../src/core/Template.ts"
-import type { Pair } from "../../src/internal/matchInStore.ts"
 import { SpaceCells } from "../../src/internal/SpaceCells.ts"
 import type { BuildProgress, Taken } from "../../src/internal/SpaceTypes.ts"
 import type { Templates } from "../../src/internal/TakerTickets.ts"
@@ -44,11 +43,6 @@ export interface Scenario {
   readonly maxReturns?: number
   /** Whether time passes once. Then tuples expire. */
   readonly timePasses?: boolean
-  /**
-   * Whether a process matches only what it has seen and helps others later, as the program does. Otherwise any waiting
-   * process may match anything at any time. This allows more than the program does, and has far fewer states.
-   */
-  readonly isFollowing?: boolean
 }
 
 /** The commits of a client. */
@@ -93,6 +87,9 @@ export interface Client {
   /** Session and nonce of the current take, until its tuple is delivered. */
   readonly taking: { readonly sid: string; readonly nonce: string } | undefined
   readonly cleanupKey: Key | undefined
+  readonly ticketKey: Key | undefined
+  /** Key of the tuple that the client was offered, while it takes that. */
+  readonly offer: Key | undefined
   /** The tuple that the client has. It goes back if the client is cancelled. */
   readonly taken: Taken<Tuple> | undefined
   /** Version at which a waiting reader has looked. */
@@ -110,35 +107,14 @@ export interface AddedTuple {
   readonly version: Version
 }
 
-/** Tuples that a process gives to waiting takers with one commit. */
-export interface HandOver {
-  readonly pairs: ReadonlyArray<Pair<Tuple>>
-  readonly isIncomplete: boolean
-  readonly newKeys: NewKeys
-  readonly pending: Pending
-}
-
-/** Keys that have changed since the last look. */
-export interface NewKeys {
-  readonly tickets: ReadonlyArray<Key>
-  readonly tuples: ReadonlyArray<Key>
-}
-
 /** A process: its session and its watcher. */
 export interface Process {
   readonly sessionNumber: number
   readonly sid: string
   readonly isDead: boolean
   readonly isFollowing: boolean
-  /** Commits that it has not seen yet. */
+  /** Tuples that its readers have not seen yet. */
   readonly unseen: ReadonlyArray<AddedTuple>
-  readonly newKeys: NewKeys
-  /** A hand-over that was sent for what this process has seen. */
-  readonly current: HandOver | undefined
-  /** What to look at again for the takers of other processes, which may have died. */
-  readonly keysToHelpWith: NewKeys | undefined
-  /** A hand-over that was sent for them. */
-  readonly helping: HandOver | undefined
 }
 
 export interface State {
@@ -166,7 +142,6 @@ export interface State {
 export interface SpaceSetup {
   readonly cells: SpaceCells<Tuple>
   readonly templates: ReadonlyArray<Templates>
-  readonly isFollowing: boolean
 }
 
 const base = new Collection<Tuple>({
@@ -181,8 +156,6 @@ const ownSchema = { number: 1, readings: new Map(), since: 0, fence, purpose: "u
 base.registration.schemasIn = () => ownSchema
 
 export const makeCells = (maxReturns: number): SpaceCells<Tuple> => new SpaceCells(base, maxReturns)
-
-export const noNewKeys: NewKeys = { tickets: [], tuples: [] }
 
 export const sessionName = (process: number, sessionNumber: number): string => `${"pqrs"[process]}${sessionNumber}`
 

@@ -18,10 +18,7 @@ import { steps } from "./steps.ts"
 import {
   makeCells,
   type Client,
-  type NewKeys,
-  type HandOver,
   nonceOf,
-  noNewKeys,
   type SpaceSetup,
   type Process,
   sessionName,
@@ -40,11 +37,7 @@ export const model = (scenario: Scenario): Model<State> => {
   const templates = scenario.processes.map((_, p) =>
     privateTemplatesOf(clientStates.filter(({ process }) => process === p))
   )
-  const setup: SpaceSetup = {
-    cells: makeCells(scenario.maxReturns ?? 3),
-    templates,
-    isFollowing: scenario.isFollowing === true
-  }
+  const setup: SpaceSetup = { cells: makeCells(scenario.maxReturns ?? 3), templates }
   return {
     name: scenario.name,
     initial: initial(scenario, setup, clientStates),
@@ -69,6 +62,8 @@ const makeClient = (name: string, process: number, script: Client["script"]): Cl
   built: undefined,
   taking: undefined,
   cleanupKey: undefined,
+  ticketKey: undefined,
+  offer: undefined,
   taken: undefined,
   snapshot: 0,
   hasMissedTuple: false,
@@ -95,18 +90,13 @@ const initial = (
   clients: ReadonlyArray<Client>
 ): State => {
   const { cancels = 0, crashes = 0, expiries = 0 } = faults
-  const processes = scripts.map((_, p): Process => {
-    const rest = { current: undefined, keysToHelpWith: undefined, helping: undefined }
-    return {
-      sessionNumber: 0,
-      sid: sessionName(p, 0),
-      isDead: false,
-      isFollowing: false,
-      unseen: [],
-      newKeys: noNewKeys,
-      ...rest
-    }
-  })
+  const processes = scripts.map((_, p): Process => ({
+    sessionNumber: 0,
+    sid: sessionName(p, 0),
+    isDead: false,
+    isFollowing: false,
+    unseen: []
+  }))
   const janitors = processes.flatMap((_, p) =>
     Array.from({ length: crashes > 0 || expiries > 0 ? 1 + expiries : 0 }, (__, sessionNumber) =>
       Sessions.makeJanitor(sessionName(p, sessionNumber), p)
@@ -235,13 +225,8 @@ const makeStateKey =
     for (const each of state.clients) addClient(each, words)
     state.processes.forEach((each, p) => {
       const isOver = state.clients.every(({ phase, process }) => process !== p || phase === "done")
-      // New tuples that nobody in the process waits for change nothing. Neither do deleted tickets, because they never
-      // return.
-      const tickets = each.newKeys.tickets.filter((key) => store.cell(key) !== undefined)
-      addProcess(
-        { ...each, ...(isOver ? { unseen: [], newKeys: noNewKeys } : { newKeys: { ...each.newKeys, tickets } }) },
-        words
-      )
+      // New tuples that nobody in the process waits for change nothing.
+      addProcess(isOver ? { ...each, unseen: [] } : each, words)
     })
     for (const { pending, phase, lastHeartbeat: seen } of janitors) words.push(`${phase}${pendingMark(pending)}${seen}`)
     const isBuilding = state.clients.some(({ built }) => built !== undefined)
@@ -263,6 +248,7 @@ const addClient = (each: Client, words: Words): void => {
     isEnding,
     hasMissedTuple,
     sessionNumber,
+    offer,
     phase,
     round,
     sent,
@@ -277,6 +263,7 @@ const addClient = (each: Client, words: Words): void => {
   )
   if (phase === "listen") words.push(snapshot)
   if (cleanupKey !== undefined) words.push(...describeKey(cleanupKey))
+  if (offer !== undefined) words.push(...describeKey(offer))
   if (taken !== undefined) words.push(...describeKey(taken.restore.ready))
   // The position has one more byte than the last indexed key, so that the next range begins after it.
   if (built !== undefined) words.push(...describeKey(built.from.slice(0, -1)), built.since)
@@ -285,22 +272,4 @@ const addClient = (each: Client, words: Words): void => {
 const addProcess = (each: Process, words: Words): void => {
   words.push(`${each.sessionNumber}${each.isDead ? "d" : ""}${each.isFollowing ? "f" : ""}`)
   for (const { key, version } of each.unseen) words.push(versionOf(stampOf(key)), version)
-  addNewKeys(each.newKeys, words)
-  if (each.keysToHelpWith !== undefined) addNewKeys(each.keysToHelpWith, words)
-  addHandOver(each.current, words)
-  addHandOver(each.helping, words)
-}
-
-const addNewKeys = ({ tickets, tuples }: NewKeys, words: Words): void => {
-  words.push("t")
-  for (const key of tickets) words.push(versionOf(stampOf(key)))
-  words.push("u")
-  for (const key of tuples) words.push(versionOf(stampOf(key)))
-}
-
-const addHandOver = (current: HandOver | undefined, words: Words): void => {
-  words.push(pendingMark(current?.pending))
-  if (current === undefined) return
-  for (const { ticket, tuple } of current.pairs) words.push(versionOf(ticket.stamp), versionOf(tuple.stamp))
-  addNewKeys(current.newKeys, words)
 }
