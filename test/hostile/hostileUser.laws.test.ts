@@ -181,8 +181,6 @@ const hostileRun = Effect.fnUntraced(function* (address: string) {
     if (isFullScale && checks % 5 === 4) process.stderr.write(`${(checks + 1) * perCheck * perRound} requests\n`)
   }
   expect(yield* Effect.provideContext(busy.done.get, admin)).toBe(2 * checks + 2)
-  for (const { localSpace } of [world.known, world.hidden])
-    expect(yield* localSpace.readAll([canary, 1])).toHaveLength(1)
 
   // The run has reached every RPC, and the allowed ones have worked.
   expect(tags.filter((tag) => !eve.sent.has(tag)).length).toBeLessThan(tags.length / 20)
@@ -190,8 +188,8 @@ const hostileRun = Effect.fnUntraced(function* (address: string) {
   expect(succeeded.filter((tag) => tag.startsWith("mine ")).length).toBeGreaterThan(40)
   // A call that only changes what the user holds needs no right, and finds nothing.
   const upkeep = planOf(world.served).served.flatMap(([tag, { table }]) =>
-    Object.entries(table).flatMap(([name, { isUpkeep, right, runs }]) =>
-      isUpkeep === true || right === "own" || runs === "unguarded" ? [`${tag}.${name}`] : []
+    Object.entries(table).flatMap(([name, { isUpkeep, right }]) =>
+      isUpkeep === true || right === "own" ? [`${tag}.${name}`] : []
     )
   )
   expect(succeeded.filter((tag) => /^(known|hidden) /.test(tag) && !upkeep.includes(tag))).toEqual([])

@@ -170,10 +170,11 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
   // Adding tuples ----------------------------------------------------------------------------------------------------
 
   readonly out = (tuple: T, options?: { readonly timeToLive?: Duration.Input }): Effect.Effect<void, StoreError, Id> =>
-    Effect.suspend(() => {
+    Effect.withFiber(({ context }) => {
       if (!this.isTuple(tuple)) return Effect.fail(this.invalidTuple(tuple))
+      const isAlone = !isInTransaction(context)
       const put = this.base.operation("out", (tx) =>
-        this.cells.addTuple(tx, tuple, this.base.expiry(tx, options?.timeToLive))
+        this.cells.addTuple(tx, tuple, this.base.expiry(tx, options?.timeToLive), isAlone)
       )
       return this.isBounded ? Effect.tapError(put, (error) => this.removeExpired(error)) : put
     })
@@ -193,7 +194,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
         return first === undefined ? [] : [first]
       }
       const taking = watcher.claims.take({
-        ...blockingTakes.forGood(this.cells),
+        accept: (tx, found) => this.cells.take(tx, found),
         label: "takeIfPresent",
         compiled,
         wanted: () => 1,

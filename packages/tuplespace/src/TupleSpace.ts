@@ -18,7 +18,7 @@ export type { Any, Is, Match, Template, Where } from "./core/Template.ts"
 /** A leased tuple. If the scope closes before `done`, the tuple goes back to its old position. */
 export interface Leased<A> {
   readonly tuple: A
-  /** How often the tuple was leased and returned before. */
+  /** How often the tuple was leased and returned before. Interruptions don't count. */
   readonly returns: number
   /**
    * Removes the tuple permanently. Call it when the work is done.
@@ -67,7 +67,7 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
      *
      * - Errors: `LimitExceeded` if the space has `maxTuples` tuples.
      * - Conflicts: none with other new tuples. With `maxTuples`, about one in 16 of the other outs and takes.
-     * - Cost: 1 read and 1 commit, with 1 write for the tuple and 1 per index.
+     * - Cost: 1 commit, with 1 write for the tuple and 1 per index. Also 1 read the first time, in a transaction, or with `maxTuples`.
      *
      * @example
      * ```ts run
@@ -97,7 +97,7 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
    *
    * - Errors: `Overloaded` if more than `maxWaiters` wait.
    * - Conflicts: other takers of the same tuple.
-   * - Cost: 1 or 2 reads and 1 commit if a match is there. Waiting adds a ticket in the store, and no polling.
+   * - Cost: 1 or 2 reads and 1 commit if a match is there. Waiting adds a few reads and a commit for a ticket, and no polling. A new tuple wakes one taker, which has it after 1 commit.
    *
    * @example
    * ```ts run
@@ -192,7 +192,8 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
   readonly count: <const P extends Template<T, Ps>>(template: P) => Effect.Effect<number, StoreError, R>
   /**
    * Takes a tuple on a lease. If the scope closes without `done`, the tuple goes back. After `maxReturns` returns it
-   * becomes a dead letter. It can't run inside a transaction.
+   * becomes a dead letter. An interruption, as in an orderly stop, counts as no return. So put a time limit inside the
+   * scope, where it is a failure. It can't run inside a transaction.
    *
    * - Conflicts: as `take`.
    * - Cost: as `take`, a session for the process, and 1 commit to end the lease.
@@ -268,21 +269,4 @@ export interface Definition<TS extends Schema.Constraint, Ps extends Predicates>
   readonly maxTuples?: number | undefined
   /** Notices to keep for a slow listener. Default 1,024. */
   readonly listenerBuffer?: number | undefined
-}
-
-/** A space in this process. `@weft/server` can share it with other processes. */
-export type LocalTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates> = TupleSpace<T, Ps> &
-  ShareableSpace<T, Ps>
-
-interface ShareableSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates> {
-  readonly definition: Definition<Schema.Constraint, Ps>
-  /**
-   * Takes for a caller in another process: one tuple, or with `max` only what is there. Calls `taken` in the step that
-   * removes the tuples, with a function that requeues them.
-   */
-  readonly takeFor: <A>(
-    template: unknown,
-    max: number | undefined,
-    taken: (tuples: ReadonlyArray<T>, requeue: () => void) => A
-  ) => Effect.Effect<A, StoreError>
 }

@@ -4,6 +4,7 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
 import type { CommitRequest } from "@weft/domain/core/commits/Commit"
+import { prefixes } from "@weft/domain/core/sessions/SessionCells"
 import * as Sessions from "@weft/domain/internal/Sessions"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -16,10 +17,12 @@ const bag = StoreTupleSpace.make("bag", { tuple: Schema.Tuple([Schema.String, Sc
 const task = ["task", any] as const
 const tasks = Array.from({ length: 160 }, (_, i) => i)
 
-const appends =
-  (text: string) =>
-  ({ writes }: CommitRequest): boolean =>
-    writes.some((write) => write._tag === "Append" && Buffer.from(write.value.bytes).includes(text))
+const addsTicket = ({ writes }: CommitRequest): boolean =>
+  writes.some((write) => write._tag === "Append" && Buffer.from(write.value.bytes).includes("shown"))
+
+/** A take that waits reads its session. */
+const isClaim = (request: CommitRequest): boolean =>
+  addsTicket(request) && !request.reads.some(({ key }) => key.startsWith(prefixes.exists))
 
 type Step = Effect.Effect<unknown, StoreError, Store>
 type Consume = (got: Array<number>, process: number) => Step
@@ -39,7 +42,7 @@ const addMany = Effect.forEach(tasks, (i) => bag.out(["task", i]), { concurrency
 
 /** Each process calls `consume` until all tasks have arrived. Checks that each arrives once, and that none is left. */
 const drain = async (processes: number, consume: Consume, options: Options = {}) => {
-  const { counts, open } = FarStore.make(appends(options.rival === undefined ? "isClaim" : "shown"), options.loseEvery)
+  const { counts, open } = FarStore.make(options.rival === undefined ? isClaim : addsTicket, options.loseEvery)
   const got = Array.from({ length: processes }, (): Array<number> => [])
   const sim = Sim.make({ seed: 1 })
   const program = Effect.gen(function* () {

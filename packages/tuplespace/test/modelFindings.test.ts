@@ -4,7 +4,6 @@
  */
 import { Operation, type TxView } from "@weft/domain/extension"
 import { sessionOps } from "@weft/domain/internal"
-import { prefixEnd } from "@weft/domain/core/keys/Key"
 import { existsKey } from "@weft/domain/core/sessions/SessionCells"
 import * as Sessions from "@weft/domain/internal/Sessions"
 import { Store } from "@weft/domain/Store"
@@ -14,6 +13,7 @@ import * as Fiber from "effect/Fiber"
 import { assert, describe, it } from "vitest"
 import { any, compile, is, type Predicates, where } from "../src/core/Template.ts"
 import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
+import { takesPrefix } from "../src/internal/SpaceKeys.ts"
 import type { BuildProgress } from "../src/internal/SpaceTypes.ts"
 import { Templates, makeRecord } from "../src/internal/TakerTickets.ts"
 import { makeCells, type Tuple } from "../testing/tupleModel/state.ts"
@@ -72,7 +72,7 @@ describe("known flaws of tuple space designs", () => {
     }
   })
 
-  it("2: who waits hands over for the first in line too, who may be paused or dead", () =>
+  it("2: a paused or dead taker holds back one tuple, until its session ends", () =>
     Effect.gen(function* () {
       const space = StoreTupleSpace.make("s", { tuple: Schema.Tuple([Schema.String, Schema.Number]) })
       // The store has a first in line behind which there is no process.
@@ -91,14 +91,27 @@ describe("known flaws of tuple space designs", () => {
       const taking = yield* Effect.forkChild(space.take([any, any]))
       while ((yield* space.interests).length < 2) yield* Effect.sleep(1)
       yield* space.out(["job", 1])
-      const inFlight = Operation.make(Store, "flight", (tx) => {
-        const start = cells.keys.inFlight
-        return tx.range({ start, end: prefixEnd(start) }).length
-      })
-      while ((yield* inFlight) === 0) yield* Effect.sleep(1)
+      yield* space.out(["job", 2])
+      yield* space.out(["job", 3])
+      assert.deepStrictEqual(yield* Fiber.join(taking), ["job", 2])
+      assert.deepStrictEqual(yield* space.takeAll([any, any]), [["job", 3]])
+      const next = yield* Effect.forkChild(space.take([any, any]))
+      while ((yield* space.interests).length < 2) yield* Effect.sleep(1)
       yield* Sessions.remove(Store, "ghost", 0)
-      assert.deepStrictEqual(yield* Fiber.join(taking), ["job", 1])
+      assert.deepStrictEqual(yield* Fiber.join(next), ["job", 1])
     }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise))
+
+  it("5: a take whose session has ended gets no tuple, although it was offered one", () => {
+    const town = new Town()
+    town.wait("a", [any, any])
+    town.out("job", 1)
+    const keyBelow = (prefix: string) => town.store.cells.find(({ key }) => key.startsWith(prefix))!.key
+    const keys = { ticketKey: keyBelow(cells.keys.tickets), cleanupKey: keyBelow(takesPrefix("p")) }
+    const redeem = (tx: TxView) => cells.redeem(tx, keys, compile([any, any], {}), keyBelow(cells.keys.tuples))
+    assert.deepStrictEqual(town.look(redeem)?.tuple, ["job", 1])
+    town.commit((tx) => cells.settle(tx, keys.cleanupKey, "died"))
+    assert.isUndefined(town.look(redeem))
+  })
 
   it("7: a predicate that throws fits nothing and harms nobody else in line; its owner is told", () => {
     const predicates = {
@@ -170,7 +183,7 @@ describe("known flaws of tuple space designs", () => {
     assert.deepStrictEqual(ids, [1, 2])
   })
 
-  it("9: a tuple for which a taker waits is there to be read until it is handed over, and there for nobody else to take", () => {
+  it("9: a tuple for which a taker waits is there to be read until it is taken, and there for nobody else to take", () => {
     const town = new Town()
     town.wait("a", [any, any])
     town.out("job", 1)

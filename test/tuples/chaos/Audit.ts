@@ -1,14 +1,13 @@
 /**
- * Validates every hand-over of a space by the log of its store, commit by commit, for a space of which all takes have one
- * template: who was served was first in line, and what was given was the oldest there; whoever took at once passed nobody.
+ * Validates every take of a space by the log of its store, commit by commit, for a space of which all takes have one
+ * template. A take with n tickets ahead gets tuple n + 1, so it leaves an older tuple for each of them.
  *
- * One thing is left open on purpose: a tuple that comes *back* may find its place while a hand-over of a younger one is on
- * its way. So against tuples that were never requeued the order is exact, and against the others takes at once are.
+ * A waiting take may get a younger tuple, if an older one became free while its commit was on its way. So the audit
+ * allows one position for each tuple that became free since the ticket was added.
  */
 import { Collection } from "@weft/domain/extension"
 import type { CommitRecord } from "@weft/domain/core/commits/Commit"
 import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
-import * as SessionCells from "@weft/domain/core/sessions/SessionCells"
 import { SpaceKeys, stampOf } from "../../../packages/tuplespace/src/internal/SpaceKeys.ts"
 
 /** Stamps that are there, in order. */
@@ -27,11 +26,6 @@ class Line {
     if (at !== -1) this.stamps.splice(at, 1)
     return at !== -1
   }
-}
-
-interface Pair {
-  readonly ticket: Key
-  readonly tuple: Key
 }
 
 export class Audit {
@@ -53,11 +47,14 @@ export class Audit {
   private readonly tickets = new Line()
   private readonly inFlight = new Set<Key>()
   private readonly seen = new Set<Key>()
-  private readonly cameBack = new Set<Key>()
+  /** How often a tuple has become free: it came back, or its taker left or took a younger one. */
+  private freed = 0
+  /** That number when each ticket was added. */
+  private readonly freedBefore = new Map<Key, number>()
 
   constructor(name: string) {
     this.keys = new SpaceKeys(new Collection({ name, kind: "TupleSpace" }))
-    const prefixes = [this.keys.tuples, this.keys.tickets, this.keys.inFlight, SessionCells.prefixes.cleanup]
+    const prefixes = [this.keys.tuples, this.keys.tickets, this.keys.inFlight]
     this.ranges = prefixes.map((start) => ({ start, end: prefixEnd(start) }))
   }
 
@@ -73,7 +70,6 @@ export class Audit {
     const given: Array<Key> = []
     const asked: Array<Key> = []
     const left: Array<Key> = []
-    const pairs: Array<Pair> = []
     for (const { after, before, key } of changes) {
       const isIn = (prefix: Key): boolean => key.startsWith(prefix)
       if (isIn(keys.tuples)) {
@@ -83,63 +79,48 @@ export class Audit {
       else if (isIn(keys.inFlight)) {
         if (after === undefined) this.inFlight.delete(stampOf(key))
         else this.inFlight.add(stampOf(key))
-      } else if (before !== undefined && after !== undefined) {
-        const cleanup = SessionCells.cleanupOf(after.value)
-        if (cleanup.kind === "restore") pairs.push({ ticket: stampOf(key), tuple: stampOf(cleanup.inFlight) })
       }
     }
-    if (pairs.length > 0) this.handOver(version, pairs, given, left)
+    const isServed = given.length > 0 && left.length > 0
+    if (isServed) this.serve(version, left, given)
     else if (given.length > 0) this.takeAtOnce(version, given)
-    this.move(put, given, asked, left, pairs.length)
+    this.move(put, given, asked, left, isServed ? 1 : 0)
   }
 
   private move(put: Array<Key>, given: Array<Key>, asked: Array<Key>, left: Array<Key>, served: number): void {
     for (const stamp of given) this.tuples.remove(stamp)
     for (const stamp of left) this.tickets.remove(stamp)
-    for (const stamp of asked) this.tickets.add(stamp)
+    for (const stamp of asked) {
+      this.tickets.add(stamp)
+      this.freedBefore.set(stamp, this.freed)
+    }
     for (const stamp of put) {
       this.tuples.add(stamp)
       if (this.seen.has(stamp)) {
         this.counts.requeue++
-        this.cameBack.add(stamp)
+        this.freed++
       } else this.counts.out++
       this.seen.add(stamp)
     }
     this.counts.tickets += asked.length
     this.counts.leftTheLine += left.length - served
+    this.freed += left.length - served
   }
 
-  private handOver(
-    version: number,
-    pairs: ReadonlyArray<Pair>,
-    given: ReadonlyArray<Key>,
-    left: ReadonlyArray<Key>
-  ): void {
-    this.counts.handedOver += pairs.length
-    const served = pairs.map(({ ticket }) => ticket).sort()
-    if (served.length !== left.length || served.length !== given.length) {
-      this.say(version, `${served.length} pairs for ${left.length} tickets and ${given.length} tuples`)
-    }
-    served.forEach((ticket, i) => {
-      if (this.tickets.stamps[i] !== ticket) this.say(version, `ticket ${i} served is not the ${i}th in line`)
-    })
-    const isFresh = (tuple: Key): boolean => !this.cameBack.has(tuple)
-    const inOrder = pairs.toSorted((a, b) => (a.ticket < b.ticket ? -1 : 1)).map(({ tuple }) => tuple)
-    const fresh = inOrder.filter(isFresh)
-    if (fresh.some((tuple, i) => i > 0 && tuple < fresh[i - 1]!))
-      this.say(version, "an earlier ticket got a younger tuple")
-    const passed = this.tuples.stamps.find((tuple) => isFresh(tuple) && !inOrder.includes(tuple))
-    if (passed !== undefined && fresh.some((tuple) => tuple > passed))
-      this.say(version, "an older tuple was passed over")
-    for (const tuple of inOrder)
-      if (!this.tuples.stamps.includes(tuple)) this.say(version, "a tuple that is not there was given")
+  private serve(version: number, left: ReadonlyArray<Key>, given: ReadonlyArray<Key>): void {
+    this.counts.handedOver++
+    if (left.length !== 1 || given.length !== 1) this.say(version, `${left.length} tickets got ${given.length} tuples`)
+    const passed = this.tuples.stamps.indexOf(given[0]!) - this.tickets.stamps.indexOf(left[0]!)
+    if (passed < 0) this.say(version, "a taker got the tuple of an earlier one")
+    if (passed > this.freed - this.freedBefore.get(left[0]!)!) this.say(version, "an older tuple was passed over")
+    if (passed > 0) this.freed++
   }
 
   private takeAtOnce(version: number, given: ReadonlyArray<Key>): void {
     this.counts.takenAtOnce += given.length
-    if (this.tickets.stamps.length > 0) this.say(version, "a take at once passed takers in line")
     given.toSorted().forEach((tuple, i) => {
-      if (this.tuples.stamps[i] !== tuple) this.say(version, "a take at once did not get the oldest")
+      if (this.tuples.stamps[this.tickets.stamps.length + i] !== tuple)
+        this.say(version, "a take at once did not get the oldest tuple that no taker is due")
     })
   }
 

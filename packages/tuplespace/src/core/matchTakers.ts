@@ -18,32 +18,20 @@ export interface SpaceReader<Ticket extends Stamped, Tuple extends Stamped> {
   readonly first: (tuple: Tuple, except: ReadonlySet<string>) => Ticket | undefined
 }
 
-/** Changes since the last plan. Only they can make new pairs. */
-export interface NewItems<Ticket, Tuple> {
-  readonly tickets: Iterable<Ticket>
-  readonly tuples: Iterable<Tuple>
-}
-
 export interface Pair<Ticket, Tuple> {
   readonly ticket: Ticket
   readonly tuple: Tuple
 }
 
-export interface Plan<Ticket, Tuple> {
-  readonly pairs: ReadonlyArray<Pair<Ticket, Tuple>>
-  /** Whether there may be more pairs. */
-  readonly isIncomplete: boolean
-}
-
 /**
- * [12] Returns the pairs that new tickets and tuples make. Before a ticket gets its oldest match, earlier tickets that
- * match the same tuple get theirs. So the result is what serving them one by one would give, whatever was not read.
+ * [12] Returns the pairs of some tickets, and of the earlier ones that they depend on. Before a ticket gets its oldest
+ * match, earlier tickets that match the same tuple get theirs. So the result is what serving them one by one would
+ * give, whatever was not read.
  */
 export const plan = <Ticket extends Stamped, Tuple extends Stamped>(
   reader: SpaceReader<Ticket, Tuple>,
-  newItems: NewItems<Ticket, Tuple>,
-  maxPairs: number
-): Plan<Ticket, Tuple> => {
+  tickets: Iterable<Ticket>
+): ReadonlyArray<Pair<Ticket, Tuple>> => {
   const pairs: Array<Pair<Ticket, Tuple>> = []
   /** Tickets that got a tuple, or that none matches. They get nothing more in this plan. */
   const settled = new Set<string>()
@@ -52,14 +40,13 @@ export const plan = <Ticket extends Stamped, Tuple extends Stamped>(
     for (const tuple of reader.fits(ticket)) if (!takenTuples.has(tuple.stamp)) return tuple
     return undefined
   }
-  /** Gives a ticket its oldest match. `awaited` is a tuple for which this ticket is known to be the first. */
-  const assign = (requested: Ticket, awaited?: Tuple): void => {
+  for (const requested of tickets) {
     // Tickets to serve first, the earliest at the end.
-    const queue = [requested]
+    const queue = settled.has(requested.stamp) ? [] : [requested]
     while (queue.length > 0) {
       const ticket = queue[queue.length - 1]!
       const tuple = oldestMatch(ticket)
-      const first = tuple === undefined || tuple.stamp === awaited?.stamp ? undefined : reader.first(tuple, settled)
+      const first = tuple === undefined ? undefined : reader.first(tuple, settled)
       if (first !== undefined && first.stamp < ticket.stamp) {
         queue.push(first)
         continue
@@ -71,38 +58,8 @@ export const plan = <Ticket extends Stamped, Tuple extends Stamped>(
       pairs.push({ ticket, tuple })
     }
   }
-  for (const ticket of newItems.tickets) {
-    if (pairs.length >= maxPairs) return { pairs, isIncomplete: true }
-    if (!settled.has(ticket.stamp)) assign(ticket)
-  }
-  for (const tuple of newItems.tuples) {
-    while (!takenTuples.has(tuple.stamp)) {
-      if (pairs.length >= maxPairs) return { pairs, isIncomplete: true }
-      const first = reader.first(tuple, settled)
-      if (first === undefined) break
-      assign(first, tuple)
-    }
-  }
-  return { pairs, isIncomplete: false }
+  return pairs
 }
-
-/** State of a pair at its hand-over. */
-export interface PairState {
-  /**
-   * What the taker's cleanup action says: it waits or it has a tuple. `undefined` if its session has ended or it was
-   * cancelled.
-   */
-  readonly cleanup: "ticket" | "restore" | undefined
-  readonly isTicketThere: boolean
-  readonly isTupleThere: boolean
-}
-
-/**
- * [13] Returns whether a pair can be handed over. No range needs to be checked: later tickets and tuples are younger
- * than both, and earlier ones that are gone don't matter.
- */
-export const canHandOver = ({ isTicketThere, isTupleThere, cleanup }: PairState): boolean =>
-  cleanup === "ticket" && isTicketThere && isTupleThere
 
 /**
  * [9] Returns the tuples that `max` takes with equal templates get at once: their oldest matches, up to the first one

@@ -30,11 +30,11 @@ import type { Range } from "@weft/domain/core/commits/Commit"
 import { limitExceeded } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import * as matchTakers from "../core/matchTakers.ts"
-import { type Compiled, doesMatch } from "../core/Template.ts"
+import { type Compiled, doesMatch, matchesSafely } from "../core/Template.ts"
 import { classesOf, classOf, maskPrefix, rangeOf, SpaceKeys, stampOf, takesPrefix, templateClass } from "./SpaceKeys.ts"
 import { firstTicketIn, type FoundTicket } from "./TakerQueue.ts"
 import { isReadyIn, isReadyValue, type IndexedMasks, MaskRegistry, maxMasks } from "./MaskRegistry.ts"
-import type { BuildProgress, Found, Taken } from "./SpaceTypes.ts"
+import type { BuildProgress, Found, Taken, TicketKeys } from "./SpaceTypes.ts"
 import {
   type StampedTicket,
   takeCleanupOf,
@@ -147,18 +147,19 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
 
   // Tuples -----------------------------------------------------------------------------------------------------------
 
-  /** [7] Adds a tuple. Throws `LimitExceeded` if a bounded space is full. */
-  addTuple(tx: TxView, tuple: T, expiry: number | undefined): void {
-    this.encodeTuple(tx, tuple, expiry)()
+  /** [7] Adds a tuple. Throws `LimitExceeded` if a bounded space is full. `isAlone`: it is a transaction of its own. */
+  addTuple(tx: TxView, tuple: T, expiry: number | undefined, isAlone = false): void {
+    this.encodeTuple(tx, tuple, expiry, isAlone)()
   }
 
   /** As `addTuple`, but returns how to add it. So all are encoded before the first is added: a codec may stop that. */
-  encodeTuple(tx: TxView, tuple: T, expiry: number | undefined): () => void {
+  encodeTuple(tx: TxView, tuple: T, expiry: number | undefined, isAlone = false): () => void {
     const encoded = this.base.values.encode(tx, tuple, this.keys.tuples)
     const value = expiry === undefined ? encoded : withExpiry(encoded, expiry)
     return () => {
       if (this.#capacity.reserve(tx, 1) === 0) throw spaceIsFull(this.base.name, this.#capacity.max)
-      const classes = this.#registry.classesOf(tx, tuple)
+      const { masks } = isAlone ? this.#registry.guess(tx, tuple.length) : this.#registry.read(tx, tuple.length)
+      const classes = classesOf(tuple, masks)
       reporterOf(tx)?.part("offer", this.base.name, tupleName(tuple)).call()
       const index = tx.nextIndex()
       tx.append(this.keys.tuples, index, "", value)
@@ -299,7 +300,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
   }
 
   #putInFlight(tx: TxView, found: Found<T>, nonce: string): SessionCells.RequeueTuple {
-    const { restore } = this.#takeOut(tx, found, nonce, this.#registry.read(tx, found.tuple.length), "caller")
+    const { restore } = this.#takeOut(tx, found, nonce, this.#registry.guess(tx, found.tuple.length), "caller")
     tx.set(restore.inFlight, found.value)
     return restore
   }
@@ -429,11 +430,11 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     return matchTakers.oldestUnawaited(this.matches(tx, template, expired), this.#awaitedInOrder(tx, templates))
   }
 
-  /** Returns a test for tuples, oldest first. A claim holds back only one. Otherwise a busy space would seem empty. */
+  /** Returns a test for tuples, oldest first. A ticket holds back only one. Otherwise a busy space would seem empty. */
   #awaitedInOrder(tx: TxView, templates: Templates, served = new Set<Key>()): (fit: Found<T>) => boolean {
     return ({ tuple }) => {
       const ticket = this.firstWaiter(tx, tuple, templates, served)
-      if (ticket?.record.isClaim === true) served.add(ticket.stamp)
+      if (ticket !== undefined) served.add(ticket.stamp)
       return ticket !== undefined
     }
   }
@@ -459,6 +460,28 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
       }
       return !isAwaited(found)
     })
+  }
+
+  /**
+   * [13] Removes the ticket of a take, and returns the tuple that it is due. The caller must `receive` it or `handOver`.
+   * Returns `undefined` if one of the two has gone. Reads no range of tickets or tuples: later ones are younger than
+   * both, and earlier tickets are due other tuples.
+   */
+  redeem(tx: TxView, { cleanupKey, ticketKey }: TicketKeys, template: Compiled, tupleKey: Key): Found<T> | undefined {
+    tx.prefetch([cleanupKey, ticketKey, tupleKey], [])
+    if (!this.isWaiting(tx, { cleanupKey, ticketKey })) return undefined
+    const found = this.#readTuple(tx, stampOf(tupleKey), "removeExpired")
+    if (StoreError.is(found)) throw found
+    // A migration may have rewritten the tuple.
+    if (found === undefined || !matchesSafely(template, found.tuple)) return undefined
+    tx.delete(ticketKey)
+    return found
+  }
+
+  /** [14] Removes a redeemed tuple permanently. The caller must `requeue` it if it reaches no taker. */
+  receive(tx: TxView, found: Found<T>, cleanupKey: Key): Taken<T> {
+    tx.delete(cleanupKey)
+    return this.#take(tx, found, this.#registry.guess(tx, found.tuple.length), "caller")
   }
 
   /** [14 to 17] Ends a take. `TupleRules.ts` decides what happens to its ticket or tuple. */
@@ -489,7 +512,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     }
   }
 
-  /** [14] Returns the tuple given to a take, `undefined` while it waits, "gone" if its session has ended. */
+  /** [17] Returns the tuple that a take has leased, `undefined` while it waits, "gone" if its session has ended. */
   receivedTuple(tx: TxView, cleanupKey: Key): (Taken<T> & { readonly returns: number }) | undefined | "gone" {
     const value = tx.get(cleanupKey)
     if (value === undefined) return "gone"
@@ -502,7 +525,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
   }
 
   /** Whether a take still waits. A drop or a reset removes its ticket, but not the cleanup action in its session. */
-  isWaiting(tx: TxView, cleanupKey: Key, ticketKey: Key): boolean {
+  isWaiting(tx: TxView, { cleanupKey, ticketKey }: TicketKeys): boolean {
     tx.prefetch([cleanupKey, ticketKey], [])
     return tx.get(cleanupKey) !== undefined && tx.get(ticketKey) !== undefined
   }

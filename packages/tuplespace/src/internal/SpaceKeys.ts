@@ -7,7 +7,7 @@
  * | index entry | `(false, arity, mask, literals, stamp)` | empty |
  * | index | `(null, "mask", arity, mask)` | whether it is still being built or ready |
  * | ticket | `(null, "wait", arity, mask, literals, stamp)` | session, nonce and template of a waiting take |
- * | in flight | `(null, "flight", stamp)` | a tuple that was handed over or leased |
+ * | in flight | `(null, "flight", stamp)` | a tuple that is leased |
  * | dead letter | `(null, "dead", stamp)` | a tuple that was returned too often |
  * | capacity | `(null, "capacity", shard)` | the counters of `ShardedCapacity`, from which the number of tuples follows |
  *

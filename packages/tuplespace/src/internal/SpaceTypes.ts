@@ -20,6 +20,12 @@ export interface Taken<T> {
   readonly restore: RequeueTuple
 }
 
+/** The cells of a take that waits. Both keys end with the stamp of its ticket. */
+export interface TicketKeys {
+  readonly ticketKey: Key
+  readonly cleanupKey: Key
+}
+
 /** Progress of building an index. */
 export interface BuildProgress {
   /** Version of the mask's cell when the build began. */

@@ -9,7 +9,15 @@ import { applyRequest } from "@weft/domain/testing/internal/ModelStore"
 import type { Taken } from "../../src/internal/SpaceTypes.ts"
 import { stampOf } from "../../src/internal/SpaceKeys.ts"
 import * as Clients from "./client.ts"
-import { withCommit, addProcessSteps, olderMatch, waitingTicketFor, withProcess } from "./matcher.ts"
+import {
+  withCommit,
+  addProcessSteps,
+  dueByRule,
+  offerTuple,
+  olderMatch,
+  waitingTicketFor,
+  withProcess
+} from "./matcher.ts"
 import type { Action, Client, SpaceSetup, State, Tuple } from "./state.ts"
 
 export const steps =
@@ -24,7 +32,7 @@ export const steps =
       addProcessSteps(setup, state, p, found)
       if (process.isDead || state.crashes === 0) return
       if (state.clients.every((client) => client.process !== p || client.phase === "done")) return
-      const dead = withProcess(state, p, { isDead: true, unseen: [], keysToHelpWith: undefined })
+      const dead = withProcess(state, p, { isDead: true, unseen: [] })
       found.push({ isOptional: true, name: `process ${p} crashes`, to: { ...dead, crashes: state.crashes - 1 } })
     })
     state.janitors.forEach((janitor, i) => addJanitorSteps(setup, state, janitor, i, found))
@@ -48,8 +56,10 @@ const addClientSteps = (
   else if (phase === "begin") found.push({ name: `${name} begins`, to: Clients.searchFirst(focus) })
   else if (phase === "look") found.push({ name: `${name} looks`, to: Clients.searchAsReader(focus) })
   else if (phase === "await" && (watch === undefined || watch.isStale)) {
-    found.push({ name: `${name} looks for its tuple`, to: Clients.awaitTuple(focus) })
+    found.push({ name: `${name} checks its ticket`, to: Clients.checkTicket(focus) })
   }
+  const offered = phase === "await" ? offerTuple(setup, state, i) : undefined
+  if (offered !== undefined) found.push({ name: `${name} is offered a tuple`, to: offered })
   if (state.cancels === 0 || phase === "done" || phase === "idle" || client.isEnding) return
   const next =
     client.sent === undefined ? Clients.requeueAll(focus) : Clients.withClient(state, i, { ...client, isEnding: true })
@@ -71,8 +81,7 @@ const commitStep = (setup: SpaceSetup, state: State, client: Client, i: number):
     return { name: `${client.name}: ${kind} conflicts`, to }
   }
   const nextState = withCommit(setup, state, applied.store, applied.changes)
-  const violation =
-    kind === "first" || kind === "leaseFirst" ? findUnfairTake(setup, nextState, client, value) : undefined
+  const violation = kind === "first" || kind === "leaseFirst" ? findUnfairTake(setup, state, client, value) : undefined
   const addedIds = kind === "out" ? [...nextState.addedIds, addedId(client)] : nextState.addedIds
   const next: State = { ...nextState, violation, addedIds }
   const to = isDead ? afterDeath(next, i) : Clients.onCommitted({ setup, state: next, i }, kind, value, applied.version)
@@ -88,25 +97,32 @@ const afterDeath = (state: State, i: number): State => {
   const stillTaken = kind === "requeue" ? undefined : client.taken
   const withoutCommit = Clients.withClient(state, i, { ...client, sent: undefined, taken: stillTaken })
   const taken =
-    kind === "first" || kind === "receive" ? (value as Taken<Tuple>) : kind === "done" ? client.taken : undefined
+    kind === "first" || (kind === "receive" && value !== "leased")
+      ? (value as Taken<Tuple> | undefined)
+      : kind === "done"
+        ? client.taken
+        : undefined
   return taken === undefined
     ? withoutCommit
     : { ...withoutCommit, consumedIds: [...withoutCommit.consumedIds, taken.tuple[1]] }
 }
 
 /**
- * Checks an immediate take. It must not take a tuple that another client waits for, nor skip an older one that nobody
- * waits for.
+ * Checks an immediate take. It must not take a tuple that another client is due, nor skip an older one that nobody
+ * waits for. Only a passer-by may take a tuple that a ticket matches.
  */
 const findUnfairTake = (setup: SpaceSetup, state: State, client: Client, value: unknown): string | undefined => {
   if (typeof value !== "object" || value === null) return undefined
   const { restore, tuple } = value as Taken<Tuple>
-  if (waitingTicketFor(setup, state, client.process, tuple) !== undefined) {
+  const isPassing = client.script[client.at]!.act === "takeIfPresent"
+  const isAwaited = isPassing
+    ? [...dueByRule(setup, state, client.process).values()].includes(restore.ready)
+    : waitingTicketFor(setup, state, client.process, tuple) !== undefined
+  if (isAwaited) {
     return `${client.name} takes ${tuple[1]}, for which another client waits`
   }
   const olderTuple = olderMatch(setup, state, client.template!, stampOf(restore.ready))
   if (olderTuple === undefined) return undefined
-  const isPassing = client.script[client.at]!.act === "takeIfPresent"
   if (isPassing && waitingTicketFor(setup, state, client.process, olderTuple) !== undefined) return undefined
   return `${client.name} takes ${tuple[1]}, though ${olderTuple[1]} is older`
 }

@@ -145,7 +145,7 @@ export const lindaRuleTests = ({ test }: Helpers, { seriesLength = 10_000, steps
         }
         if (wakeUps !== undefined) {
           const wakes = (yield* wakeUps) - before
-          assert.isTrue(wakes >= 64 && wakes <= 2 * 64, `${wakes} wake-ups`)
+          assert.isTrue(wakes <= 64, `${wakes} wake-ups`)
         }
         assert.strictEqual(yield* space.count(["done", any]), 0)
       }))

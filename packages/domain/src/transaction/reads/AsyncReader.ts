@@ -392,6 +392,11 @@ export class AsyncReader implements Reader {
     return isOlder && epochOf(version) === epochOf(snapshot.version) ? cell : "unknown"
   }
 
+  /** Whether the read cache can give an attempt a range. */
+  isCached(attempt: AsyncAttempt, range: Range): boolean {
+    return this.cachedRange(attempt, range, this.cacheVersion(attempt)) !== undefined
+  }
+
   private cachedRange({ snapshot }: AsyncAttempt, range: Range, version: Version): ReadonlyArray<Entry> | undefined {
     const isUsable = version >= 0 && (snapshot.state === "empty" || version === snapshot.version)
     return isUsable ? this.readCache!.range(range) : undefined

@@ -7,14 +7,14 @@
  */
 import { isTooLarge } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import type { Cell, Range } from "../../core/commits/Commit.ts"
+import type { Cell, Entry, Range } from "../../core/commits/Commit.ts"
 import { JournalEntry, WriteKind } from "../../core/commits/JournalEntry.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Value } from "../../core/values/Value.ts"
 import { asAttempt, type Attempt } from "../kernel/Attempt.ts"
 import type { Restart } from "../kernel/Ending.ts"
 import type { Participant } from "../kernel/Participant.ts"
-import type { TxView } from "../kernel/TxView.ts"
+import type { Item, TxView } from "../kernel/TxView.ts"
 import type { AsyncReader } from "./AsyncReader.ts"
 import { type AsyncAttempt, isAsync } from "./AsyncSnapshot.ts"
 
@@ -105,4 +105,49 @@ export const getUsuallyAbsent = (tx: TxView, key: Key): Value | undefined => {
   if (value !== undefined || absentKeys.size >= maxAbsentKeys) absentKeys.delete(key)
   else absentKeys.add(key)
   return value
+}
+
+/** A short range that rarely changes. It remembers the entries that each opened store has last read there. */
+export class StableRange {
+  readonly range: Range
+  readonly #lastRead = new WeakMap<object, ReadonlyArray<Entry>>()
+
+  constructor(range: Range) {
+    this.range = range
+  }
+
+  /** Like `tx.range`. */
+  read(tx: TxView): ReadonlyArray<Item> {
+    const items = tx.range(this.range)
+    const read = isAsync(asAttempt(tx)) ? this.#inReadSet(tx) : undefined
+    if (read !== undefined) this.#lastRead.set(tx.store, read.entries)
+    return items
+  }
+
+  /**
+   * Like `read`, but assumes that the range is unchanged if a read would cost a round trip. This is only for operations
+   * that write, and that are a transaction of their own.
+   */
+  guess(tx: TxView): ReadonlyArray<Item> {
+    const attempt = asAttempt(tx)
+    if (!mayGuess(attempt)) return this.read(tx)
+    const entries = this.#lastRead.get(tx.store)
+    const { end, start } = this.range
+    if (entries === undefined || this.#isInMemory(attempt) || readerOf(attempt).speculativeReads.isWritten(start, end))
+      return this.read(tx)
+    attempt.journal.addRange({ start, end, entries, isAssumed: true })
+    noteAssumption(attempt)
+    return entries.map(({ cell, key }) => ({ key, value: cell.value }))
+  }
+
+  /** A store checks a range that was read by its recent commits, which is cheaper than comparing the entries. */
+  #isInMemory(attempt: AsyncAttempt): boolean {
+    if (attempt.engine.backend.capabilities.reach === "host" || this.#inReadSet(attempt) !== undefined) return true
+    return readerOf(attempt).isCached(attempt, this.range)
+  }
+
+  #inReadSet(tx: TxView) {
+    const { end, start } = this.range
+    return asAttempt(tx).journal.ranges?.findLast((each) => each.start === start && each.end === end)
+  }
 }

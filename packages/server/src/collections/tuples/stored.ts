@@ -13,7 +13,7 @@ import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import { commitUnknown, invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import { byLength } from "@weft/tuplespace/internal/client"
+import { byLength, endOfLease } from "@weft/tuplespace/internal/client"
 import { forClients, type Removed, type SpaceForClients } from "@weft/tuplespace/internal"
 import type { TupleSpace } from "@weft/tuplespace/TupleSpace"
 import { UnderSession } from "../../client/ClientSession.ts"
@@ -197,8 +197,10 @@ const waitingTakes = ({ name, send, store }: Stub<StoredTuplesTable<any>>) => {
       Effect.fnUntraced(function* (restore) {
         const { call, end, id, item, session } = yield* acquire(leases(p), restore)
         let isDone = false
-        yield* Effect.addFinalizer(() =>
-          isDone ? Effect.sync(() => session.requests.release(id)) : end({ _tag: "Interrupted" })
+        yield* Effect.addFinalizer((exit) =>
+          isDone
+            ? Effect.sync(() => session.requests.release(id))
+            : end({ _tag: endOfLease(exit) === "cancelled" ? "Cancelled" : "Interrupted" })
         )
         const remove = Effect.flatMap(call<boolean | "unknown">(send("done", { id }), "unknown"), (wasHeld) => {
           if (wasHeld === "unknown") return Effect.fail(doneUnknown(name, id))
@@ -252,9 +254,12 @@ const storedTuplesHandle = (
   }
 }
 
+/** A space that requires no store is a local one. */
 export interface StoredTuplesKind extends KindTypes {
   readonly types: this["handle"] extends TupleSpace<infer T, infer Ps, infer R>
-    ? Types<StoredTuplesTable<T>, TupleSpace<T, Ps, Remote>, R>
+    ? [R] extends [never]
+      ? never
+      : Types<StoredTuplesTable<T>, TupleSpace<T, Ps, Remote>, R>
     : never
 }
 

@@ -1,0 +1,184 @@
+/**
+ * What a process knows of a space from its change feed: all tickets, and the new tuples that these match. From that the
+ * process tells without a read which taker is due which tuple (step 11 in docs/internals/TUPLES.md).
+ *
+ * The process does not know the tuples from before it followed. Such a tuple can only serve a ticket earlier than
+ * `pairs` assumes. So a pair is right if no ticket with another template competes for it, and if its taker has found
+ * no such tuple itself.
+ */
+import type { Cell } from "@weft/domain/core/commits/Commit"
+import type { Key } from "@weft/domain/core/keys/Key"
+import { expiryOf } from "@weft/domain/core/values/ValueMetadata"
+import { type Compiled, doesMatch, PredicateFailed } from "../core/Template.ts"
+import { classOf, stampOf } from "./SpaceKeys.ts"
+import type { FoundTicket } from "./TakerQueue.ts"
+import { fromValue, type Templates } from "./TakerTickets.ts"
+
+export interface FollowedTicket extends FoundTicket {
+  readonly cell: Cell
+}
+
+export interface FollowedTuple<T> {
+  readonly key: Key
+  readonly cell: Cell
+  readonly tuple: T
+}
+
+export interface FollowedPair<T> {
+  readonly ticket: FollowedTicket
+  readonly tuple: FollowedTuple<T>
+  /** `false` if older pairs of other templates or of tuples that expire may change this one. Only the store tells then. */
+  readonly isCertain: boolean
+}
+
+/** The tickets with equal templates. */
+interface Line {
+  readonly template: Compiled
+  /** By their keys, in the order of their arrival. */
+  readonly tickets: Map<Key, FollowedTicket>
+}
+
+/** How far one call of `pairs` has come in a line. */
+interface Cursor {
+  readonly line: Line
+  readonly rest: Iterator<FollowedTicket, undefined>
+  /** The first ticket that has no tuple yet. */
+  next: FollowedTicket | undefined
+  isCertain: boolean
+  hasOwnTicket?: boolean
+}
+
+export class FollowedSpace<T extends ReadonlyArray<unknown>> {
+  readonly #templates: Templates
+  readonly #tickets = new Map<Key, FollowedTicket>()
+  /** The lines by their mask, their class and their template as text. No map is empty. */
+  readonly #lines = new Map<number, Map<Key, Map<string, Line>>>()
+  /** Tickets with a template that this process can't match. */
+  readonly #privateTickets = new Map<Key, Cell>()
+  readonly #tuples = new Map<Key, FollowedTuple<T>>()
+
+  constructor(templates: Templates) {
+    this.#templates = templates
+  }
+
+  /** Call this in the order of the stamps. Idempotent. */
+  addTicket(key: Key, cell: Cell): void {
+    const record = fromValue(cell.value)
+    const template = this.#templates.templateOf(record)
+    if (template === undefined) return void this.#privateTickets.set(key, cell)
+    const ticket = { key, cell, record, template, stamp: stampOf(key) }
+    const classes = orAdd(this.#lines, template.mask, () => new Map<Key, Map<string, Line>>())
+    const lines = orAdd(classes, classOf(template.fields, template.mask), () => new Map<string, Line>())
+    orAdd(lines, lineNameOf(ticket), () => ({ template, tickets: new Map() })).tickets.set(key, ticket)
+    this.#tickets.set(key, ticket)
+  }
+
+  /** Notes that this process serves a ticket now. A client that comes from another server may have a private template. */
+  adoptTicket(key: Key): void {
+    const cell = this.#privateTickets.get(key)
+    if (this.#privateTickets.delete(key)) this.addTicket(key, cell!)
+  }
+
+  addTuple(tuple: FollowedTuple<T>): void {
+    this.#tuples.set(tuple.key, tuple)
+  }
+
+  /** Forgets a ticket or a tuple. */
+  remove(key: Key): void {
+    this.#tuples.delete(key)
+    this.#privateTickets.delete(key)
+    const ticket = this.#tickets.get(key)
+    if (ticket === undefined) return
+    this.#tickets.delete(key)
+    const { fields, mask } = ticket.template
+    const [ofClass, name] = [classOf(fields, mask), lineNameOf(ticket)]
+    const classes = this.#lines.get(mask)!
+    const lines = classes.get(ofClass)!
+    const { tickets } = lines.get(name)!
+    tickets.delete(key)
+    if (tickets.size === 0) lines.delete(name)
+    if (lines.size === 0) classes.delete(ofClass)
+    if (classes.size === 0) this.#lines.delete(mask)
+  }
+
+  /** Whether it knows a ticket or a tuple. */
+  has(key: Key): boolean {
+    return this.#tuples.has(key) || this.#tickets.has(key)
+  }
+
+  /**
+   * Gives each tuple, oldest first, to the first ticket that it matches and that has none yet. Forgets the tuples that
+   * no ticket gets, unless a take of this process matches them.
+   */
+  pairs(): ReadonlyArray<FollowedPair<T>> {
+    const cursors = new Map<Line, Cursor>()
+    const pairs: Array<FollowedPair<T>> = []
+    // A requeued tuple is older than those that were added before it came back.
+    for (const key of [...this.#tuples.keys()].sort()) {
+      const tuple = this.#tuples.get(key)!
+      const { first, matching } = this.#competitorsFor(tuple.tuple, cursors)
+      if (first === undefined) {
+        if (!matching.some((cursor) => this.#hasOwnTicket(cursor))) this.#tuples.delete(key)
+        continue
+      }
+      pairs.push({ ticket: first.next!, tuple, isCertain: matching.every(({ isCertain }) => isCertain) })
+      first.next = first.rest.next().value
+      if (matching.length > 1 || expiryOf(tuple.cell.value) !== undefined)
+        for (const cursor of matching) cursor.isCertain = false
+    }
+    return pairs
+  }
+
+  /** Returns the lines that match a tuple, and that with the earliest free ticket. A predicate that throws before it fails its take. */
+  #competitorsFor(tuple: T, cursors: Map<Line, Cursor>) {
+    const matching: Array<Cursor> = []
+    const failing: Array<readonly [FollowedTicket, PredicateFailed]> = []
+    let first: Cursor | undefined
+    for (const [mask, classes] of this.#lines) {
+      for (const line of classes.get(classOf(tuple, mask))?.values() ?? []) {
+        const cursor = orAdd(cursors, line, () => cursorIn(line))
+        const match = matchOrFailure(line.template, tuple)
+        if (match === false) continue
+        if (match !== true) {
+          for (const ticket of line.tickets.values())
+            if (cursor.next !== undefined && ticket.stamp >= cursor.next.stamp) failing.push([ticket, match])
+          continue
+        }
+        matching.push(cursor)
+        if (cursor.next !== undefined && (first === undefined || cursor.next.stamp < first.next!.stamp)) first = cursor
+      }
+    }
+    for (const [{ record, stamp }, error] of failing)
+      if (first === undefined || stamp < first.next!.stamp) this.#templates.recordFailure(record.nonce, error)
+    return { first, matching }
+  }
+
+  #hasOwnTicket(cursor: Cursor): boolean {
+    return (cursor.hasOwnTicket ??= [...cursor.line.tickets.values()].some(({ record }) =>
+      this.#templates.isOwn(record.nonce)
+    ))
+  }
+}
+
+const cursorIn = (line: Line): Cursor => {
+  const rest = line.tickets.values()
+  return { line, rest, next: rest.next().value, isCertain: true }
+}
+
+/** Each private template has a line of its own. */
+const lineNameOf = ({ key, record }: FoundTicket): string =>
+  record.template === undefined ? key : JSON.stringify(record.template)
+
+const matchOrFailure = (template: Compiled, tuple: ReadonlyArray<unknown>): boolean | PredicateFailed => {
+  try {
+    return doesMatch(template, tuple)
+  } catch (error) {
+    if (PredicateFailed.is(error)) return error
+    throw error
+  }
+}
+
+const orAdd = <K, V>(map: Map<K, V>, key: K, make: () => V): V => {
+  if (!map.has(key)) map.set(key, make())
+  return map.get(key)!
+}
