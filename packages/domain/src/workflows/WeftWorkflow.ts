@@ -100,10 +100,6 @@ const guarded = Effect.fnUntraced(function* <A, E>(shared: Shared, self: Effect.
   return yield* run?.guard(self) ?? Effect.orDie(asEngine(self, shared))
 })
 
-/** Changes another execution. A trial (`run/renames.ts`) must not, because it only pretends that its steps have run. */
-const change = <E, R>(self: Effect.Effect<unknown, E, R>) =>
-  CurrentRun.use((run) => (run?.names === "onTrial" ? Effect.void : Effect.asVoid(Tx.transact(self))))
-
 const poll = Effect.fnUntraced(function* ({ executions }: Shared, workflow: Workflow.Any, ref: Ref) {
   const { job, result } = yield* executions.find(ref)
   if (result !== undefined) return new Workflow.Complete({ exit: yield* decodeExit(workflow, result.value) })
@@ -138,11 +134,11 @@ const forCallers = (shared: Shared, closed: Effect.Effect<never>): Omit<Workflow
     return yield* Effect.die(new Error(text))
   })
   const resume = (interrupt?: "safe" | "unsafe") => (workflow: Workflow.Any, id: string) =>
-    guarded(shared, change(resumeOrDie([workflow._tag, id], interrupt)))
+    guarded(shared, Tx.transact(resumeOrDie([workflow._tag, id], interrupt)))
   const execute = Effect.fnUntraced(function* (workflow: Workflow.Any, id: string, given: object, discard: boolean) {
     const ref: Ref = [workflow._tag, id]
     const payload = yield* Effect.orDie(jsonCodec(workflow.payloadSchema).encode(given))
-    const start = change(executions.start(ref, payload))
+    const start = Effect.asVoid(Tx.transact(executions.start(ref, payload)))
     if (discard) return yield* guarded(shared, start)
     yield* wait(start)
     if (workflow.suspendedRetrySchedule === undefined) return yield* wait(awaitResult(shared, workflow, ref))
@@ -251,7 +247,7 @@ const make = Effect.fnUntraced(function* (options: Options) {
     const item = name.startsWith(prefixes.item) ? takenItems.get(yield* Effect.fiber) : undefined
     const complete = item?.store.engine === store.engine ? item.complete : Effect.void
     const signal = executions.signal([workflowName, executionId], name, outcome, keepMillis)
-    yield* guarded(shared, change(Effect.andThen(complete, signal)))
+    yield* guarded(shared, Tx.transact(Effect.andThen(complete, signal)))
   })
   // Effect would decode each outcome itself, and turn one that it can't read into a defect. So these three methods replace
   // those of `makeUnsafe`, which never calls its own.

@@ -17,7 +17,6 @@ import * as Tx from "../transaction/Tx.ts"
 import { takeOverItem } from "./operations/children.ts"
 import type { Watcher } from "./run/DataWaits.ts"
 import { type Halted, haltedFor, runPhases, type Suspended } from "./run/phases.ts"
-import { Tried } from "./run/renames.ts"
 import type { Shared } from "./run/RunState.ts"
 import type { Command } from "./run/Wait.ts"
 import { CurrentRun, CurrentStep, WorkflowRun } from "./run/WorkflowRun.ts"
@@ -190,18 +189,12 @@ const contextOf = (run: WorkflowRun, { engine }: Registered, outer: Context.Cont
   )
 }
 
-const runOnce = Effect.fnUntraced(function* (
-  registered: Registered,
-  last: Suspension,
-  job: WorkflowRun["job"],
-  tried?: Tried
-) {
+export const handleJob = Effect.fnUntraced(function* (registered: Registered, last: Suspension, job: WorkflowRun["job"]) {
   const { body, workflow } = registered
   yield* Effect.annotateCurrentSpan("weft.workflow", workflow._tag)
-  const { question = tried?.question, run } = yield* load(registered, job, last)
+  const { question, run } = yield* load(registered, job, last)
   if (question !== undefined && !run.journal.has("interrupt"))
     return yield* halt(run, { ...haltedFor("", false), ...question })
-  if (tried !== undefined) run.names = "checked"
   const start = run.journal.get("start")
   if (start === undefined) return
   const payload = yield* Effect.catch(jsonCodec(workflow.payloadSchema).decode(start.value), ({ message }) => {
@@ -216,8 +209,3 @@ const runOnce = Effect.fnUntraced(function* (
       : yield* run.storage.finish((changes) => suspend(registered, run, result, changes))
   yield* Effect.annotateCurrentSpan("weft.workflow.outcome", outcome ?? "suspended")
 })
-
-export const handleJob = (registered: Registered, last: Suspension, job: WorkflowRun["job"]) =>
-  Effect.catch(runOnce(registered, last, job), (error) =>
-    Tried.is(error) ? runOnce(registered, last, job, error) : Effect.fail(error)
-  )

@@ -1,9 +1,9 @@
 /** An orderly stop and new code repeat no step. */
 import { assert } from "@effect/vitest"
 import { Clock, Effect, Schema } from "effect"
-import { Activity, DurableDeferred, Workflow } from "effect/workflow"
+import { DurableDeferred, Workflow } from "effect/workflow"
 import { race, scenario, signal, sleep, step } from "../../testing/workflows/support.ts"
-import { all, aWhile, beside, fails, law, type Part, resumeWith } from "./laws.ts"
+import { all, aWhile, beside, fails, law, type Part } from "./laws.ts"
 
 const grace = "10 seconds"
 const millisOf = <E, R>(self: Effect.Effect<unknown, E, R>) =>
@@ -37,45 +37,23 @@ law("a time limit still ends a step while its worker stops", function* ({ does, 
   assert.deepStrictEqual(log, ["late begins", "next"])
 })
 
-for (const success of [Schema.Void, Schema.String] as ReadonlyArray<Schema.Codec<any>>)
-  for (const change of ["added", "renamed", "replaced"] as const)
-    law(`a step with a ${success.ast._tag} is ${change} while its execution waits`, function* ({ does, log, note }) {
-      const named = (name: string) =>
-        Activity.make({ name, success, execute: Effect.as(note(name), success === Schema.Void ? undefined : name) })
-      let middle: Part = named("charge")
-      const it = yield* scenario(() => all(does("first"), middle, signal("go"), does("ship")))
-      yield* Effect.all([it.work, it.start, aWhile])
-      middle = change === "added" ? all(named("pay"), middle) : named("pay")
-      yield* Effect.all([it.send("go"), aWhile, it.resume, aWhile])
-      if (change !== "added") assert.match((yield* it.job)!.failure!, /"pay" instead of the step "charge"/)
-      if (change === "renamed") middle = named("charge")
-      yield* Effect.all([change === "replaced" ? resumeWith(it, "pay") : it.resume, it.result])
-      assert.deepStrictEqual(log, ["first", "charge", ...(change === "renamed" ? [] : ["pay"]), "ship"])
-    })
+for (const change of ["added", "renamed"] as const)
+  law(`a step that is ${change} while its execution waits runs once`, function* ({ does, log }) {
+    let middle: Part = does("charge")
+    const it = yield* scenario(() => all(does("first"), middle, signal("go"), does("ship")))
+    yield* Effect.all([it.work, it.start, aWhile])
+    middle = change === "added" ? all(does("pay"), sleep("pause", 500), middle) : does("pay")
+    yield* Effect.all([it.send("go"), it.result])
+    assert.deepStrictEqual(log, ["first", "charge", "pay", "ship"])
+  })
 
-law("a step that was added does not hide a later one that was renamed", function* ({ does, log }) {
-  let code = all(does("first"), does("charge"))
-  const it = yield* scenario(() => all(code, signal("go")))
+law("the function sees only the real result of a step that was added", function* ({ log, note }) {
+  let added: Part = Effect.void
+  const it = yield* scenario(() => all(added, step("charge", Effect.succeed("receipt")), signal("go")))
   yield* Effect.all([it.work, it.start, aWhile])
-  code = all(does("audit"), does("first"), does("pay"))
-  yield* Effect.all([it.send("go"), aWhile])
-  assert.deepStrictEqual(log, ["first", "charge"])
-  assert.match((yield* it.job)!.failure!, /"pay" instead of the step "charge"/)
-  yield* Effect.all([resumeWith(it, "pay"), it.result])
-  assert.deepStrictEqual(log, ["first", "charge", "audit", "pay"])
-})
-
-law("the deploy that mends a failed step does not repeat a step that it renames", function* ({ does, log }) {
-  const alert = Effect.onError(() => does("alert"))
-  let code = alert(all(does("charge"), step("ship", Effect.delay(Effect.fail("no"), 10))))
-  const it = yield* scenario(() => code, { halts: true })
-  yield* Effect.all([it.work, it.start, aWhile])
-  code = alert(all(does("pay"), does("ship")))
-  yield* Effect.all([it.resume, aWhile])
-  assert.match((yield* it.job)!.failure!, /"pay" instead of the step "charge"/)
-  code = alert(all(does("charge"), does("check"), does("ship")))
-  yield* Effect.all([it.resume, it.result])
-  assert.deepStrictEqual(log, ["charge", "alert", "check", "ship"])
+  added = Effect.flatMap(step("risk", Effect.succeed("low")), (risk) => (risk === "low" ? note(risk) : fails))
+  yield* Effect.all([it.send("go"), it.result])
+  assert.deepStrictEqual(log, ["low"])
 })
 
 law("another execution gets only the real result of a step that was added", function* () {

@@ -60,8 +60,6 @@ export interface Wait extends Request, OuterStep {
   readonly branch: Branch
   readonly compensations: ReadonlyArray<Compensation>
   readonly headStart: HeadStart | undefined
-  /** The time of the latest outcome that the run had given before. */
-  readonly afterMillis: number
   /** The failures that its branch has passed on the way here. */
   readonly follows: ReadonlyArray<Failed>
   state: StepState

@@ -86,12 +86,10 @@ export class WorkflowRun implements RunState {
   readonly uses = new Map<string, number>()
   /** The defects of the steps that this run has run. The journal keeps no stack. */
   readonly defects = new Map<string, unknown>()
-  names: "unchecked" | "onTrial" | "checked" = "unchecked"
   /** The store's time at the run's start, and at its latest move. */
   readonly startMillis: number
   nowMillis: number
   #lastTurn: { readonly millis: number; readonly headStart?: HeadStart | undefined }
-  #reachedMillis = 0
   #sleeper: { readonly latch: Latch.Latch; readonly dispatcher: SchedulerDispatcher } | undefined
 
   constructor(
@@ -267,7 +265,6 @@ export class WorkflowRun implements RunState {
       path,
       id: idOf(path),
       headStart: this.#lastTurn.headStart,
-      afterMillis: this.#reachedMillis,
       follows,
       state: fault === undefined ? { _tag: "idle" } : { _tag: "paused", fault },
       holds: undefined,
@@ -347,8 +344,6 @@ export class WorkflowRun implements RunState {
       // Each replay must reach the compensation, so the way there must stay.
       for (const failed of wait.follows) failed.needsOperator = true
     }
-    // Steps may share a millisecond. What follows a signal, a sleep or a race is later than all of these.
-    this.#reachedMillis = Math.max(this.#reachedMillis, entry.at + (kind === "signal" ? 0.5 : 0))
     for (const child of entry.children ?? []) this.owned.hold(branch, child)
     wait.resume(Effect.succeed(entry))
   }

@@ -7,7 +7,6 @@ import { isTimer, labelOf } from "../stored/entries.ts"
 import { now, WorkflowFailed } from "../stored/Executions.ts"
 import { describe, listOf } from "../stored/timeline.ts"
 import { type Move, nextMove, stepsToSettle, stopPath } from "./nextMove.ts"
-import { checkNames } from "./renames.ts"
 import { isCancelled, type Wait } from "./Wait.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
 
@@ -127,11 +126,7 @@ const make = (run: WorkflowRun, fiber: AnyFiber, move: Move): Action | void => {
     case "readInbox":
       return checkRoom(run, 0) ?? run.storage.readInbox
     case "start":
-      return (
-        checkRoom(run, move.waits.length) ??
-        checkNames(run, move.waits, (next) => make(run, fiber, next)) ??
-        start(run, move.waits)
-      )
+      return checkRoom(run, move.waits.length) ?? start(run, move.waits)
     case "wait":
       return wait(run, fiber, move.untilMillis)
     case "stall": {

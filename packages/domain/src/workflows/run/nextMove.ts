@@ -27,7 +27,7 @@ export const stopPath: Path = [`${labelOf("interrupt", "")}#1`]
 const stopId = idOf(stopPath)
 
 /** How long a run waits for an absent branch that may ask for something earlier, in milliseconds. */
-export const patienceMillis = 1_000
+const patienceMillis = 1_000
 
 /** A sleep that ends within so many milliseconds stays in its run. A suspension would cost four commits and a replay. */
 const maxSleepInRunMillis = 1_000
@@ -39,7 +39,7 @@ const maxSleepInRunMillis = 1_000
 const linger = { minChildren: 16, millisEach: 25, maxMillis: 60_000 }
 
 /** Most new steps that one run passes on the way to its compensations. A loop could ask for ever more. */
-export const maxSkips = 100
+const maxSkips = 100
 
 const waitUntil = (run: WorkflowRun, untilMillis: number): Move | undefined =>
   run.nowMillis < untilMillis ? { _tag: "wait", untilMillis } : undefined

@@ -8,7 +8,7 @@ import { capitalize } from "effect/String"
 import * as Workflow from "effect/workflow/Workflow"
 import { messageOf } from "../../collections/queue/leases/describeCause.ts"
 import { type AnyExit, type Finalizer, finalizersOf, takeFinalizers } from "../../interop/compensations.ts"
-import { labelOf, partsOf, type Repair } from "../stored/entries.ts"
+import { labelOf, type Repair } from "../stored/entries.ts"
 import { decodeExit, encodeExit } from "../stored/outcomes.ts"
 import type { Question } from "../stored/reopen.ts"
 import { describe, listOf } from "../stored/timeline.ts"
@@ -114,9 +114,7 @@ const endingOf = Effect.fnUntraced(function* (run: WorkflowRun, exit: AnyExit) {
   const halts = !isInterruption(exit) && Context.get(annotations, Workflow.SuspendOnFailure)
   const escapes = isInterruption(exit) || (Exit.hasDies(exit) && !Context.get(annotations, Workflow.CaptureDefects))
   if (halts || (journal.has("parents") && (!escapes || journal.has("interrupt")))) {
-    const times = halted.forget.map((label) => journal.get(...partsOf(label))?.at ?? 0).sort((a, b) => a - b)
-    const sinceMillis = (journal.has("repair") ? journal.get("repair")!.value.sinceMillis : times[0]) ?? 0
-    const value = { forget: halted.forget, choices: journal.has("interrupt") ? {} : halted.choices, sinceMillis }
+    const value = { forget: halted.forget, choices: journal.has("interrupt") ? {} : halted.choices }
     journal.put("repair", "", { at: run.nowMillis, value }, "later")
   }
   // Someone who interrupts such an execution wants it to end.

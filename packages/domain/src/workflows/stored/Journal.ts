@@ -75,10 +75,6 @@ export class Journal {
     return this.turns.flatMap(([how, path]) => (how === "forgotten" ? [] : [path.map(labelIn)]))
   }
 
-  hasForgotten(label: string): boolean {
-    return this.turns.some(([how, labels]) => how === "forgotten" && labels.includes(label))
-  }
-
   /** Takes an entry that the store has. */
   learn(kind: Kind, name: string, entry: Entry | undefined): void {
     this.#bytes += bytesOf(entry) - bytesOf(this.get(kind, name))

@@ -62,8 +62,8 @@ export interface Values {
   readonly reopened: { readonly isUndone: boolean; readonly round: number }
   /** The round of a child's idempotency keys. Under the label of a step without its attempt, the round of that step. */
   readonly round: number
-  /** That of the function's last failure, if the execution may go on after it. No handler ran before `sinceMillis`. */
-  readonly repair: Repair & { readonly sinceMillis?: number }
+  /** That of the function's last failure, if the execution may go on after it. */
+  readonly repair: Repair
   /** In a child, its name is the label of something that a finalizer has asked for. The value is what that one pays. */
   readonly undoing: string
   readonly step: Outcome

@@ -10,7 +10,6 @@ import * as DSet from "../../../src/collections/DSet.ts"
 import * as Lock from "../../../src/locks/Lock.ts"
 import type { Store } from "../../../src/store/Store.ts"
 import * as Tx from "../../../src/transaction/Tx.ts"
-import { CurrentRun } from "../../../src/workflows/run/WorkflowRun.ts"
 import { committed, type Fact, type Writer } from "./Ledger.ts"
 import { allNodes, type Change, is, nameOf, type Node, type Scenario } from "./Program.ts"
 
@@ -109,15 +108,11 @@ class Run {
   code(node: Node): Code {
     return this.#withTask(node, (task) => {
       const { note } = this.#ledger
-      const observed = CurrentRun.use((run) => {
-        // A trial pretends results. If one got further than its run, the ledger would still have the work or a later replay.
-        const observe = (fact: Pick<Fact, "what" | "value">) => {
-          if (run?.names !== "onTrial") note({ ...task.where, ...fact })
-        }
-        observe({ what: "enters" })
+      const observed = Effect.suspend(() => {
+        note({ ...task.where, what: "enters" })
         const code = this.#construct(task)
         return Effect.onExit(node.pause === undefined ? code : Effect.delay(code, node.pause), (exit) =>
-          Effect.sync(() => observe(factOf(exit)))
+          Effect.sync(() => note({ ...task.where, ...factOf(exit) }))
         )
       })
       if (this.#change?.node !== node.id || this.#change.kind === "retype") return observed
