@@ -39,6 +39,7 @@ const takingLong = [
   "packages/domain/test/workflows/crashes.test.ts",
   "packages/domain/test/workflows/engine.test.ts",
   "packages/domain/test/workflows/mistakes.test.ts",
+  "packages/domain/test/workflows/names.test.ts",
   "packages/domain/test/workflows/programs/found.test.ts",
   "packages/domain/test/workflows/repairs.test.ts",
   "packages/domain/test/workflows/undoing.test.ts",

@@ -10,6 +10,7 @@
  * acknowledgement within the lease, `take` fails with `PersistedQueueError`. So retry the loop of a worker.
  */
 import * as Cause from "effect/Cause"
+import * as Clock from "effect/Clock"
 import * as Deferred from "effect/Deferred"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
@@ -22,6 +23,7 @@ import * as PersistedQueue from "effect/persistence/PersistedQueue"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
+import { millisOption } from "../backend/input/durations.ts"
 import { StoreError } from "../backend/StoreError.ts"
 import * as DSet from "../collections/DSet.ts"
 import { independently } from "../interop/strayWrites.ts"
@@ -31,17 +33,22 @@ import * as Operation from "../transaction/run/Operation.ts"
 import { patiently } from "../transaction/run/patiently.ts"
 import * as Tx from "../transaction/Tx.ts"
 import { prefixes } from "../workflows/stored/entries.ts"
-import { itemQueue, takenItems, TakeOverItem } from "../workflows/stored/items.ts"
+import { type ItemQueue, itemQueue, takenItems, TakeOverItem } from "../workflows/stored/items.ts"
+import { deferInterruption } from "./internal/deferInterruption.ts"
 
 export interface Options {
   /** Prefix of the job queues. Default `effect/queue`. The queue `mails` is the `DJobs` called `effect/queue/mails`. */
   readonly name?: string | undefined
+  /**
+   * How long the handler of a `DurableQueue` may go on after its worker is interrupted. Its item then goes to another
+   * worker, and has used no attempt. A plain `take` has no grace. Default: 10 seconds.
+   */
+  readonly grace?: Duration.Input | undefined
 }
 
 type Service = PersistedQueue.PersistedQueueStore["Service"]
 type TakeOptions = Parameters<Service["take"]>[0]
 type Taken = Effect.Success<ReturnType<Service["take"]>>
-type Queue = DJobs.DJobs<unknown>
 
 /** Elements that one transaction removes. */
 const maxRemoved = 256
@@ -68,7 +75,7 @@ const retry: Schedule.Schedule<unknown> = Schedule.forever.pipe(
 )
 
 /** Provides the `PersistedQueueStore` that `PersistedQueue.layer` needs. */
-export const layerStore = ({ name: prefix = "effect/queue" }: Options = {}): Layer.Layer<
+export const layerStore = ({ grace = "10 seconds", name: prefix = "effect/queue" }: Options = {}): Layer.Layer<
   PersistedQueue.PersistedQueueStore,
   never,
   Store
@@ -76,9 +83,10 @@ export const layerStore = ({ name: prefix = "effect/queue" }: Options = {}): Lay
   Layer.effect(
     PersistedQueue.PersistedQueueStore,
     Effect.map(Store, (store) => {
+      const graceMillis = millisOption("grace of WeftPersistedQueue", grace)
       const names = DSet.make(`${prefix}s`, { value: Schema.String })
-      const queues = new Map<string, Queue>()
-      const queueOf = (name: string): Queue => {
+      const queues = new Map<string, ItemQueue>()
+      const queueOf = (name: string): ItemQueue => {
         const known = queues.get(name)
         if (known !== undefined) return known
         const queue = itemQueue(`${prefix}/${name}`, retry)
@@ -102,7 +110,7 @@ export const layerStore = ({ name: prefix = "effect/queue" }: Options = {}): Lay
         take: (options) => {
           // The item of a workflow fails only by an outage or a deploy, and its execution would wait for ever if it were given up.
           const maxAttempts = options.name.startsWith(prefixes.item) ? Infinity : options.maxAttempts
-          return run(independently(take(queueOf(options.name), { ...options, maxAttempts })))
+          return run(independently(take(queueOf(options.name), { ...options, maxAttempts }, graceMillis)))
         },
         cleanup: ({ failedTimeToLive, timeToLive }) =>
           run(
@@ -118,7 +126,7 @@ export const layerStore = ({ name: prefix = "effect/queue" }: Options = {}): Lay
   )
 
 /** A transaction of its own, or a part of one. */
-const offer = (queue: Queue, { deduplicate, delay, element, id, isCustomId }: Parameters<Service["offer"]>[0]) =>
+const offer = (queue: ItemQueue, { deduplicate, delay, element, id, isCustomId }: Parameters<Service["offer"]>[0]) =>
   Effect.gen(function* () {
     const before = isCustomId ? Option.getOrUndefined(yield* queue.get(id)) : undefined
     const isDone = before?.finishedMillis !== undefined
@@ -139,35 +147,44 @@ const failUnconfirmed = (queue: string, id: string) =>
  * So its handler hands over the element, and waits for the end of the scope.
  */
 const take = (
-  queue: Queue,
-  { maxAttempts, name, retryDelay }: TakeOptions
+  queue: ItemQueue,
+  { maxAttempts, name, retryDelay }: TakeOptions,
+  graceMillis: number
 ): Effect.Effect<Taken, StoreError, Store | Scope.Scope> =>
   Effect.uninterruptibleMask((restore) =>
     Effect.gen(function* () {
       const taken = yield* Deferred.make<Taken, StoreError>()
-      const ended = yield* Deferred.make<void, Failed>()
+      const ended = yield* Deferred.make<"done" | "cutOff", Failed>()
       const handled = yield* Deferred.make<void>()
       const [store, taker] = [yield* Store, yield* Effect.fiber]
+      const isItem = name.startsWith(prefixes.item)
       let [isTaken, isCompleted] = [false, false]
-      const handler = (element: unknown, { attempts, complete, id }: DJobs.Run) => {
+      const requeue = Effect.andThen(
+        Effect.sync(() => running.interruptUnsafe()),
+        Effect.never
+      )
+      const handler = (
+        element: unknown,
+        { attempts, complete, id, saveCheckpoint }: DJobs.Run<unknown, Store, number>
+      ) => {
         // The element was lost in the end, and the queue goes on with the next one, which nobody has asked for.
-        if (isTaken)
-          return Effect.andThen(
-            Effect.sync(() => running.interruptUnsafe()),
-            Effect.never
-          )
+        if (isTaken) return requeue
         if (attempts > maxAttempts) return Effect.fail(new Failed("its process has ended at the last attempt"))
         isTaken = true
         const noteCompleted = Tx.onCommit(Effect.sync(() => void (isCompleted = true)))
         const completeAndNote = Effect.andThen(complete(), noteCompleted)
-        if (name.startsWith(prefixes.item)) takenItems.set(taker, { store, complete: completeAndNote })
+        if (isItem) takenItems.set(taker, { store, complete: completeAndNote })
         Deferred.doneUnsafe(taken, Effect.succeed({ id, attempts, element }))
+        // An item that was cut off may have taken effect. Without a checkpoint, its workflow would remove it as not begun.
+        const noteBegun = Effect.flatMap(Clock.currentTimeMillis, saveCheckpoint)
+        const commit = (how: "done" | "cutOff") =>
+          how === "done"
+            ? patiently(Store, Tx.transact(completeAndNote))
+            : Effect.andThen(Effect.ignore(patiently(Store, Tx.transact(noteBegun))), requeue)
         // If the element was removed, or went to another process, the queue would wait for the next one, and the caller
         // with it. So this fails (`JobLost`), or stops the queue when the session ends.
         const completed = Effect.catchIf(
-          Effect.flatMap(Deferred.await(ended), () =>
-            isCompleted ? Effect.void : patiently(Store, Tx.transact(completeAndNote))
-          ),
+          Effect.flatMap(Deferred.await(ended), (how) => (isCompleted ? Effect.void : commit(how))),
           (error) => StoreError.is(error),
           () => Effect.void
         )
@@ -183,14 +200,13 @@ const take = (
       )
       const running = yield* Effect.forkDetach(Effect.onError(next, (cause) => Deferred.failCause(taken, cause)))
       const found = yield* Effect.onInterrupt(restore(Deferred.await(taken)), () => Fiber.interrupt(running))
+      if (isItem) yield* deferInterruption(graceMillis)
       yield* Effect.addFinalizer((exit) =>
         Effect.gen(function* () {
-          if (Exit.isSuccess(exit)) yield* Deferred.succeed(ended, undefined)
-          else if (Cause.hasInterruptsOnly(exit.cause) && name.startsWith(prefixes.item)) {
-            // The item may have taken effect. Its attempt counts, or its workflow would remove it as one that has never begun.
-            yield* Deferred.fail(ended, new Failed("its worker has stopped", Duration.zero))
-          } else if (Cause.hasInterruptsOnly(exit.cause)) yield* Fiber.interrupt(running)
-          else if (PersistedQueue.isDeadLetterCause(exit.cause) && !name.startsWith(prefixes.item)) {
+          if (Exit.isSuccess(exit)) yield* Deferred.succeed(ended, "done")
+          else if (Cause.hasInterruptsOnly(exit.cause))
+            yield* isItem ? Deferred.succeed(ended, "cutOff") : Fiber.interrupt(running)
+          else if (PersistedQueue.isDeadLetterCause(exit.cause) && !isItem) {
             yield* Deferred.fail(ended, new Failed("it does not fit the Schema of the queue"))
           } else {
             const backoff = found.attempts < maxAttempts ? yield* retryDelay(found.attempts) : undefined
@@ -209,7 +225,7 @@ const take = (
 
 /** Removes the elements that were done before a time ago. An element that was offered again meanwhile is not done. */
 const removeOld = (
-  queue: Queue,
+  queue: ItemQueue,
   state: "completed" | "dead",
   age: Duration.Duration
 ): Effect.Effect<void, StoreError, Store> =>

@@ -2,6 +2,7 @@
 import type * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
+import { constVoid } from "effect/Function"
 import type { Supervisor } from "effect/Supervisor"
 import { unknownEffect } from "../backend/errors.ts"
 
@@ -30,13 +31,17 @@ export const checkInterruptions = (): Effect.Effect<void> => {
     : Effect.die(unknownEffect("tell whether a fiber is interrupted"))
 }
 
-/** Calls `intercept` instead of each interruption of a fiber. Does nothing if the fiber has such a function already. */
+/**
+ * Calls `intercept` instead of each interruption of a fiber, and returns the function that ends this. Does nothing if the
+ * fiber's interruptions are intercepted already.
+ */
 export const interceptInterruptions = (
   fiber: AnyFiber,
   intercept: (by: number | undefined, interrupt: () => void) => void
-): void => {
-  if (Object.hasOwn(fiber, "interruptUnsafe")) return
+): (() => void) => {
+  if (Object.hasOwn(fiber, "interruptUnsafe")) return constVoid
   const interrupt = fiber.interruptUnsafe.bind(fiber)
   const interruptUnsafe: typeof interrupt = (by, annotations) => intercept(by, () => interrupt(by, annotations))
   Object.assign(fiber, { interruptUnsafe })
+  return () => void Reflect.deleteProperty(fiber, "interruptUnsafe")
 }

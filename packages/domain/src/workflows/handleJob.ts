@@ -189,7 +189,11 @@ const contextOf = (run: WorkflowRun, { engine }: Registered, outer: Context.Cont
   )
 }
 
-export const handleJob = Effect.fnUntraced(function* (registered: Registered, last: Suspension, job: WorkflowRun["job"]) {
+export const handleJob = Effect.fnUntraced(function* (
+  registered: Registered,
+  last: Suspension,
+  job: WorkflowRun["job"]
+) {
   const { body, workflow } = registered
   yield* Effect.annotateCurrentSpan("weft.workflow", workflow._tag)
   const { question, run } = yield* load(registered, job, last)

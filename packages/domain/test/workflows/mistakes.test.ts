@@ -79,15 +79,14 @@ for (const [what, [part, message]] of Object.entries(mistakes))
     assert.deepStrictEqual(log, ["charge", "refund"])
   })
 
-for (const first of ["charge", "charge 0"])
-  law(`a loop that is mended with "${first}" for its first round charges no round twice`, function* ({ log, note }) {
-    let nameOf = (_: number) => "charge"
-    const it = yield* scenario(() => all(...[0, 1].map((i) => step(nameOf(i), note(`${i}`)))))
-    yield* Effect.all([it.work, it.start, aWhile])
-    nameOf = (i) => (i === 0 ? first : `charge ${i}`)
-    yield* Effect.all([it.resume, aWhile])
-    assert.deepStrictEqual([yield* it.state, log], first === "charge" ? ["ended", ["0", "1"]] : ["failed", ["0"]])
-  })
+law("a loop that is mended as its error says charges no round twice", function* ({ log, note }) {
+  let nameOf = (_: number) => "charge"
+  const it = yield* scenario(() => all(...[0, 1].map((i) => step(nameOf(i), note(`${i}`)))))
+  yield* Effect.all([it.work, it.start, aWhile])
+  nameOf = (i) => (i === 0 ? "charge" : `charge ${i}`)
+  yield* Effect.all([it.resume, it.result])
+  assert.deepStrictEqual(log, ["0", "1"])
+})
 
 const insideRetry: Record<string, (index: string, work: Part) => Part> = {
   "a time limit": (index, work) =>

@@ -1,8 +1,8 @@
 /** A resume repeats what has failed or was undone, and nothing else. An interrupt ends any execution. */
 import { assert, describe } from "@effect/vitest"
-import { Cause, Effect, Schema } from "effect"
+import { Cause, Deferred, Effect, Schema } from "effect"
 import { Activity, DurableDeferred, Workflow } from "effect/workflow"
-import { race, scenario, signal, step } from "../../testing/workflows/support.ts"
+import { race, scenario, signal, sleep, step } from "../../testing/workflows/support.ts"
 import { all, asChild, aWhile, beside, fails, law, type Part, resumeWith } from "./laws.ts"
 
 /** A step that fails so many times, with a new object. */
@@ -108,6 +108,22 @@ describe("the resume of a parent", () => {
 
 describe("a resume", () => {
   const forms: Record<string, (charge: Part, other: Part) => Part> = {
+    "is passed on after a refund": (charge, other) => Effect.tapError(charge, () => other),
+    "is passed on after a cleanup": (charge, other) => Effect.ensuring(charge, Effect.orDie(other)),
+    "is passed on after a race": (charge, other) =>
+      Effect.tapError(charge, () => all(race(other), sleep("nap", 1_500))),
+    "ends a branch with a cleanup": (charge, other) =>
+      beside(
+        charge,
+        Effect.onError(signal("go"), () => Effect.orDie(other))
+      ),
+    "a living branch passes to another": (charge, other) =>
+      Effect.flatMap(Deferred.make<void, unknown>(), (charged) =>
+        beside(
+          all(Deferred.into(Effect.asVoid(charge), charged), Effect.never),
+          Effect.tapError(Deferred.await(charged), () => other)
+        ).pipe(Effect.raceFirst(Effect.catch(Deferred.await(charged), () => Effect.never)))
+      ),
     "is the cause of another": (charge, other) =>
       Effect.mapError(
         Effect.tapError(charge, () => other),
@@ -121,12 +137,32 @@ describe("a resume", () => {
       )
   }
   for (const [how, form] of Object.entries(forms))
-    law(`repeats a step whose error ${how}`, function* ({ does, log }) {
+    law(`asks before it repeats a step whose error ${how}`, function* ({ does, log }) {
       const charge = flaky(log, "charge")
       const it = yield* scenario(() => all(form(charge, does("other")), does("ship")), { halts: true })
-      yield* Effect.all([it.work, it.start, aWhile, it.resume, it.result])
+      yield* Effect.all([it.work, it.start, aWhile, it.resume, aWhile])
+      assert.match((yield* it.job)!.failure!, /only if you name it.*--step NAME, with "charge"/)
+      assert.deepStrictEqual(log, ["charge", "other"])
+      yield* Effect.all([it.send("go"), resumeWith(it, "charge"), it.result])
       assert.deepStrictEqual(log, ["charge", "other", "charge", "ship"])
     })
+
+  law("repeats a step after which the function has only slept", function* ({ log }) {
+    const charge = Effect.tapError(flaky(log, "charge"), () => sleep("nap", 1_500))
+    const it = yield* scenario(() => charge, { halts: true })
+    yield* Effect.all([it.work, it.start, aWhile, it.resume, it.result])
+    assert.deepStrictEqual(log, ["charge", "charge"])
+  })
+
+  law("does not go back to an attempt after which other steps have run", function* ({ log, note }) {
+    const compute = flaky(log, "compute", 2)
+    const attempt = Effect.flatMap(step("rent", Activity.CurrentAttempt), (machine) =>
+      all(compute, note(`on ${machine}`))
+    )
+    const it = yield* scenario(() => Activity.retry(attempt, { times: 1 }), { halts: true })
+    yield* Effect.all([it.work, it.start, aWhile, it.resume, it.result])
+    assert.deepStrictEqual(log, ["compute", "compute", "compute", "on 2"])
+  })
 
   for (const where of ["function", "step", "child"] as const)
     law(`asks for the name if a step has followed the failure, in a ${where}`, function* ({ does, log }) {

@@ -280,7 +280,7 @@ describe("nothing outlives its owner", () => {
       const item = yield* queueWith(() => bank)
       const retried = (self: Part) =>
         Activity.retry(self, { name: "payment", schedule: Schedule.spaced("70 seconds"), times: 1 })
-      const charge = retried(all(step("token", Effect.void), step("charge", bank)))
+      const charge = retried(step("charge", bank))
       const child = yield* scenario(() => charge, { workflow: "Child" })
       const parts = {
         step: charge,

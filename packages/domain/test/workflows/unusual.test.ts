@@ -1,7 +1,7 @@
 /** The laws of the guide, for legal but unusual uses of Effect that the random programs lack. */
 import { assert } from "@effect/vitest"
 import { Deferred, Effect, Stream } from "effect"
-import { Workflow } from "effect/workflow"
+import { Activity, Workflow } from "effect/workflow"
 import { race, scenario, signal, sleep, step, transactional } from "../../testing/workflows/support.ts"
 import { all, asChild, aWhile, beside, fails, law } from "./laws.ts"
 
@@ -54,8 +54,8 @@ law("a detached fork starts no step during the undoing", function* ({ does, log,
   assert.deepStrictEqual(log, ["charge", "refund begins", "refund"])
 })
 
-law("a long loop that waits for one signal is refused", function* () {
-  const it = yield* scenario(() => Effect.forever(signal("go")), { maxJournalEntries: 20 })
+law("an endless retry that waits for one signal is refused", function* () {
+  const it = yield* scenario(() => Activity.retry(all(signal("go"), Effect.fail("no")), {}), { maxJournalEntries: 20 })
   yield* Effect.all([it.send("go"), it.work, it.start, aWhile])
   assert.match((yield* it.job)!.failure!, /more than 20 times.*add the index/)
   yield* Effect.all([it.interrupt, Effect.exit(it.result)])

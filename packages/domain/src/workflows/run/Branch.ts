@@ -2,6 +2,7 @@
 import * as Effect from "effect/Effect"
 import { type AnyFiber, isInterruptible } from "../../interop/fibers.ts"
 import type { Path } from "../stored/entries.ts"
+import { ReceivedSignals } from "./ReceivedSignals.ts"
 
 /** One call of `withCompensation`. */
 export interface Compensation {
@@ -15,6 +16,8 @@ export interface Compensation {
 export interface OuterStep {
   readonly label: string
   readonly path: Path
+  /** The branch that waits for the step. */
+  readonly branch: Branch
   /** How many waits the step's code has. */
   innerWaits: number
   /** The last lock, permit or leased item that the step's code has asked for. */
@@ -41,6 +44,7 @@ export class Branch {
   readonly race: Race | undefined
   /** The calls of `withCompensation` that the outer fibers were in when this one began. */
   readonly outerCompensations: ReadonlyArray<Compensation>
+  readonly signals: ReceivedSignals
   /** The race for which Effect is about to fork this fiber. */
   nextRace: Race | undefined
   blockedOn: object | undefined
@@ -60,6 +64,7 @@ export class Branch {
     this.#root = parent === undefined ? fiber : parent.#root
     this.step = step
     this.outerCompensations = outer
+    this.signals = new ReceivedSignals((parent ?? step?.branch)?.signals)
     this.race = parent?.nextRace ?? parent?.race
     if (parent !== undefined) parent.nextRace = undefined
   }

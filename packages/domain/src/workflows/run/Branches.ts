@@ -130,6 +130,7 @@ export class Branches implements Supervisor.Supervisor {
     if (branch === undefined) return
     this.#all.delete(fiber)
     for (const set of [this.#running, this.#roots, this.deferred]) set.delete(branch)
+    branch.signals.passOn()
     const isInterrupted = Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
     if (!isInterrupted) this.reason = Exit.isFailure(exit) ? "failed" : "lost"
     if (isInterrupted) this.#listener.orphaned(branch.children)

@@ -1,13 +1,13 @@
 /**
  * The work of a run that has failed, and which of it a resume repeats. Pure.
  *
- * A failure that the workflow has handled must stay. If it has paid by invoice after the card was declined, a resume must not
- * try the card again. So a resume repeats only a failure that the final error contains, or that nothing has followed. In any
- * other case the operator names the step.
+ * A failure that the workflow has acted on must stay. If it has refunded a withdrawal after the deposit failed, a resume must
+ * not try the deposit again. So a resume repeats a failure only if no other work has begun since. In any other case the
+ * operator names the step.
  */
 import type * as Cause from "effect/Cause"
 import * as Predicate from "effect/Predicate"
-import { choiceOf, type Path, type Repair } from "../stored/entries.ts"
+import { choiceOf, isTimer, isWork, partsOf, type Path, prefixes, type Repair } from "../stored/entries.ts"
 import type { Branch } from "./Branch.ts"
 
 export interface Failed {
@@ -15,8 +15,9 @@ export interface Failed {
   /** Of the attempts that have failed since the last success, of the failures inside them, and of their backoffs. */
   readonly labels: Array<string>
   readonly errors: ReadonlyArray<unknown>
+  /** The function has waited for something else since. */
   isFollowed: boolean
-  /** A step with a compensation has followed it, or its cause inside a step or a race is unclear. */
+  /** Other work has begun since, or its cause inside a step or a race is unclear. */
   needsOperator: boolean
 }
 
@@ -54,6 +55,18 @@ export class Failures {
 
   succeeded(label: string): void {
     if (this.#all.size > 0) this.#all.delete(choiceOf(label))
+  }
+
+  /** Notes that a branch asks for something. That follows all failures in the same code: the function, or one step. */
+  asked(label: string, { step }: Branch, hasCompensation: boolean): void {
+    const [, name] = partsOf(label)
+    // A backoff and a further attempt belong to their failure.
+    if (name.includes(prefixes.retry)) return
+    for (const [choice, failed] of this.#all) {
+      if (failed.branch.step !== step || choice === choiceOf(label)) continue
+      failed.isFollowed = true
+      failed.needsOperator ||= hasCompensation || (isWork(label) && !isTimer(name))
+    }
   }
 
   /** Returns the failures that a branch may know of. Those of its living siblings are not among them. */

@@ -72,7 +72,7 @@ export class History {
     }
   }
 
-  /** Names the next wait with this label. A loop may wait for one signal many times. */
+  /** Names the next wait with this label. Several branches or attempts may wait for one signal. */
   newPath(around: Path, label: string): Path {
     const key = idOf([...around, label])
     const count = (this.#counts.get(key) ?? 0) + 1
@@ -120,6 +120,11 @@ export class History {
 
   hasTurnsInside(id: string): boolean {
     return this.#inside.has(id)
+  }
+
+  /** Returns the labels of what earlier runs have given inside a race or a step. */
+  givenInside(id: string): Array<string> {
+    return (this.#inside.get(id) ?? []).flatMap(({ how, path }) => (gives(how) ? labelIn(path.at(-1)!) : []))
   }
 
   passInside(id: string): void {

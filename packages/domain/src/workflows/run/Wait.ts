@@ -5,9 +5,8 @@ import type { AnyFiber } from "../../interop/fibers.ts"
 import type { Store } from "../../store/Store.ts"
 import type { Transaction } from "../../transaction/Tx.ts"
 import type { Entry } from "../stored/entries.ts"
-import type { Branch, Compensation, Interruption, OuterStep } from "./Branch.ts"
+import type { Compensation, Interruption, OuterStep } from "./Branch.ts"
 import type { Probe } from "./DataWaits.ts"
-import type { Failed } from "./Failures.ts"
 
 /** A part of a run's commit. */
 export type Command = Effect.Effect<void, StoreError, Store | Transaction>
@@ -57,11 +56,10 @@ export interface HeadStart {
 
 export interface Wait extends Request, OuterStep {
   readonly id: string
-  readonly branch: Branch
+  /** That of the `Activity.retry` around the wait, or else 1. */
+  readonly attempt: number
   readonly compensations: ReadonlyArray<Compensation>
   readonly headStart: HeadStart | undefined
-  /** The failures that its branch has passed on the way here. */
-  readonly follows: ReadonlyArray<Failed>
   state: StepState
   /** The names of the children that the step leaves to its branch. */
   readonly children: Set<string>

@@ -12,10 +12,11 @@ import * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import * as Option from "effect/Option"
 import type { SchedulerDispatcher } from "effect/Scheduler"
+import { CurrentAttempt } from "effect/workflow/Activity"
 import * as Workflow from "effect/workflow/Workflow"
 import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import type { AnyExit } from "../../interop/compensations.ts"
-import { type AnyFiber, isInterruptible } from "../../interop/fibers.ts"
+import { type AnyFiber } from "../../interop/fibers.ts"
 import type * as DJobs from "../../jobs/DJobs.ts"
 import { UnreadableWork } from "../../jobs/worker/SetAsideJobs.ts"
 import { Store } from "../../store/Store.ts"
@@ -82,7 +83,7 @@ export class WorkflowRun implements RunState {
   readonly resumed = new Map<string, HeadStart>()
   /** The labels of the new steps that the run has passed on the way to its compensations. */
   readonly skipped: Array<string> = []
-  /** How often branches have asked for each label. A step that was dropped does not count, and a race counts at its end. */
+  /** How often branches have asked for each label. A wait that was dropped does not count, and a race counts at its end. */
   readonly uses = new Map<string, number>()
   /** The defects of the steps that this run has run. The journal keeps no stack. */
   readonly defects = new Map<string, unknown>()
@@ -227,19 +228,23 @@ export class WorkflowRun implements RunState {
     })
   }
 
-  /** Counts a request, and says why a person must mend the code before its wait can end, if so. */
-  #faultOf({ kind, name }: Request, { step }: Branch, hasCompensation: boolean): string | undefined {
-    const label = labelOf(kind, name)
-    if (step !== undefined && hasCompensation)
+  /**
+   * Counts a wait, and says why a person must mend the code before it can end, if so. A job keeps only 500 characters of its
+   * failure, so these texts must stay short.
+   */
+  #faultOf({ attempt, branch: { signals, step }, compensations, id, kind, label, name }: Wait): string | undefined {
+    if (step !== undefined && compensations.length > 0)
       return `It has a compensation inside ${describe(step.label)}. No replay would find it, so its work was not started. Move withCompensation out of that step, deploy, and resume`
     if (step?.holds !== undefined && !(kind === "step" && isTimer(name)))
-      return `It waits for ${describe(label)} inside ${describe(step.label)}, which has taken ${step.holds}. A suspension or a crash would give that away between the two. Move the wait out of that step, deploy, and resume`
+      return `It waits for ${describe(label)} inside ${describe(step.label)}, which has taken ${step.holds}. A suspension or a crash would give that away. End that step before the wait: Effect.andThen(stepWithLock, wait). Put a retry outside: Activity.retry(stepWithLock, { times: 3 }). Deploy, and resume`
+    if (signals.has(label, attempt) && this.history.turnOf(id) === undefined)
+      return `It has received ${describe(label)} already, and would get the same value again. To use that value twice, keep it in a variable. In a loop, keep that name for the first round, and add the index to the later ones, also at the sender. Then deploy, and resume`
     const count = (this.uses.get(label) ?? 0) + 1
     this.uses.set(label, count)
     const isOnce = kind === "step" || isTimer(name) || name.startsWith(prefixes.race)
     if (count <= (isOnce ? 1 : this.shared.maxJournalEntries)) return undefined
     const often = isOnce ? "twice" : `more than ${count - 1} times (maxJournalEntries)`
-    return `It comes to ${describe(label)} ${often}, and would get the first outcome again. Keep that name for the first, and add the index of the loop to the later ones. Replace an Effect.retry by Activity.retry. For a sleep, a race or a retry inside Activity.retry, the index is the outer Activity.CurrentAttempt. Then deploy, and resume`
+    return `It comes to ${describe(label)} ${often}, and would get the first outcome again. To share that, ask once, before any branch or retry: Effect.flatMap(step, rest). Else add the index of the loop to the later names, or the outer Activity.CurrentAttempt. Replace Effect.retry by Activity.retry. Deploy, and resume`
   }
 
   #add(
@@ -249,11 +254,7 @@ export class WorkflowRun implements RunState {
   ): Wait {
     const label = labelOf(kind, name)
     const path = given ?? this.history.newPath(branch.path, label)
-    const fault = this.#faultOf({ kind, name }, branch, compensations.length > 0)
-    // A backoff belongs to its failure. A finalizer is uninterruptible, and handles no failure.
-    const goesOn = !name.includes(prefixes.retry) && branch.lineage.every(({ fiber }) => isInterruptible(fiber))
-    const follows = goesOn ? this.failures.before(branch) : []
-    for (const failed of follows) failed.isFollowed = true
+    if (!branch.isDoomed) this.failures.asked(label, branch, compensations.length > 0)
     const wait: Wait = {
       kind,
       name,
@@ -265,14 +266,16 @@ export class WorkflowRun implements RunState {
       path,
       id: idOf(path),
       headStart: this.#lastTurn.headStart,
-      follows,
-      state: fault === undefined ? { _tag: "idle" } : { _tag: "paused", fault },
+      attempt: branch.fiber.getRef(CurrentAttempt),
+      state: { _tag: "idle" },
       holds: undefined,
       children: new Set(),
       fiber: undefined,
       innerWaits: 0,
       interruption: undefined
     }
+    const fault = this.#faultOf(wait)
+    if (fault !== undefined) wait.state = { _tag: "paused", fault }
     this.waits.set(wait.id, wait)
     const isNew = !this.history.noteAsked(wait.id)
     if (isNew && this.branches.hasReturned && branch.step === undefined) this.journal.addTurn(["asked", path], "later")
@@ -322,6 +325,9 @@ export class WorkflowRun implements RunState {
 
   #remove(wait: Wait, headStart: HeadStart | undefined): void {
     this.waits.delete(wait.id)
+    // A replay enters no finished step or race, so only the history knows which signals have come there.
+    for (const label of this.history.givenInside(wait.id))
+      if (!isWork(label)) wait.branch.signals.add(label, wait.attempt)
     if (wait.branch.step !== undefined) wait.branch.step.innerWaits--
     this.#lastTurn = { millis: this.nowMillis, headStart }
     this.branches.reason = wait.interruption ?? "lost"
@@ -339,11 +345,8 @@ export class WorkflowRun implements RunState {
     this.noteTurn(isLate ? "late" : "given", path, isLogged ? urgency : "never")
     this.history.noteGiven(label)
     this.#remove(wait, isTimer(name) ? undefined : headStart)
-    if (compensations.length > 0 && !isFailure(entry)) {
-      for (const { labels } of compensations) labels.add(label)
-      // Each replay must reach the compensation, so the way there must stay.
-      for (const failed of wait.follows) failed.needsOperator = true
-    }
+    if (!isWork(label)) branch.signals.add(label, wait.attempt)
+    if (!isFailure(entry)) for (const { labels } of compensations) labels.add(label)
     for (const child of entry.children ?? []) this.owned.hold(branch, child)
     wait.resume(Effect.succeed(entry))
   }
@@ -372,7 +375,7 @@ export class WorkflowRun implements RunState {
     const isNew = this.history.turnOf(wait.id) === undefined
     this.noteTurn("dropped", wait.path, isLogged ? "beforeWork" : "never")
     this.#remove(wait, this.#lastTurn.headStart)
-    if (wait.kind === "step") this.uses.set(wait.label, 0)
+    if (wait.kind === "step" || isTimer(wait.name)) this.uses.set(wait.label, 0)
     if (isNew && wait.kind === "step") this.giveUp(wait)
     if (isNew && wait.work?._tag === "outside") this.owned.release(wait.name, wait.interruption)
     const entry = this.journal.get(wait.kind, wait.name)

@@ -55,7 +55,7 @@ const haltedBy = (run: WorkflowRun, cause: Cause.Cause<unknown>, isInCompensatio
       ? `${capitalize(describe(label))} has failed`
       : Object.keys(repair.choices).length === 0
         ? "Its code has failed"
-        : "Its code has failed, perhaps because of an earlier failure. Weft can't tell, so a resume repeats a step only if you name it"
+        : "Its code has failed. Later steps may have handled a failure, or undone earlier work. So a resume repeats a step only if you name it"
   const error = (Cause.hasDies(cause) && label !== undefined && run.defects.get(label)) || Cause.squash(cause)
   return { ...haltedFor(text, isInCompensation), ...repair, error }
 }

@@ -28,7 +28,7 @@ import {
   Ref,
   type Stored
 } from "./entries.ts"
-import { itemQueue } from "./items.ts"
+import { type ItemQueue, itemQueue } from "./items.ts"
 import type { Change } from "./Journal.ts"
 
 /** Names one wait for data, and who watches it (`DataWaits.ts`). */
@@ -92,7 +92,7 @@ export class Executions {
   /** The executions that have a result, in the order in which they expire. */
   readonly ended: DMap.DMap<readonly [workflow: string, at: number, id: string], Ending>
   readonly #queues = new Map<string, Queue>()
-  readonly #itemQueues = new Map<string, DJobs.DJobs<unknown>>()
+  readonly #itemQueues = new Map<string, ItemQueue>()
   readonly #limits: Limits
 
   constructor(name: string, limits: Limits = {}) {
@@ -123,7 +123,7 @@ export class Executions {
     return Effect.all({ job, result: Effect.map(this.results.get(ref), Option.getOrUndefined) }, together)
   }
 
-  #itemQueue(name: string): DJobs.DJobs<unknown> {
+  #itemQueue(name: string): ItemQueue {
     let queue = this.#itemQueues.get(name)
     if (queue === undefined) this.#itemQueues.set(name, (queue = itemQueue(name)))
     return queue
@@ -242,7 +242,8 @@ export class Executions {
       const [queue, id] = [this.#itemQueue(owned.item[0]), owned.item[1]]
       const job = Option.getOrUndefined(yield* queue.get(id))
       // An item that has begun may have taken effect, so it runs to its end.
-      if (job !== undefined && job.attempts > 0 && job.finishedMillis === undefined) return "stopping"
+      const hasBegun = job !== undefined && (job.attempts > 0 || job.checkpoint !== undefined)
+      if (hasBegun && job.finishedMillis === undefined) return "stopping"
       if (job !== undefined) yield* queue.remove(id)
       return "stopped"
     }

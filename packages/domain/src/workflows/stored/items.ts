@@ -13,9 +13,14 @@ import type { Transaction } from "../../transaction/Tx.ts"
 
 const value = Schema.fromJsonString(Schema.Unknown)
 
-/** Returns the job queue behind a `PersistedQueue`. Only its workers need `retry`. */
-export const itemQueue = (name: string, retry?: Schedule.Schedule<unknown>): DJobs.DJobs<unknown> =>
-  withoutInbox(DJobs.make(name, { value, keepCompleted: Duration.infinity, ...(retry && { retry }) }))
+/** The job queue behind a `PersistedQueue`. The checkpoint of an item is the time at which a stop has cut it off. */
+export type ItemQueue = DJobs.DJobs<unknown, unknown, Store, unknown, number>
+
+/** Only the workers of the queue need `retry`. */
+export const itemQueue = (name: string, retry?: Schedule.Schedule<unknown>): ItemQueue =>
+  withoutInbox(
+    DJobs.make(name, { value, checkpoint: Schema.Finite, keepCompleted: Duration.infinity, ...(retry && { retry }) })
+  )
 
 export interface Item {
   readonly store: Store.Shape

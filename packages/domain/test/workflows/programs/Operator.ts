@@ -11,7 +11,10 @@ import type { Writer } from "./Ledger.ts"
 import { is, isChild, nameOf, type Node, ownNodes, type Scenario } from "./Program.ts"
 
 export const engine = (options?: WeftWorkflow.Options) =>
-  Layer.merge(WeftWorkflow.layer(options), Layer.provide(PersistedQueue.layer, WeftPersistedQueue.layerStore()))
+  Layer.merge(
+    WeftWorkflow.layer(options),
+    Layer.provide(PersistedQueue.layer, WeftPersistedQueue.layerStore({ grace: options?.grace }))
+  )
 
 const [undoing, halting] = inspect.among(["workflow/journal", "workflow/runs/Undoing", "workflow/runs/Halting"])
 
@@ -96,7 +99,7 @@ export class Operator {
     })
   }
 
-  /** Follows the advice of a failure. The cause of a wrapped error is the latest failure. No finalizer undoes another step. */
+  /** Follows the advice of a failure. It names the latest failure. No finalizer undoes another step. */
   #repair(start: Start, id: string, failure: string) {
     return Effect.gen({ self: this }, function* () {
       const [{ life }, found] = [start, start.halts ? halting! : undoing!]
@@ -108,11 +111,7 @@ export class Operator {
       }
       if (halts === maxResumes) return yield* this.interrupt(start)
       const names: ReadonlyArray<string> = JSON.parse(`[${/--step NAME, with (".*?")\)/.exec(failure)?.[1] ?? ""}]`)
-      const name = names.includes("none")
-        ? "none"
-        : /name it.*wrapped planned </.test(failure)
-          ? names.at(-1)
-          : undefined
+      const name = names.includes("none") ? "none" : /name it.*planned </.test(failure) ? names.at(-1) : undefined
       if (name !== undefined) {
         this.#ledger.note({ what: "names", life, value: name })
         yield* inspect.choose(found, id, [name])

@@ -127,7 +127,7 @@ class Programs {
       case "lock":
         return this.#node(kind, [body()])
       case "loop":
-        return this.#node(kind, [this.#leaf(random.pick(["step", "transaction", "sleep"]), place)])
+        return this.#node(kind, [this.#leaf(random.pick(["step", "transaction", "sleep", "signal"]), place)])
       case "wrap":
         return this.#node(kind, [body(), this.#node("step")])
       case "catch":

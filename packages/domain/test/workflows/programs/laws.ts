@@ -146,6 +146,19 @@ const repairs: Record<string, Law> = {
       if (isUndone && result?.value === before.value && !life.hasBelow("differs")) yield `${named(visit)} stays undone`
     }
   },
+  *"only an operator repeats a failure after which the function has begun other work"(life) {
+    if (life.has("names") || life.has("differs")) return
+    const works = life.visits.filter(({ node }) => isWork(node) && !life.isInHandler(node, "compensate"))
+    for (const visit of works)
+      for (const { at, run } of life.all("throws", visit)) {
+        const again = life.all("begins", visit).find((it) => it.at > at)?.at ?? -Infinity
+        const follows = (other: Visit) =>
+          other.node !== visit.node &&
+          life.all("enters", other).some((it) => it.run === run && it.at > at) &&
+          life.all("begins", other).some((it) => it.run === run && it.at > at && it.at < again)
+        if (works.some(follows)) yield named(visit)
+      }
+  },
   *"an error that the function handles stops nothing"(life) {
     for (const { at, value } of life.all("halted"))
       if (
@@ -165,12 +178,12 @@ const repairs: Record<string, Law> = {
 
 /** Holds if workers only stop, and their grace is longer than any step. */
 const stops: Record<string, Law> = {
-  *"a stop cuts off no step"(life) {
+  *"a stop cuts off no step and no item"(life) {
     const breaksRun = allNodes(life.start.program).some(
       ({ flaw, kind }) => kind === "lock" || flaw?.kind === "outage" || flaw?.kind === "interrupt"
     )
     if (breaksRun || life.has("resuming")) return
-    for (const visit of each(life, "step")) if (life.all("begins", visit).length > 1) yield named(visit)
+    for (const visit of each(life, "step", "item")) if (life.all("begins", visit).length > 1) yield named(visit)
   }
 }
 

@@ -1,0 +1,28 @@
+/**
+ * Gives a grace to the handlers of a `DurableQueue`. Effect runs such a handler in the fiber of its worker, so the stop of
+ * the worker would cut it off at once.
+ */
+import * as Effect from "effect/Effect"
+import * as Latch from "effect/Latch"
+import type * as Scope from "effect/Scope"
+import { interceptInterruptions } from "../../interop/fibers.ts"
+
+/** Holds back an interruption of the calling fiber until the scope closes, but at most for `graceMillis`. */
+export const deferInterruption = Effect.fnUntraced(function* (
+  graceMillis: number
+): Effect.fn.Return<void, never, Scope.Scope> {
+  const fiber = yield* Effect.fiber
+  const stopping = Latch.makeUnsafe()
+  const deferred: Array<() => void> = []
+  const stopIntercepting = interceptInterruptions(fiber, (by, interrupt) => {
+    if (by === fiber.id) return interrupt()
+    deferred.push(interrupt)
+    stopping.openUnsafe()
+  })
+  const endGrace = Effect.sync(() => {
+    stopIntercepting()
+    for (const interrupt of deferred.splice(0)) interrupt()
+  })
+  yield* Effect.addFinalizer(() => endGrace)
+  yield* Effect.forkScoped(Effect.andThen(stopping.await, Effect.delay(endGrace, graceMillis)))
+})

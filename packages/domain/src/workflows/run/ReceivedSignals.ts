@@ -1,0 +1,37 @@
+/**
+ * The signals that a branch has received. Pure.
+ *
+ * A signal has one value. A loop that waits for it in each round would book one payment again and again, so the run refuses
+ * the second wait. Parallel branches may each receive a signal once, and so may each attempt of a retry.
+ */
+export class ReceivedSignals {
+  readonly #outer: ReceivedSignals | undefined
+  /** How many the outer branch had when this one began. Later ones have come side by side with this branch. */
+  readonly #inherited: number
+  /** For each attempt and label, how many came before it. */
+  readonly #positions = new Map<string, number>()
+
+  constructor(outer: ReceivedSignals | undefined) {
+    this.#outer = outer
+    this.#inherited = outer === undefined ? 0 : outer.#positions.size
+  }
+
+  has(label: string, attempt: number, before = Infinity): boolean {
+    const position = this.#positions.get(`${attempt} ${label}`) ?? Infinity
+    return position < before || this.#outer?.has(label, attempt, this.#inherited) === true
+  }
+
+  /** Counts for the earlier attempts, too. The retry in the next round of a loop begins with these. */
+  add(label: string, attempt: number): void {
+    for (let each = attempt; each > 0 && !this.#positions.has(`${each} ${label}`); each--)
+      this.#positions.set(`${each} ${label}`, this.#positions.size)
+  }
+
+  /** Leaves the signals of a branch that has ended to the branch around it. */
+  passOn(): void {
+    const outer = this.#outer
+    if (outer === undefined) return
+    for (const key of this.#positions.keys())
+      if (!outer.#positions.has(key)) outer.#positions.set(key, outer.#positions.size)
+  }
+}
