@@ -10,7 +10,6 @@
  * acknowledgement within the lease, `take` fails with `PersistedQueueError`. So retry the loop of a worker.
  */
 import * as Cause from "effect/Cause"
-import * as Clock from "effect/Clock"
 import * as Deferred from "effect/Deferred"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
@@ -47,6 +46,7 @@ export interface Options {
 }
 
 type Service = PersistedQueue.PersistedQueueStore["Service"]
+type ItemRun = DJobs.Run<unknown, Store, number>
 type TakeOptions = Parameters<Service["take"]>[0]
 type Taken = Effect.Success<ReturnType<Service["take"]>>
 
@@ -142,13 +142,30 @@ const failUnconfirmed = (queue: string, id: string) =>
     })
   ) as Effect.Effect<never>
 
+const storeMillis = Operation.make(Store, "now", (tx) => tx.nowMillis())
+
+/** An item that a stop has cut off may have taken effect. Without a checkpoint, its workflow would remove it as not begun. */
+const noteBegun = ({ saveCheckpoint }: ItemRun) =>
+  Effect.ignore(patiently(Store, Tx.transact(Effect.flatMap(storeMillis, saveCheckpoint))))
+
+/** Describes an attempt that has failed, with its backoff. */
+const failedBy = Effect.fnUntraced(function* (
+  cause: Cause.Cause<unknown>,
+  { attempts }: Taken,
+  { maxAttempts, name, retryDelay }: TakeOptions
+) {
+  if (PersistedQueue.isDeadLetterCause(cause) && !name.startsWith(prefixes.item))
+    return new Failed("it does not fit the Schema of the queue")
+  return new Failed(Cause.squash(cause), attempts < maxAttempts ? yield* retryDelay(attempts) : undefined)
+})
+
 /**
  * Takes an element until the scope closes, which acknowledges it or requeues it. A job queue runs handlers instead.
  * So its handler hands over the element, and waits for the end of the scope.
  */
 const take = (
   queue: ItemQueue,
-  { maxAttempts, name, retryDelay }: TakeOptions,
+  options: TakeOptions,
   graceMillis: number
 ): Effect.Effect<Taken, StoreError, Store | Scope.Scope> =>
   Effect.uninterruptibleMask((restore) =>
@@ -157,16 +174,15 @@ const take = (
       const ended = yield* Deferred.make<"done" | "cutOff", Failed>()
       const handled = yield* Deferred.make<void>()
       const [store, taker] = [yield* Store, yield* Effect.fiber]
+      const { maxAttempts, name } = options
       const isItem = name.startsWith(prefixes.item)
       let [isTaken, isCompleted] = [false, false]
       const requeue = Effect.andThen(
         Effect.sync(() => running.interruptUnsafe()),
         Effect.never
       )
-      const handler = (
-        element: unknown,
-        { attempts, complete, id, saveCheckpoint }: DJobs.Run<unknown, Store, number>
-      ) => {
+      const handler = (element: unknown, run: ItemRun) => {
+        const { attempts, complete, id } = run
         // The element was lost in the end, and the queue goes on with the next one, which nobody has asked for.
         if (isTaken) return requeue
         if (attempts > maxAttempts) return Effect.fail(new Failed("its process has ended at the last attempt"))
@@ -175,12 +191,8 @@ const take = (
         const completeAndNote = Effect.andThen(complete(), noteCompleted)
         if (isItem) takenItems.set(taker, { store, complete: completeAndNote })
         Deferred.doneUnsafe(taken, Effect.succeed({ id, attempts, element }))
-        // An item that was cut off may have taken effect. Without a checkpoint, its workflow would remove it as not begun.
-        const noteBegun = Effect.flatMap(Clock.currentTimeMillis, saveCheckpoint)
         const commit = (how: "done" | "cutOff") =>
-          how === "done"
-            ? patiently(Store, Tx.transact(completeAndNote))
-            : Effect.andThen(Effect.ignore(patiently(Store, Tx.transact(noteBegun))), requeue)
+          how === "done" ? patiently(Store, Tx.transact(completeAndNote)) : Effect.andThen(noteBegun(run), requeue)
         // If the element was removed, or went to another process, the queue would wait for the next one, and the caller
         // with it. So this fails (`JobLost`), or stops the queue when the session ends.
         const completed = Effect.catchIf(
@@ -206,12 +218,7 @@ const take = (
           if (Exit.isSuccess(exit)) yield* Deferred.succeed(ended, "done")
           else if (Cause.hasInterruptsOnly(exit.cause))
             yield* isItem ? Deferred.succeed(ended, "cutOff") : Fiber.interrupt(running)
-          else if (PersistedQueue.isDeadLetterCause(exit.cause) && !isItem) {
-            yield* Deferred.fail(ended, new Failed("it does not fit the Schema of the queue"))
-          } else {
-            const backoff = found.attempts < maxAttempts ? yield* retryDelay(found.attempts) : undefined
-            yield* Deferred.fail(ended, new Failed(Cause.squash(exit.cause), backoff))
-          }
+          else yield* Deferred.fail(ended, yield* failedBy(exit.cause, found, options))
           // A success waits out an outage, for as long as the lease lasts.
           const outcome = Exit.isSuccess(exit) ? restore(Deferred.await(handled)) : Effect.void
           yield* Effect.ensuring(outcome, store.engine.grace.wait(Fiber.await(running), Effect.void))
@@ -232,7 +239,7 @@ const removeOld = (
   Effect.flatMap(
     Tx.transact(
       Effect.gen(function* () {
-        const until = (yield* Operation.make(Store, "now", (tx) => tx.nowMillis())) - Duration.toMillis(age)
+        const until = (yield* storeMillis) - Duration.toMillis(age)
         const jobs = yield* queue.list(state, { limit: maxRemoved })
         const old = jobs.filter(({ finishedMillis = 0 }) => finishedMillis <= until)
         yield* Effect.forEach(old, ({ id }) => queue.remove(id), { discard: true })
