@@ -322,8 +322,34 @@ export class Driver {
     if (probe?.applied !== undefined) this.guard(() => probe.applied?.(entry, applied))
   }
 
+  /**
+   * Saves a snapshot of all that was applied. Call it after `end`, so that no later command is missing from it. Calls
+   * `done` once, with the reason if it has failed.
+   */
+  saveAfterEnd(done: (failure?: unknown) => void): Cancel {
+    const ignore = (): void => {}
+    const disk = new Disk(this.options.storage, this.options.defer, {
+      persisted: ignore,
+      chunkStored: ignore,
+      installed: ignore,
+      snapshotSaved: () => done(),
+      snapshotFailed: (thrown) => done(thrown ?? "the disk lacks the last entries, or has a newer snapshot"),
+      failed: done
+    })
+    try {
+      const { index, chunks } = this.replica.snapshotChunks()
+      const meta = describeSnapshot(this.raft, index)
+      if (meta === undefined) done()
+      else disk.save(meta, chunks, this.chunkBytes)
+    } catch (error) {
+      done(error)
+    }
+    return () => disk.end()
+  }
+
   private makeSnapshot(): void {
     try {
+      if (this.options.machine.wantsSnapshot?.("due") === false) return this.reportToCore({ _tag: "SnapshotFailed" })
       const { index, chunks } = this.replica.snapshotChunks()
       const meta = describeSnapshot(this.raft, index)
       if (meta === undefined) return this.reportToCore({ _tag: "SnapshotFailed" })

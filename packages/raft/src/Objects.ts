@@ -19,6 +19,7 @@ import * as Schema from "effect/Schema"
 import type { Codec, SnapshotCodec } from "./replicated/Definition.ts"
 import { PersistentMap } from "./replicated/PersistentMap.ts"
 import { inChunks } from "./replicated/snapshots.ts"
+import { withoutChecks } from "./replicated/withoutChecks.ts"
 import { define } from "./Replicated.ts"
 
 /** There is no such element. Nothing was changed. */
@@ -36,7 +37,7 @@ const ascending = <A>(a: A, b: A): -1 | 0 | 1 => (a < b ? -1 : a > b ? 1 : 0)
 /** An order is code, which no declaration shows. For numbers and strings, its direction does show. */
 const directionOf = <A>(item: Codec<A>, order: Order.Order<A>): string | undefined => {
   const samples: ReadonlyArray<unknown> = { Number: [1, 2], String: ["a", "b"] }[item.ast._tag as string] ?? []
-  const [low, high] = samples.filter(Schema.is(item))
+  const [low, high] = samples.filter(Schema.is(withoutChecks(item)))
   return low !== undefined && high !== undefined && order(low, high) > 0 ? "descending" : undefined
 }
 

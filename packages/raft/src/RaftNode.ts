@@ -49,6 +49,7 @@ import { type NodeStatus, nodeStatus } from "./node/NodeStatus.ts"
 import { PeerFinder } from "./node/PeerFinder.ts"
 import { scrub } from "./node/scrub.ts"
 import { Stepper } from "./node/Stepper.ts"
+import { stopInOrder } from "./node/stopping.ts"
 import { warningFor } from "./node/warnings.ts"
 import { RaftError, Stopped } from "./RaftError.ts"
 import type { Connections, Transport } from "./Transport.ts"
@@ -98,6 +99,11 @@ export interface Options extends Pick<
    * two steps. A node that gets no steps is silent, as a paused process is. It starts and stops by itself. Default false.
    */
   readonly stepped?: boolean
+  /**
+   * How long an orderly stop may take for a snapshot, in milliseconds. Replicated objects make one, and so does a state
+   * machine with `wantsSnapshot`. Without it, the next start applies the log again, as after a crash. Default 10,000.
+   */
+  readonly stopSnapshotMillis?: number
   /** Learns the time of day of the leader. A follower that does not read then asks the leader every 5 seconds. */
   readonly leaderClock?: ClockObserver
 }
@@ -193,30 +199,6 @@ const startDriverOf = (options: DriverOptions): Effect.Effect<Driver, RaftError 
     })
   )
 
-/** The most up-to-date voter among those that can be reached. Leader only. */
-const successorOf = ({ raft }: Driver, connections: Connections): NodeId | undefined => {
-  const { configuration, peers } = raft.snapshot()
-  const { voters } = configuration.configuration
-  const candidates = peers.filter(({ id }) => voters.includes(id) && connections.isConnected(id))
-  return candidates.toSorted((a, b) => b.match - a.match)[0]?.id
-}
-
-/** Transfers leadership if possible, then ends the driver. Does not wait for a successor that is lost. */
-const stopDriver = (driver: Driver, connections: Connections, tickMillis: number): Effect.Effect<void> =>
-  Effect.callback((resume) => {
-    const successor = driver.raft.role === "leader" ? successorOf(driver, connections) : undefined
-    const end = (): void => {
-      clearInterval(watch)
-      driver.end()
-      resume(Effect.void)
-    }
-    const watch = setInterval(() => {
-      if (successor === undefined || !connections.isConnected(successor)) end()
-    }, tickMillis)
-    if (successor === undefined || driver.ended) end()
-    else driver.transfer(successor, end)
-  })
-
 /** Lowers the limits for snapshots by up to a fifth, so that not all nodes make theirs at the same time. */
 const spreadSnapshots = (limits: Partial<Limits>, seed: number): Partial<Limits> => {
   const { snapshotBytes, snapshotEntries } = { ...defaultLimits, ...limits }
@@ -271,12 +253,16 @@ interface Running {
   driver?: Driver
   finder?: PeerFinder
   requests?: NodeRequests
+  /** Set by an orderly stop: the last work on the log. */
+  beforeClose?: Effect.Effect<void>
 }
 
 /** Opens what the driver needs: storage, transport and timer. They outlive the driver, because it needs them to stop. */
 const openResources = Effect.fnUntraced(function* (options: Options, cluster: string, running: Running) {
   const { id, limits = {}, tickMillis = defaultTickMillis } = options
   const storage = yield* Context.get(yield* Layer.build(options.storage), LogStorageFactory).open
+  // The connections are closed by then, so the other nodes do not count on this one meanwhile.
+  yield* Effect.addFinalizer(() => running.beforeClose ?? Effect.void)
   yield* checkHasCluster(options, storage)
   const isOnlyFounder = isFounder(id, options.members) && Object.keys(options.members).length === 1
   const leaderClock = new LeaderClock(options.leaderClock)
@@ -364,6 +350,14 @@ const meetOthers = Effect.fnUntraced(function* (
   return finder
 })
 
+/** Logs the warnings of a node with the logger of its caller. */
+const warnerOf = (id: NodeId) =>
+  Effect.map(
+    Effect.context<never>(),
+    (context) => (message: string) =>
+      void Effect.runForkWith(context)(Effect.logWarning(`raft node "${id}": ${message}`))
+  )
+
 const portsOf = ({ stepped }: Options, { defer }: Stepper): Pick<DriverOptions, "defer" | "soon"> =>
   stepped === true ? { defer, soon: defer } : { defer: setImmediate, soon: queueMicrotask }
 
@@ -382,8 +376,7 @@ const open = Effect.fnUntraced(function* (
   const events = new NodeEvents()
   const stopped = yield* Deferred.make<void, RaftError>()
   let stopReason = "the node was stopped. Start it again, or use another node"
-  const context = yield* Effect.context<never>()
-  const warn = (message: string) => void Effect.runForkWith(context)(Effect.logWarning(`raft node "${id}": ${message}`))
+  const warn = yield* warnerOf(id)
   const probe: Probe & Required<Pick<Probe, "fatal">> = {
     event: (event) => {
       if (event._tag === "ConfigurationChanged") running.finder?.connect()
@@ -401,11 +394,12 @@ const open = Effect.fnUntraced(function* (
       Effect.runFork(closeScope)
     }
   }
-  const stop = (driver: Driver): Effect.Effect<void> =>
-    Effect.andThen(stopDriver(driver, connections, tickMillis), () => {
-      events.end()
-      return Effect.asVoid(Deferred.succeed(stopped, undefined))
-    })
+  const stop = Effect.fnUntraced(function* (driver: Driver) {
+    const save = yield* stopInOrder(driver, connections, { ...options, tickMillis, warn })
+    events.end()
+    // A node that has failed saves nothing.
+    if (yield* Deferred.succeed(stopped, undefined)) running.beforeClose = save
+  })
   const raft = raftOptions(options, { cluster, seed })
   const resources = { net, storage, clock, probe, ...portsOf(options, stepper) }
   const driver = yield* Effect.acquireRelease(startDriverOf({ raft, machine, ...resources }), stop)

@@ -29,10 +29,11 @@ import type * as Stream from "effect/Stream"
 import type { LogStorageError } from "./LogStorage.ts"
 import type { RaftError } from "./RaftError.ts"
 import type * as RaftNode from "./RaftNode.ts"
+import * as Recovery from "./Recovery.ts"
 import type { Commands, Definition, Failure, Options, Payload, Success } from "./replicated/Definition.ts"
 import { type Consistency, handlesOf, type Unconfirmed } from "./replicated/handles.ts"
 import { ObjectInstance } from "./replicated/ObjectInstance.ts"
-import { type Definitions, type MakeOptions, startObjects } from "./replicated/startObjects.ts"
+import { type Definitions, machineOf, type MakeOptions, startObjects } from "./replicated/startObjects.ts"
 
 export type { Consistency, Unconfirmed } from "./replicated/handles.ts"
 export type { Definitions, MakeOptions } from "./replicated/startObjects.ts"
@@ -128,9 +129,8 @@ export type Handle<D> =
       } & {
         readonly read: Read<State>
         /**
-         * The state on this node, and then the state after each command that changes it, whichever node has sent that. A
-         * node that gets a snapshot skips the states before it. A reader that is more than 1,024 states behind misses the
-         * oldest. Ends when the node stops.
+         * The state on this node, and then the newest one whenever a command has changed it, whichever node has sent that.
+         * It skips the states that were replaced while the reader was busy. Ends when the node stops.
          *
          * - Errors: `RaftError` with the reason `Stopped`, if the node had to stop by itself.
          * - Conflicts: none.
@@ -162,16 +162,28 @@ export interface Replicated<Objects extends Definitions> {
    * may be lost. Use it for what you can do without, such as statistics.
    */
   readonly bestEffort: { readonly [Name in keyof Objects]: BestEffort<Objects[Name]> }
+  /**
+   * **Deletes the data of an object** on all nodes: it returns to its initial state. The next release may then leave the
+   * object out, unless it gets another command. Each node makes a snapshot.
+   *
+   * - Errors: `RaftError`. After `OutcomeUnknown`, the object may have been dropped.
+   * - Conflicts: none.
+   * - Cost: as a command.
+   */
+  readonly drop: (object: keyof Objects & string) => Effect.Effect<void, RaftError>
 }
 
 /**
- * Starts a node with replicated objects. It stops at the end of the scope.
+ * Starts a node with replicated objects. It stops at the end of the scope, and then saves a snapshot. So the next release
+ * does not run the old commands again.
  *
  * - Errors: `LogStorageError` if the log can't be read. `RaftError` with the reason `Stopped` if the node can't start,
- *   for example because its objects do not fit those in its log.
+ *   for example because its objects do not fit those in its log, or because the log gives another state than before a
+ *   crash (`acceptRecomputedState`).
  * - Conflicts: none.
  * - Cost: loads the last snapshot, and applies the commands after it. All states stay in memory. With another release
- *   than at the last start, it waits up to 2 s for the cluster to record that.
+ *   than at the last start, it waits up to 2 s for the cluster to record that. The stop takes up to `stopSnapshotMillis`
+ *   for its snapshot.
  *
  * @example
  * ```ts run
@@ -203,8 +215,9 @@ export interface Replicated<Objects extends Definitions> {
 export const make = <const Objects extends Definitions>(
   options: MakeOptions<Objects>
 ): Effect.Effect<Replicated<Objects>, RaftError | LogStorageError, Scope.Scope> =>
-  Effect.map(startObjects(options), ({ changes, machine, node, read, send }) => ({
+  Effect.map(startObjects(options), ({ changes, drop, machine, node, read, send }) => ({
     node,
+    drop,
     ...handlesOf(options.objects, {
       id: node.id,
       changes,
@@ -212,6 +225,21 @@ export const make = <const Objects extends Definitions>(
       read: (object, consistency) => Effect.map(read(consistency), () => machine.instances.get(object)!.state)
     })
   }))
+
+/**
+ * Makes a new cluster of the log of one stopped node, as `Recovery.recover` does. Use it after a majority of the logs is
+ * lost or wrong. Takes the options with which the node starts, also if it runs in a thread. Afterwards, start that node
+ * as before, and the others with empty logs. **Commands that only the other nodes had are gone.**
+ *
+ * - Errors: `LogStorageError`. `RaftError` if the log is empty or incomplete, or if a majority still runs. Nothing has
+ *   changed then.
+ * - Conflicts: none.
+ * - Cost: applies the log with the functions of `objects`, so use the release that the node had. Writes a snapshot.
+ */
+export const recover = (
+  options: MakeOptions<Definitions> & Pick<Recovery.Options, "allowIncomplete" | "dryRun">
+): Effect.Effect<Recovery.Report, RaftError | LogStorageError> =>
+  Effect.suspend(() => Recovery.recover({ ...options, ...machineOf(options) }))
 
 /**
  * Runs a node as a service of your application, for as long as the Layer lives. The options may be an effect that opens a

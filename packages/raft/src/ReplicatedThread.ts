@@ -43,11 +43,13 @@ export interface Options<Objects extends Definitions> {
 export interface ReplicatedThread<Objects extends Definitions>
   extends Omit<Replicated<Objects>, "node">, Pick<RaftNode, "switchVersion" | "transfer"> {
   readonly status: Effect.Effect<NodeStatus, RaftError>
+  /** Makes a snapshot and shortens the log now, as `RaftNode.compact` does. */
+  readonly compact: Effect.Effect<void, RaftError>
   /** Waits until the thread has ended. Fails if the scope did not end it. */
   readonly stopped: Effect.Effect<void, RaftError>
 }
 
-/** How long a thread may take to stop its node, in milliseconds. Then it is ended by force. */
+/** How long a thread may take to stop its node, in milliseconds. Then it is ended by force, even within `stopSnapshotMillis`. */
 const stopMillis = 30_000
 
 /** What errors call each request. */
@@ -57,6 +59,8 @@ const operations: Readonly<globalThis.Record<Request["_tag"], RaftError["operati
   Read: "read",
   Change: "read",
   Status: "read",
+  Compact: "read",
+  Drop: "propose",
   SwitchVersion: "propose",
   Transfer: "transfer"
 }
@@ -176,6 +180,8 @@ export const make = Effect.fnUntraced(function* <const Objects extends Definitio
   return {
     ...handlesOf(options.objects, { changes, id, read, send }),
     status: thread.ask({ _tag: "Status" }, (status) => status),
+    compact: thread.ask({ _tag: "Compact" }, () => {}),
+    drop: (object) => thread.ask({ _tag: "Drop", object }, () => {}),
     switchVersion: (version) => thread.ask({ _tag: "SwitchVersion", version }, () => {}),
     transfer: (to) => thread.ask({ _tag: "Transfer", to }, (leader) => leader),
     stopped
@@ -188,7 +194,7 @@ export const layer = <Id, Objects extends Definitions>(
   options: Options<Objects>
 ): Layer.Layer<Id, RaftError> => Layer.effect(service, make(options))
 
-const answerOf = ({ changes, machine, node, read, send }: Effect.Success<ReturnType<typeof startObjects>>) => {
+const answerOf = ({ changes, drop, machine, node, read, send }: Effect.Success<ReturnType<typeof startObjects>>) => {
   const sentStates = new Map<string, unknown>()
   const changedState = (object: string): Results["Read"] => {
     const instance = machine.instances.get(object)!
@@ -217,6 +223,10 @@ const answerOf = ({ changes, machine, node, read, send }: Effect.Success<ReturnT
       }
       case "Status":
         return Effect.map(node.status, (status) => () => status)
+      case "Compact":
+        return Effect.as(node.compact, () => {})
+      case "Drop":
+        return Effect.as(drop(request.object), () => {})
       case "SwitchVersion":
         return Effect.as(node.switchVersion(request.version), () => {})
       case "Transfer":

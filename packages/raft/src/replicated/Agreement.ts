@@ -4,7 +4,12 @@
  *
  * The cluster adopts a wider declaration only when a command needs it, and only if it suits every member. Until then, a
  * node may return to its old release.
+ *
+ * A node needs only the objects that have had commands. If it announces that it lacks another one, the cluster's
+ * declaration loses that object. So no later command can stop the node.
  */
+import { randomUUID } from "node:crypto"
+import * as Record from "effect/Record"
 import { ProgramTooOld } from "../core/clients/Replica.ts"
 import type { NodeId } from "../core/Types.ts"
 import { conflicts, type Declaration, successor } from "./Declaration.ts"
@@ -19,11 +24,22 @@ export interface Saved {
   readonly revision: number
   readonly agreed?: Declaration | undefined
   readonly announced: ReadonlyArray<readonly [NodeId, Declaration]>
+  readonly used: ReadonlyArray<string>
 }
+
+/** Returns a declaration without the unused objects that a member lacks. */
+const neededOf = (declaration: Declaration, member: Declaration, used: ReadonlySet<string>): Declaration => ({
+  ...declaration,
+  objects: Record.filter(declaration.objects, (_, object) => used.has(object) || Object.hasOwn(member.objects, object))
+})
 
 export class Agreement {
   /** The declaration of this process. */
   readonly own: Declaration
+  /** Tells the announcements of this process from earlier ones of its node. */
+  readonly run = randomUUID()
+  /** The objects that have had a command since they were added or dropped. The others have their initial state. */
+  used = new Set<string>()
   /** Not set before the first command. */
   agreed: Declaration | undefined = undefined
   /** Whether the cluster has adopted the declaration of this process. */
@@ -49,8 +65,10 @@ export class Agreement {
   }
 
   apply(notice: Extract<Notice, { readonly _tag: "Announce" | "Adopt" }>): void {
-    if (notice._tag === "Announce") this.announced.set(notice.node, notice.declaration)
-    else if (notice.revision !== this.revision) return
+    if (notice._tag === "Announce") {
+      this.announced.set(notice.node, notice.declaration)
+      this.adopt(this.agreed && neededOf(this.agreed, notice.declaration, this.used))
+    } else if (notice.revision !== this.revision) return
     else {
       this.check(notice.declaration)
       this.adopt(notice.declaration)
@@ -60,13 +78,14 @@ export class Agreement {
   }
 
   /** Throws if this process can't apply the commands of a declaration as the other nodes do. */
-  check(declaration: Declaration | undefined): void {
-    const found = declaration === undefined ? [] : conflicts(declaration, this.own)
+  check(declaration: Declaration | undefined, used: ReadonlySet<string> = this.used): void {
+    const found = declaration === undefined ? [] : conflicts(neededOf(declaration, this.own, used), this.own)
     if (found.length === 0) return
     throw new ProgramTooOld(
       `the objects of this process do not fit those that its cluster uses: ${found.slice(0, MAX_NAMED_CONFLICTS).join("; ")}. ` +
         `The node has stopped, and its data is intact. Start it with the release of the other members. ` +
-        `A new release may add objects, commands, optional fields, literals and members of unions. ` +
+        `A new release may change checks, and add objects, commands, optional fields, literals and members of unions. ` +
+        `It may leave out an object that was never used, or after \`drop\`. ` +
         `For any other change, keep the old object or command, and add one with a new name`
     )
   }
@@ -77,11 +96,12 @@ export class Agreement {
   }
 
   save(): Saved {
-    return { revision: this.revision, agreed: this.agreed, announced: [...this.announced] }
+    return { revision: this.revision, agreed: this.agreed, announced: [...this.announced], used: [...this.used] }
   }
 
   /** Call `check` first. */
-  restore({ agreed, announced, revision }: Saved): void {
+  restore({ agreed, announced, revision, used }: Saved): void {
+    this.used = new Set(used)
     this.adopt(agreed)
     this.announced = new Map(announced)
     this.revision = revision

@@ -7,6 +7,7 @@ import * as SchemaBinary from "effect/encoding/SchemaBinary"
 import type { ChunkRestore } from "../core/Types.ts"
 import type { ObjectDeclaration, Settings } from "./Declaration.ts"
 import type { Shape } from "./Shape.ts"
+import { withoutChecks } from "./withoutChecks.ts"
 
 /** A Schema that needs no services. */
 export type Codec<A = unknown> = Schema.ConstraintCodec<A, unknown>
@@ -123,6 +124,8 @@ export interface Instance<out State = unknown> {
   /** Returns the present state in chunks. Later commands do not change them. */
   readonly snapshot: () => Iterable<Uint8Array>
   readonly restore: () => ChunkRestore
+  /** Returns to the initial state. */
+  readonly reset: () => void
 }
 
 /** The first byte of an encoded outcome. The rest is the result, the error, or the text of what was thrown. */
@@ -151,12 +154,29 @@ export const byteCodec = <A>(schema: Codec<A>): ByteCodec<A> => {
   return { encode: Schema.encodeSync(codec), decode: Schema.decodeUnknownSync(codec) }
 }
 
+/** Tries again without any checks, because those that decide between the members of a union may all refuse a value. */
+const orUnchecked =
+  <From, To>(convert: (input: From, options?: { readonly disableChecks: boolean }) => To) =>
+  (input: From): To => {
+    try {
+      return convert(input)
+    } catch {
+      return convert(input, { disableChecks: true })
+    }
+  }
+
+/** The codec of replicas. It has the same bytes as `byteCodec`, but no check makes it throw. */
+export const uncheckedCodec = <A>(schema: Codec<A>): ByteCodec<A> => {
+  const { decode, encode } = byteCodec(withoutChecks(schema))
+  return { encode: orUnchecked(encode), decode: orUnchecked(decode) }
+}
+
 /** Commands without a payload or result are frequent, so this skips the Schema. */
 const noValueCodec: ByteCodec<unknown> = { encode: () => new Uint8Array(0), decode: () => undefined }
 
-/** The codecs of a command. */
-export const commandCodecs = ({ error = Schema.Never, payload, success }: Command) => ({
-  payload: payload === undefined ? noValueCodec : byteCodec(payload),
-  success: success === undefined ? noValueCodec : byteCodec(success),
-  error: byteCodec(error)
+/** The codecs of a command. Only its sender sets `ofPayload`, to run the checks. */
+export const commandCodecs = ({ error = Schema.Never, payload, success }: Command, ofPayload = uncheckedCodec) => ({
+  payload: payload === undefined ? noValueCodec : ofPayload(payload),
+  success: success === undefined ? noValueCodec : uncheckedCodec(success),
+  error: uncheckedCodec(error)
 })

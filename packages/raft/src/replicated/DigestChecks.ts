@@ -2,8 +2,12 @@
  * Notices when the nodes of replicated objects have different states, for example because a command reads a clock.
  *
  * From time to time the leader appends a `Check`. Each node computes the digests of its states at that entry, and appends
- * a `Report`. States are immutable, so it can take its time. A node stops if a majority of the voters has the same
- * declaration as it has, and agrees on other digests. If the digests differ without such a majority, each node warns.
+ * a `Report`. States are immutable, so it can take its time. A node stops if a majority of the voters agrees on other
+ * digests, whatever their releases are. If the digests differ without such a majority, each node warns.
+ *
+ * A process that starts applies its log again, perhaps with other code. It then compares the result with the last report
+ * of its own node (`verify`). The other old reports say nothing about the states that the nodes have now. So a process
+ * takes part only in the checks after its announcement, and an announcement cancels the report of its node.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -14,7 +18,7 @@ import type { Index, NodeId } from "../core/Types.ts"
 import type { RaftNode } from "../RaftNode.ts"
 import { publish, whileRunning } from "./declare.ts"
 import type { Digesting } from "./digest.ts"
-import { type Digests, encodeNotice, type Report } from "./Notice.ts"
+import { type Digests, encodeNotice, type Notice, type Report } from "./Notice.ts"
 import { isSame } from "./Shape.ts"
 
 /** The leader waits so many times as long as its last digest took. So large states cost at most 5 % of the time. */
@@ -23,6 +27,7 @@ const PAUSE_FACTOR = 20
 interface Round {
   readonly index: Index
   readonly voters: ReadonlyArray<NodeId>
+  /** Empty once the digests are computed. */
   readonly states: Array<readonly [object: string, Digesting]>
   readonly reports: Map<NodeId, Digests>
   own?: Digests
@@ -30,7 +35,27 @@ interface Round {
 
 const cure =
   "Make sure that all nodes run the same functions, and that these use nothing but their arguments. " +
-  "Then stop the node with the wrong state, call `node.compact` on the leader, and start the node with an empty log"
+  "Then stop the node with the wrong state, call `compact` on the leader, and start the node with an empty log"
+
+const computeDigests = Effect.fnUntraced(function* ({ states }: Round) {
+  const digests: Array<readonly [string, number]> = []
+  try {
+    for (const [object, steps] of states) {
+      let step = steps.next()
+      for (; step.done !== true; step = steps.next()) yield* Effect.yieldNow
+      digests.push([object, step.value])
+    }
+  } finally {
+    states.length = 0
+  }
+  return Object.fromEntries(digests) satisfies Digests
+})
+
+/** Returns the digests that a majority of the voters has reported. */
+const winnerOf = (reports: ReadonlyMap<NodeId, Digests>, voters: Round["voters"]): Digests | undefined =>
+  [...reports.values()].find(
+    (digests) => voters.filter((voter) => isSame(reports.get(voter), digests)).length >= majority(voters.length)
+  )
 
 export class DigestChecks {
   /** Whether a state may have changed since the last check. */
@@ -39,28 +64,84 @@ export class DigestChecks {
   problem: string | undefined = undefined
   /** Whether this node has stopped because its state is wrong. */
   isWrong = false
-  private readonly release: number
-  /** The last check. No result of a command depends on it, so it is not in the snapshot. */
+  /** Whether `verify` has accepted the state that this process has computed from its log. */
+  isVerified = false
+  private readonly id: NodeId
+  /** Whether the announcement of this process was applied. */
+  private isAnnounced = false
+  /** The last check after that announcement. No result of a command depends on it, so it is not in the snapshot. */
   private round: Round | undefined = undefined
+  /** Until `verify`: the last check in the log, and the last earlier one for which this node has reported. */
+  private past: ReadonlyArray<Round> = []
   private readonly hasBegun = Latch.makeUnsafe()
   private pauseMillis = 0
   private onReport = (): void => {}
 
-  /** `release`: a hash of the declaration of this process. */
-  constructor(release: number) {
-    this.release = release
+  constructor(id: NodeId) {
+    this.id = id
+  }
+
+  /** A node has announced a new process, whose state may be another one. */
+  restarted(node: NodeId, isThisProcess: boolean): void {
+    this.isAnnounced ||= isThisProcess
+    this.round?.reports.delete(node)
+    this.isDue = true
   }
 
   begin(index: Index, voters: Round["voters"], states: Round["states"]): void {
-    this.round = { index, voters, states, reports: new Map() }
+    const round: Round = { index, voters, states, reports: new Map() }
     this.isDue = false
+    if (!this.isVerified) this.past = [round, ...this.pastWithOwnReport().slice(0, 1)]
+    if (!this.isAnnounced) return
+    this.round = round
     this.hasBegun.openUnsafe()
   }
 
-  add({ digests, index, node, release }: Report): void {
-    if (index !== this.round?.index || release !== this.release) return
+  private pastWithOwnReport(): ReadonlyArray<Round> {
+    return this.past.filter(({ reports }) => reports.has(this.id))
+  }
+
+  add({ digests, index, node }: Report): void {
+    this.past.find((round) => round.index === index)?.reports.set(node, digests)
+    if (index !== this.round?.index) return
     this.round.reports.set(node, digests)
     this.onReport()
+  }
+
+  /**
+   * Stops the node if its log has given another state than before the restart, unless that is the state of the majority.
+   * `unapplied`: the notices at the end of the log. A report is true even if it is never committed.
+   */
+  verify({ driver }: RaftNode, unapplied: ReadonlyArray<Notice>, acceptsOtherState: boolean): Effect.Effect<void> {
+    return Effect.gen({ self: this }, function* () {
+      for (const notice of unapplied) if (notice._tag === "Report") this.add(notice)
+      const [round] = this.pastWithOwnReport()
+      const objects = round === undefined ? [] : yield* this.recomputedObjects(round)
+      this.past = []
+      this.isVerified = objects.length === 0 || acceptsOtherState
+      if (objects.length === 0) return
+      const found = `its log now gives another state of ${objects.join(", ")} than before the restart, at entry ${round!.index}`
+      if (acceptsOtherState)
+        return yield* Effect.logWarning(`raft node "${this.id}": ${found}. It goes on, by \`acceptRecomputedState\``)
+      driver.fail(
+        new Error(
+          `${found}. A function has changed, or uses more than its arguments. The node has stopped, and its data is intact. ` +
+            "Start it with the release that it had before. If other nodes have the state, you can also start it with an empty log. " +
+            "To keep the new state instead, start all nodes once with `acceptRecomputedState: true`"
+        )
+      )
+    })
+  }
+
+  /** Names the objects whose state at a past check is not what it was. */
+  private recomputedObjects(round: Round): Effect.Effect<ReadonlyArray<string>> {
+    const before = round.reports.get(this.id)!
+    const changed = (now: Digests) =>
+      isSame(now, winnerOf(round.reports, round.voters))
+        ? []
+        : Object.keys(now).filter((name) => now[name] !== before[name])
+    // The earlier process could compute its digests, so a state that has none is another one.
+    return Effect.catchDefect(Effect.map(computeDigests(round), changed), () => Effect.succeed(Object.keys(before)))
   }
 
   /** Takes part in the checks until the node stops. As the leader, it begins one at most every `digestMillis`. */
@@ -91,26 +172,11 @@ export class DigestChecks {
       this.hasBegun.closeUnsafe()
       const round = this.round!
       const began = yield* Clock.monotonicTimeNanos
-      const digests: Array<readonly [string, number]> = []
-      try {
-        for (const [object, steps] of round.states) {
-          let step = steps.next()
-          for (; step.done !== true; step = steps.next()) yield* Effect.yieldNow
-          digests.push([object, step.value])
-        }
-      } finally {
-        round.states.length = 0
-      }
+      const digests = yield* computeDigests(round)
       this.pauseMillis = (PAUSE_FACTOR * Number((yield* Clock.monotonicTimeNanos) - began)) / 1e6
-      round.own = Object.fromEntries(digests)
+      round.own = digests
       this.onReport()
-      yield* publish(node, {
-        _tag: "Report",
-        node: node.id,
-        index: round.index,
-        release: this.release,
-        digests: round.own
-      })
+      yield* publish(node, { _tag: "Report", node: node.id, index: round.index, digests })
     })
   }
 
@@ -119,7 +185,6 @@ export class DigestChecks {
     const { round } = this
     if (round?.own === undefined || driver.ended) return
     const { index, own, voters } = round
-    // The log may have a report of this node from before a restart, when it had other code.
     const reports = [...new Map(round.reports).set(id, own)].filter(([node]) => voters.includes(node))
     const others = reports.filter(([, digests]) => !isSame(digests, own))
     const objects = Object.keys(own).filter((name) => others.some(([, digests]) => digests[name] !== own[name]))
@@ -127,10 +192,8 @@ export class DigestChecks {
       .map(([node]) => node)
       .toSorted()
       .join(", ")}`
-    const winner = reports.find(
-      ([, digests]) => reports.filter(([, other]) => isSame(other, digests)).length >= majority(voters.length)
-    )
-    if (winner !== undefined && !isSame(winner[1], own)) {
+    const winner = winnerOf(new Map(reports), voters)
+    if (winner !== undefined && !isSame(winner, own)) {
       this.isWrong = true
       return driver.fail(
         new Error(`${differs} at log entry ${index}, and the majority agrees. It answers no more. ${cure}`)

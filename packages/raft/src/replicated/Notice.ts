@@ -11,14 +11,12 @@ export interface Report {
   readonly node: NodeId
   /** The index of the `Check`. */
   readonly index: Index
-  /** A hash of the node's declaration. */
-  readonly release: number
   readonly digests: Digests
 }
 
 export type Notice =
-  /** A node has started with this declaration. */
-  | { readonly _tag: "Announce"; readonly node: NodeId; readonly declaration: Declaration }
+  /** A node has started with this declaration. `run` is a random name of that start. */
+  | { readonly _tag: "Announce"; readonly node: NodeId; readonly run: string; readonly declaration: Declaration }
   /** From now on, commands may use all of this declaration. No effect if the machine's `revision` is another one. */
   | {
       readonly _tag: "Adopt"
@@ -26,6 +24,8 @@ export type Notice =
       readonly members: ReadonlyArray<NodeId>
       readonly declaration: Declaration
     }
+  /** The object returns to its initial state, and counts as unused. */
+  | { readonly _tag: "Drop"; readonly object: string }
   /** Each node reports the digests of its states at this entry. */
   | { readonly _tag: "Check"; readonly voters: ReadonlyArray<NodeId> }
   | Report
@@ -50,12 +50,11 @@ export const readNotice = (reader: Reader): Notice => {
   return JSON.parse(reader.text()) as Notice
 }
 
-/** Returns the node that an entry announces, if it is an announcement. */
-export const announcerOf = (bytes: Uint8Array): NodeId | undefined => {
+/** Returns the notice in the bytes of an entry, if they are one. */
+export const noticeIn = (bytes: Uint8Array): Notice | undefined => {
   const reader = new Reader(bytes)
   try {
-    const notice = reader.byte() === EntryType.notice ? readNotice(reader) : undefined
-    return notice?._tag === "Announce" ? notice.node : undefined
+    return reader.byte() === EntryType.notice ? readNotice(reader) : undefined
   } catch {
     return undefined
   }

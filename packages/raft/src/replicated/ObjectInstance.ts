@@ -16,7 +16,8 @@ import * as Definition from "./Definition.ts"
 import { type Digesting, digestOf, digestOfElements, digestOfFields, finish } from "./digest.ts"
 import { freeze, freezeDecoded } from "./freeze.ts"
 import { type Shape, shapeOf, unknownPart } from "./Shape.ts"
-import { asOneChunk } from "./snapshots.ts"
+import { asOneChunk, readsAll } from "./snapshots.ts"
+import { withoutChecks } from "./withoutChecks.ts"
 
 /** Thrown by `Draft.fail`. */
 class CommandError {
@@ -35,7 +36,8 @@ type Apply<State> = (draft: Definition.Draft<State, unknown>, payload: unknown) 
 /** The shape of what has no Schema: a missing payload or result, or a state with a codec of its own. */
 const noShape: Shape = { t: "leaf", name: "none" }
 
-const shapeOr = (schema: Definition.Codec | undefined): Shape => (schema === undefined ? noShape : shapeOf(schema.ast))
+const shapeOr = (schema: Definition.Codec | undefined): Shape =>
+  schema === undefined ? noShape : shapeOf(withoutChecks(schema).ast)
 
 const declaredCommands = (commands: Definition.Commands): ObjectDeclaration["commands"] =>
   sorted(
@@ -50,6 +52,7 @@ export class ObjectInstance<State, C extends Definition.Commands> implements Def
   readonly watchers = new Set<() => void>()
   revision = 0
   private current: State
+  private readonly initial: State
   /** The state as a snapshot, while a part of it can't be frozen. */
   private saved: ReadonlyArray<Uint8Array> | undefined = undefined
   private readonly isTrusted: boolean
@@ -64,6 +67,7 @@ export class ObjectInstance<State, C extends Definition.Commands> implements Def
 
   constructor({ apply, commands, initial, settings = {}, state, trusted = false }: Definition.Options<State, C>) {
     this.current = initial
+    this.initial = initial
     this.isTrusted = trusted
     this.codec = "encode" in state ? state : asOneChunk(state)
     this.chunk = "encode" in state ? state.element && Schema.Array(state.element) : state
@@ -137,7 +141,7 @@ export class ObjectInstance<State, C extends Definition.Commands> implements Def
     } catch (cause) {
       throw new ProgramTooOld(
         `this process can't read the payload of a command "${command}" in the log: ${errorText(cause)}. ` +
-          `The node has stopped before it, and its data is intact. Start it with checks and transformations that accept the payload`
+          `The node has stopped before it, and its data is intact. Start it with transformations that accept the payload`
       )
     }
   }
@@ -145,25 +149,20 @@ export class ObjectInstance<State, C extends Definition.Commands> implements Def
   unknownPart(command: string, bytes: Uint8Array, older: Shape): string | undefined {
     const { payload } = this.schemas[command]!
     if (payload === undefined) return undefined
-    const encoded = Schema.encodeOption(payload)(this.payloadOf(command, bytes))
+    const encoded = Schema.encodeOption(withoutChecks(payload))(this.payloadOf(command, bytes))
     return Option.isSome(encoded) ? unknownPart(encoded.value, older) : ""
   }
 
   readsAll(chunk: Uint8Array): boolean {
-    try {
-      // Decoding skips unknown fields, so the value then has fewer bytes.
-      const { decode, encode } = Definition.byteCodec(this.chunk!)
-      return encode(decode(chunk)).length >= chunk.length
-    } catch {
-      return false
-    }
+    return this.chunk !== undefined && readsAll(this.chunk, chunk)
   }
 
   digest(): Digesting {
     const { chunk, codec, current } = this
     if (chunk === undefined) return this.digestOfCopy(current)
     // `inChunks` takes only iterable states.
-    return codec.element ? digestOfElements(current as Iterable<unknown>, codec.element) : digestOf(current, chunk)
+    if (codec.element) return digestOfElements(current as Iterable<unknown>, withoutChecks(codec.element))
+    return digestOf(current, withoutChecks(chunk))
   }
 
   /** Without a Schema, only the codec knows what belongs to a state, and what is a cache. */
@@ -178,6 +177,10 @@ export class ObjectInstance<State, C extends Definition.Commands> implements Def
 
   snapshot(): Iterable<Uint8Array> {
     return this.saved ?? this.codec.encode(this.current)
+  }
+
+  reset(): void {
+    this.accept(this.initial)
   }
 
   restore(): ChunkRestore {

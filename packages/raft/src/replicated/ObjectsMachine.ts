@@ -4,7 +4,6 @@
  * A node either applies a command as all others do, or stops. `Agreement` keeps commands out of the log that a member
  * could not read. `DigestChecks` notices what no declaration shows.
  */
-import { crc32 } from "node:zlib"
 import { MalformedBytes, Reader, Writer } from "../core/encoding/Bytes.ts"
 import { nextRandom, makeRandom } from "../core/Random.ts"
 import { errorText, ProgramTooOld } from "../core/clients/Replica.ts"
@@ -23,7 +22,7 @@ import { DigestChecks } from "./DigestChecks.ts"
 import { EntryType, type Notice, readNotice } from "./Notice.ts"
 import { conflict } from "./Shape.ts"
 
-const SNAPSHOT_FORMAT = 2
+const SNAPSHOT_FORMAT = 3
 
 /** The first chunk of a snapshot, after the format. */
 interface SnapshotHead extends Saved {
@@ -83,6 +82,8 @@ export class ObjectsMachine implements StateMachine {
   readonly supports: number
   readonly agreement: Agreement
   readonly checks: DigestChecks
+  /** Called when an object was dropped. */
+  onDrop = (): void => {}
   /** Number of commands applied so far. */
   private commandCount = 0
   /** All commands of this process. */
@@ -90,7 +91,7 @@ export class ObjectsMachine implements StateMachine {
 
   constructor(
     definitions: Readonly<Record<string, Definition.Definition<unknown, Definition.Commands>>>,
-    limits: Partial<Limits> = {}
+    { id, limits = {} }: { readonly id: NodeId; readonly limits?: Partial<Limits> | undefined }
   ) {
     const instances = new Map<string, Definition.Instance>()
     for (const [object, definition] of Object.entries(definitions)) {
@@ -110,7 +111,7 @@ export class ObjectsMachine implements StateMachine {
       limits: declaredSettings({ maxSessionBytes, maxSessionResults, maxSessions }),
       objects: sorted(Array.from(instances, ([name, { declaration }]) => [name, declaration]))
     })
-    this.checks = new DigestChecks(crc32(JSON.stringify(this.agreement.own)))
+    this.checks = new DigestChecks(id)
   }
 
   /** Whether the declaration of the cluster has all that a command of this process uses. */
@@ -137,9 +138,9 @@ export class ObjectsMachine implements StateMachine {
     return path === undefined ? undefined : `payload${path} of ${text}`
   }
 
-  /** The objects that the cluster knows. Others have had no commands yet, and older members do not have them at all. */
-  private agreedInstances() {
-    return Object.keys(this.agreement.agreed?.objects ?? {}).map((name) => [name, this.instances.get(name)!] as const)
+  /** The other objects have their initial state, and some members may not have them at all. */
+  private usedInstances() {
+    return Array.from(this.agreement.used, (name) => [name, this.instances.get(name)!] as const)
   }
 
   apply(bytes: Uint8Array, { index, version }: ApplyContext): Uint8Array {
@@ -167,20 +168,35 @@ export class ObjectsMachine implements StateMachine {
   private applyCommand(name: string, payload: Uint8Array, decided: Definition.CommandContext): Uint8Array {
     const known = this.programCommands.get(name)
     const { agreed, isOwnAgreed } = this.agreement
+    if (known === undefined) this.checkNotAgreed(name)
     if (known === undefined || !(isOwnAgreed || commandIn(agreed, known) !== undefined))
       return Definition.encodeThrown(`the cluster does not know the command "${name}"`)
+    this.agreement.used.add(known.object)
     return known.instance.apply(known.command, payload, decided)
+  }
+
+  /** This process may lack an object that had been unused so far. Throws if the other nodes apply the command to it. */
+  private checkNotAgreed(name: string): void {
+    const { agreed } = this.agreement
+    for (const [object, { commands }] of Object.entries(agreed?.objects ?? {})) {
+      if (Object.keys(commands).some((command) => nameOf(object, command) === name))
+        this.agreement.check(agreed, new Set([object]))
+    }
   }
 
   private applyNotice(notice: Notice, index: number): void {
     switch (notice._tag) {
       case "Announce":
-      case "Adopt":
-        // A node that has started has applied its log again, perhaps with other code.
-        this.checks.isDue = true
+        this.checks.restarted(notice.node, notice.run === this.agreement.run)
         return this.agreement.apply(notice)
+      case "Adopt":
+        return this.agreement.apply(notice)
+      case "Drop":
+        if (!this.agreement.used.delete(notice.object)) return
+        this.instances.get(notice.object)!.reset()
+        return this.onDrop()
       case "Check": {
-        const states = this.agreedInstances().map(([name, instance]) => [name, instance.digest()] as const)
+        const states = this.usedInstances().map(([name, instance]) => [name, instance.digest()] as const)
         return this.checks.begin(index, notice.voters, states)
       }
       case "Report":
@@ -188,6 +204,11 @@ export class ObjectsMachine implements StateMachine {
       default:
         throw new ProgramTooOld(`log entry ${index} is of an unknown kind. Start a newer Weft`)
     }
+  }
+
+  /** A snapshot of a doubtful state would destroy the log from which other code can compute the right one. */
+  wantsSnapshot(occasion: "due" | "stop"): boolean {
+    return this.checks.isVerified && (occasion === "due" || this.checks.problem === undefined)
   }
 
   /** The first chunk has what all objects share. Then each chunk of an object follows the name of the object. */
@@ -198,7 +219,7 @@ export class ObjectsMachine implements StateMachine {
     head.text(JSON.stringify({ ...agreement.save(), commandCount, writer: agreement.own } satisfies SnapshotHead))
     return allChunks(
       head.done(),
-      this.agreedInstances().map(([name, instance]) => [name, instance.snapshot()])
+      this.usedInstances().map(([name, instance]) => [name, instance.snapshot()])
     )
   }
 
@@ -210,8 +231,7 @@ export class ObjectsMachine implements StateMachine {
       add: (chunk) => {
         if (head === undefined) {
           head = this.readHead(new Reader(chunk))
-          for (const name of Object.keys(head.agreed?.objects ?? {}))
-            objects.set(name, this.restoreOf(name, head.writer))
+          for (const name of head.used) objects.set(name, this.restoreOf(name, head.writer))
         } else if (object === undefined) object = objects.get(Buffer.from(chunk).toString())
         else {
           object.add(chunk)
@@ -220,6 +240,7 @@ export class ObjectsMachine implements StateMachine {
       },
       finish: () => {
         for (const object of objects.values()) object.finish()
+        for (const name of this.agreement.used) if (!objects.has(name)) this.instances.get(name)!.reset()
         this.agreement.restore(head!)
         this.commandCount = head!.commandCount
         this.checks.isDue = true
@@ -232,7 +253,7 @@ export class ObjectsMachine implements StateMachine {
     if (format !== SNAPSHOT_FORMAT)
       throw new ProgramTooOld(`the snapshot has format ${format}. Start a newer version of the application`)
     const head = JSON.parse(reader.text()) as SnapshotHead
-    this.agreement.check(head.agreed)
+    this.agreement.check(head.agreed, new Set(head.used))
     return head
   }
 

@@ -1,6 +1,7 @@
 /**
  * Describes a Schema as data, so that the nodes of a cluster can compare their Schemas. A shape has what decides the bytes
- * of a value in `SchemaBinary`, and Effect's own checks. The code of a transformation or of a custom check is not in it.
+ * of a value in `SchemaBinary`, and those of Effect's own checks that `withoutChecks` has left. The code of a
+ * transformation or of a custom check is not in it.
  *
  * `@weft/domain` has richer shapes for stored values. This package does not depend on it, and needs only three changes:
  * an optional field, a literal and a member of a union may be added.
@@ -39,6 +40,9 @@ type Compound = Extract<Shape, { readonly fields: unknown }>
 /** `SchemaBinary` writes an array of structs in another way if they have more fields than this. */
 const MAX_ROW_FIELDS = 30
 
+/** The annotation of a check by which `SchemaBinary` gives a number a fixed width. */
+export const FIXED_WIDTH = "~effect/encoding/SchemaBinary/fixedWidth"
+
 /** The declared types whose elements can be looked at. */
 export const containers = /^effect\/schema\/(Option|Chunk|HashMap|HashSet|ReadonlyMap|ReadonlySet)$/
 
@@ -58,7 +62,7 @@ export const guardOf = memoize((ast: SchemaAST.AST) => Schema.is(Schema.make<Sch
 const checksOf = (checks: ReadonlyArray<SchemaAST.Check<never>> = []): Array<string> =>
   checks.flatMap((check) => [
     representationOf(check),
-    String(check.annotations?.["~effect/encoding/SchemaBinary/fixedWidth"] ?? ""),
+    String(check.annotations?.[FIXED_WIDTH] ?? ""),
     ...(check._tag === "FilterGroup" ? checksOf(check.checks) : [])
   ])
 

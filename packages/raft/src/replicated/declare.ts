@@ -6,7 +6,7 @@ import { inRealTime } from "../node/NodeRequests.ts"
 import { RaftError, Refused } from "../RaftError.ts"
 import type { RaftNode } from "../RaftNode.ts"
 import type { Agreement } from "./Agreement.ts"
-import { announcerOf, encodeNotice, type Notice } from "./Notice.ts"
+import { encodeNotice, type Notice, noticeIn } from "./Notice.ts"
 
 /** The longest wait for an announcement. */
 const MAX_WAIT_MILLIS = 2000
@@ -20,9 +20,10 @@ const RETRY_MILLIS = 100
 /** How often a node checks that its announcement is the last one in its name. */
 const RECHECK_MILLIS = 5000
 
-const announcementOf = ({ id }: RaftNode, { own }: Agreement): Notice => ({
+const announcementOf = ({ id }: RaftNode, { own, run }: Agreement): Notice => ({
   _tag: "Announce",
   node: id,
+  run,
   declaration: own
 })
 
@@ -43,19 +44,28 @@ const pollUntil = (isDone: Effect.Effect<boolean>, maxMillis = MAX_WAIT_MILLIS) 
     inRealTime
   )
 
-/**
- * Applies the committed entries of the node's own log, and announces its declaration. Fails if the log does not suit
- * this process. After a change of the release, it waits briefly for the announcement. Otherwise the cluster could adopt
- * a declaration that this node had before a rollback.
- */
-export const declare = Effect.fnUntraced(function* (node: RaftNode, agreement: Agreement, leaderWaitMillis: number) {
-  const { driver, id } = node
+/** Applies the committed entries of the node's own log. Returns the notices among the entries after them. */
+export const replay = Effect.fnUntraced(function* ({ driver, step }: RaftNode) {
   const { commit } = driver.raft
   // A corrupted entry can't be applied until a leader has sent it. Then the core has no work.
   while (!driver.ended && driver.replica.applied < commit && driver.raft.hasWork())
-    yield* Effect.andThen(node.step, Effect.yieldNow)
-  const uncommitted = driver.raft.entries(driver.raft.commit + 1, driver.raft.durableIndex)
-  const isUnchanged = agreement.isAnnounced(id) && !uncommitted.some(({ data }) => announcerOf(data) === id)
+    yield* Effect.andThen(step, Effect.yieldNow)
+  return unappliedNotices(driver)
+})
+
+const unappliedNotices = ({ raft, replica }: RaftNode["driver"]): ReadonlyArray<Notice> =>
+  raft
+    .entries(Math.max(replica.applied + 1, raft.firstIndex), raft.durableIndex)
+    .flatMap(({ data }) => noticeIn(data) ?? [])
+
+/**
+ * Announces the declaration of a node after `replay`. Fails if the node has stopped. After a change of the release, it
+ * waits briefly for the announcement. Otherwise the cluster could adopt a declaration that this node had before a rollback.
+ */
+export const declare = Effect.fnUntraced(function* (node: RaftNode, agreement: Agreement, leaderWaitMillis: number) {
+  const { driver, id } = node
+  const isOwn = (notice: Notice) => notice._tag === "Announce" && notice.node === id
+  const isUnchanged = agreement.isAnnounced(id) && !unappliedNotices(driver).some(isOwn)
   // A log with only the first configuration is that of a new cluster, which may have to wait for its other members.
   let isKnown = isUnchanged || driver.raft.lastIndex <= 1
   const announce = Effect.map(publish(node, announcementOf(node, agreement)), () => (isKnown = true))

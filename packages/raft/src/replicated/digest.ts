@@ -3,8 +3,8 @@
  * do other work in between.
  *
  * The digest is the sum of a hash for each value in the state, which also depends on the value's position. So the order
- * of a hash map or of a record's keys does not matter. Only what the Schema describes counts, because a snapshot keeps
- * nothing else. An absent field adds nothing, so a new optional field does not change the digest.
+ * of a hash map or of a record's keys does not matter. Only what the Schema describes counts.
+ * An absent field adds nothing, so a new optional field does not change the digest.
  */
 import { crc32 } from "node:zlib"
 import { memoize } from "effect/Function"
@@ -14,7 +14,7 @@ import * as Option from "effect/Option"
 import * as Predicate from "effect/Predicate"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
-import { byteCodec, type Codec } from "./Definition.ts"
+import { type Codec, uncheckedCodec } from "./Definition.ts"
 import { PersistentMap } from "./PersistentMap.ts"
 import { guardOf, representationOf, structOf } from "./Shape.ts"
 
@@ -32,6 +32,9 @@ type Guide = SchemaAST.AST | undefined
 
 type Part = readonly [value: unknown, guide: Guide, position: number]
 
+/** Each `yield` returns the digest of its part. */
+type Parts = Generator<Part, void, number>
+
 /** The finalizer of MurmurHash3, applied to two numbers. */
 const mix = (a: number, b: number): number => {
   let hash = (Math.imul(a, 0x9e3779b1) + b + 1) | 0
@@ -43,7 +46,7 @@ const mix = (a: number, b: number): number => {
 const schemaOf = (ast: SchemaAST.AST) => Schema.make<Codec>(ast)
 /** Encodes a value as a field, because a transformation may omit its key, as `OptionFromOptionalKey` does. */
 const encoderOf = memoize((ast: SchemaAST.AST) => Schema.encodeSync(Schema.Struct({ value: schemaOf(ast) })))
-const bytesOf = memoize((ast: SchemaAST.AST) => byteCodec(schemaOf(ast)).encode)
+const bytesOf = memoize((ast: SchemaAST.AST) => uncheckedCodec(schemaOf(ast)).encode)
 
 /** A quick test that excludes most members of a union. Their full test would visit all of a large value in one step. */
 const mayHave = (ast: SchemaAST.AST, value: unknown): boolean => {
@@ -60,25 +63,49 @@ const mayHave = (ast: SchemaAST.AST, value: unknown): boolean => {
   )
 }
 
-/** Replaces a value by the form in which a snapshot keeps it, until its guide describes it directly. */
+/** The declared types whose content a digest reads by itself. */
+const walked = /\/(Option|Chunk|\w+Map|\w+Set|\w*Json|Uint8Array|Date)$/
+
+/** Whether a value has a part that only a transformation of the whole can turn into data. */
+const needsEncoding = memoize((root: SchemaAST.AST): boolean => {
+  const found = new Set([root])
+  for (const ast of found) {
+    const isOpaque = ast._tag === "Declaration" && structOf(ast) === undefined && !walked.test(representationOf(ast))
+    // Effect's own types have a codec, and so has a part with a transformation.
+    if (isOpaque && (ast === root || (ast.encoding === undefined && !representationOf(ast).startsWith("effect/"))))
+      return true
+    for (const part of typesIn(ast)) found.add(part)
+  }
+  return false
+})
+
+const typesIn = (ast: SchemaAST.AST): ReadonlyArray<SchemaAST.AST> => {
+  if (ast._tag === "Objects") return [...ast.propertySignatures, ...ast.indexSignatures].map(({ type }) => type)
+  if (ast._tag === "Arrays") return [...ast.elements, ...ast.rest]
+  if (ast._tag === "Union") return ast.types
+  if (ast._tag === "Suspend") return [ast.thunk()]
+  return ast._tag === "Declaration" ? ast.typeParameters : []
+}
+
+/** Finds the guide that describes a value directly. Encoding takes one step, so it is only for what can't be walked. */
 const resolve = (value: unknown, guide: Guide): readonly [unknown, Guide] => {
   if (guide === undefined || (value === undefined && guide.encoding === undefined)) return [value, undefined]
   if (structOf(guide) !== undefined) return resolve(value, structOf(guide))
-  if (guide.encoding !== undefined) return resolve(encoderOf(guide)({ value }).value, SchemaAST.toEncoded(guide))
+  if (guide.encoding !== undefined && needsEncoding(guide))
+    return resolve(encoderOf(guide)({ value }).value, SchemaAST.toEncoded(guide))
   if (guide._tag === "Suspend") return resolve(value, guide.thunk())
   if (guide._tag === "Void") return [undefined, undefined]
   if (guide._tag === "Union") {
     const members = guide.types.filter((type) => mayHave(type, value))
-    return resolve(value, members.length === 1 ? members[0] : members.find((type) => guardOf(type)(value)))
+    return resolve(value, members.slice(0, -1).find((type) => guardOf(type)(value)) ?? members.at(-1))
   }
-  if (guide._tag !== "Declaration") return [value, guide]
-  const isWalked = /\/(Option|Chunk|\w+Map|\w+Set|\w*Json|Uint8Array|Date)$/.test(representationOf(guide))
-  return isWalked ? [value, guide] : [bytesOf(guide)(value), undefined]
+  if (guide._tag !== "Declaration" || walked.test(representationOf(guide))) return [value, guide]
+  return [bytesOf(guide)(value), undefined]
 }
 
-const isMap = (value: unknown): value is Iterable<readonly [unknown, unknown]> =>
+export const isMap = (value: unknown): value is Iterable<readonly [unknown, unknown]> =>
   value instanceof Map || HashMap.isHashMap(value)
-const isSet = (value: unknown): value is Iterable<unknown> => value instanceof Set || HashSet.isHashSet(value)
+export const isSet = (value: unknown): value is Iterable<unknown> => value instanceof Set || HashSet.isHashSet(value)
 
 class Digester {
   /** The objects without a Schema that were visited. They may have cycles. Not set for JSON, which has none. */
@@ -89,20 +116,21 @@ class Digester {
   }
 
   /** Uses no recursion, because a state may be deep. */
-  *sum(parts: Iterable<Part>): Digesting {
-    const open = [parts[Symbol.iterator]()]
-    let [sum, work] = [0, 0]
+  *sum(parts: Parts): Digesting {
+    const open = [{ parts, sumBefore: 0 }]
+    let [sum, work, ofLastPart] = [0, 0, 0]
     while (open.length > 0) {
-      const next = open.at(-1)!.next()
+      const next = open.at(-1)!.parts.next(ofLastPart)
       if (next.done === true) {
-        open.pop()
+        ofLastPart = (sum - open.pop()!.sumBefore) >>> 0
         continue
       }
       const [value, guide] = resolve(next.value[0], next.value[1])
       const position = next.value[2]
       const content = contentOf(value)
-      if (content === undefined) open.push(this.partsOf(value as object, guide, position))
-      sum = (sum + mix(position, content === undefined ? 0 : crc32(content))) >>> 0
+      if (content === undefined) open.push({ parts: this.partsOf(value as object, guide, position), sumBefore: sum })
+      ofLastPart = mix(position, content === undefined ? 0 : crc32(content))
+      sum = (sum + ofLastPart) >>> 0
       work += 1 + (content?.length ?? 0) / BYTES_PER_VALUE
       if (work < STEP_VALUES) continue
       work = 0
@@ -111,21 +139,12 @@ class Digester {
     return sum
   }
 
-  /** The digest of a key or an element, in one step. */
-  private whole(value: unknown, guide: Guide): number {
-    return finish(this.sum([[value, guide, 0]]))
-  }
-
-  *unordered(elements: Iterable<unknown>, guide: Guide, position: number): Generator<Part> {
-    for (const element of elements) yield [this.whole(element, guide), undefined, position]
-  }
-
-  private *partsOf(value: object, guide: Guide, position: number): Generator<Part> {
+  private *partsOf(value: object, guide: Guide, position: number): Parts {
     if (this.seen?.has(value) === true) return
     this.seen?.add(value)
     const [first, second] = guide?._tag === "Declaration" ? guide.typeParameters : []
-    if (isMap(value)) for (const [key, part] of value) yield [part, second, mix(position, this.whole(key, first))]
-    else if (isSet(value)) yield* this.unordered(value, first, position)
+    if (isMap(value)) for (const [key, part] of value) yield [part, second, mix(position, yield [key, first, 0])]
+    else if (isSet(value)) yield* unordered(value, first, position)
     else if (Option.isOption(value)) yield* ordered(Option.toArray(value), () => first, position)
     else if (Array.isArray(value) && guide?._tag === "Arrays") {
       const { elements, rest } = guide
@@ -145,12 +164,16 @@ const contentOf = (value: unknown): string | Uint8Array | undefined => {
   return value instanceof Date ? `\0date ${value.getTime()}` : undefined
 }
 
-function* ordered(elements: Iterable<unknown>, guideAt: (index: number) => Guide, position: number): Generator<Part> {
+function* unordered(elements: Iterable<unknown>, guide: Guide, position: number): Parts {
+  for (const element of elements) yield [yield [element, guide, 0], undefined, position]
+}
+
+function* ordered(elements: Iterable<unknown>, guideAt: (index: number) => Guide, position: number): Parts {
   let index = 0
   for (const element of elements) yield [element, guideAt(index), mix(position, index++)]
 }
 
-function* fieldsOf(value: Readonly<Record<PropertyKey, unknown>>, guide: Guide, position: number): Generator<Part> {
+function* fieldsOf(value: Readonly<Record<PropertyKey, unknown>>, guide: Guide, position: number): Parts {
   const struct = guide?._tag === "Objects" ? guide : undefined
   const fields = struct?.propertySignatures ?? []
   for (const { name, type } of fields) {
@@ -173,14 +196,15 @@ export const finish = (steps: Digesting): number => {
 }
 
 /** For a state that a Schema describes. */
-export const digestOf = (state: unknown, { ast }: Codec): Digesting => new Digester().sum([[state, ast, 0]])
+export const digestOf = (state: unknown, { ast }: Codec): Digesting =>
+  new Digester().sum(ordered([state], () => ast, 0))
 
 /** For a state of `inChunks`. The order counts only where it is known to be the same on all nodes. */
 export const digestOfElements = (state: Iterable<unknown>, { ast }: Codec): Digesting => {
-  const digester = new Digester()
   const isOrdered = Array.isArray(state) || PersistentMap.is(state)
-  return digester.sum(isOrdered ? ordered(state, () => ast, 0) : digester.unordered(state, ast, 0))
+  return new Digester().sum(isOrdered ? ordered(state, () => ast, 0) : unordered(state, ast, 0))
 }
 
 /** For a state without a Schema. */
-export const digestOfFields = (state: unknown): Digesting => new Digester(new WeakSet()).sum([[state, undefined, 0]])
+export const digestOfFields = (state: unknown): Digesting =>
+  new Digester(new WeakSet()).sum(ordered([state], () => undefined, 0))

@@ -5,7 +5,7 @@ import type * as Stream from "effect/Stream"
 import { errorText } from "../core/clients/Replica.ts"
 import { CommandFailed, InvalidPayload, RaftError } from "../RaftError.ts"
 import type { OutgoingCommand } from "./CommandSender.ts"
-import { type Command, commandCodecs, Outcome, sinceOf } from "./Definition.ts"
+import { byteCodec, type Command, commandCodecs, Outcome, sinceOf } from "./Definition.ts"
 import { nameOf } from "./ObjectsMachine.ts"
 import { checkReadBack, mayLose } from "./readBack.ts"
 import type { Definitions, Mode } from "./startObjects.ts"
@@ -52,7 +52,7 @@ const encoder = new TextEncoder()
 const decoder = new TextDecoder()
 
 const callOf = (name: string, command: Command, since: number, node: ObjectsNode, mode: Mode) => {
-  const { error, payload, success } = commandCodecs(command)
+  const { error, payload, success } = commandCodecs(command, byteCodec)
   const lossy = command.payload !== undefined && mayLose(command.payload.ast) ? command.payload.ast : undefined
   const encodedName = encoder.encode(name)
   const fail = (reason: RaftError["reason"]) =>

@@ -6,7 +6,8 @@
  * - A union reads a value as the first member that fits, which may be another one.
  * - A transformation may round or normalize.
  *
- * A field that a struct does not declare is no part of the value. `@weft/domain` has the same check for stored values.
+ * A field that a struct does not declare is no part of a payload. For a state, `Outline.ts` keeps it. `@weft/domain`
+ * has the same check for stored values.
  */
 import * as Equal from "effect/Equal"
 import * as Option from "effect/Option"

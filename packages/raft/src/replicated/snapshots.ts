@@ -1,24 +1,53 @@
 /** Encodes the states of replicated objects for snapshots. */
 import * as Schema from "effect/Schema"
-import { type ByteCodec, byteCodec, type Codec, type SnapshotCodec } from "./Definition.ts"
+import { Reader, Writer } from "../core/encoding/Bytes.ts"
+import { type ByteCodec, type Codec, type SnapshotCodec, uncheckedCodec } from "./Definition.ts"
 import { freezeDecoded } from "./freeze.ts"
+import { applyOutline, type Outline, outlineOf } from "./Outline.ts"
 import { checkReadBack, mayLose } from "./readBack.ts"
+import { withoutChecks } from "./withoutChecks.ts"
 
 /** A chunk of a snapshot ends at these limits. Then encoding or decoding one takes a few milliseconds. */
 const MAX_CHUNK_BYTES = 100 * 1024
 const MAX_CHUNK_ELEMENTS = 1024
 
+/** A chunk has an outline, and then the bytes of its Schema. */
+const partsOf = (chunk: Uint8Array) => {
+  const reader = new Reader(chunk)
+  return { outline: reader.text(), bytes: reader.blob() }
+}
+
 /** Throws instead of encoding a value that would read back as another one. A restored node would differ from the others. */
 const losslessCodec = <A>(schema: Codec<A>): ByteCodec<A> => {
-  const { decode, encode } = byteCodec(schema)
-  if (!mayLose(schema.ast)) return { decode, encode }
+  const { decode, encode } = uncheckedCodec(schema)
+  const { ast } = withoutChecks(schema)
+  const isLossy = mayLose(ast)
   return {
-    decode,
+    decode: (chunk) => {
+      const { bytes, outline } = partsOf(chunk)
+      return applyOutline(decode(bytes), JSON.parse(outline) as Outline)
+    },
     encode: (value) => {
       const bytes = encode(value)
-      checkReadBack("state", schema.ast, value, decode(bytes))
-      return bytes
+      const copy = decode(bytes)
+      if (isLossy) checkReadBack("state", ast, value, copy)
+      const writer = new Writer()
+      writer.text(outlineOf(value, copy))
+      writer.blob(bytes)
+      return writer.done()
     }
+  }
+}
+
+/** Returns whether a Schema reads all of a chunk that a wider one has written. */
+export const readsAll = (schema: Codec, chunk: Uint8Array): boolean => {
+  try {
+    const { decode, encode } = uncheckedCodec(schema)
+    const { bytes } = partsOf(chunk)
+    // Decoding skips unknown fields, so the value then has fewer bytes.
+    return encode(decode(bytes)).length >= bytes.length
+  } catch {
+    return false
   }
 }
 

@@ -6,19 +6,26 @@ import { defaultLimits } from "../core/Types.ts"
 import type { RaftError } from "../RaftError.ts"
 import * as RaftNode from "../RaftNode.ts"
 import { CommandSender, type OutgoingCommand } from "./CommandSender.ts"
-import { declare } from "./declare.ts"
+import { declare, replay } from "./declare.ts"
 import type { Commands, Definition } from "./Definition.ts"
+import { encodeNotice } from "./Notice.ts"
 import { ObjectsMachine } from "./ObjectsMachine.ts"
 
 export type Definitions = Readonly<Record<string, Definition<unknown, Commands>>>
 
 export interface MakeOptions<Objects extends Definitions> extends Omit<RaftNode.Options, "machine"> {
-  /** The objects of the cluster by name. A release may add to them, and change nothing else. */
+  /** The objects of the cluster by name. A release may add to them, change their checks, and leave out unused ones. */
   readonly objects: Objects
   /** Commands of this node without a response, then `Busy`. Default 100,000. */
   readonly maxOpenCommands?: number
   /** How often the nodes compare their states while these change, in milliseconds. Default 5,000. */
   readonly digestMillis?: number
+  /**
+   * After a crash, a node computes its state from its log again. By default, it does not start if the result differs from
+   * the state before the crash. With `true`, it logs a warning and keeps the result, **although that may contradict
+   * acknowledged commands**. Set it on all nodes, and only for one start.
+   */
+  readonly acceptRecomputedState?: boolean
 }
 
 /** When a command returns. These are the members of `Replicated`. */
@@ -27,28 +34,26 @@ export type Mode = "objects" | "all" | "bestEffort"
 /** Entries of `all` that wait at the same time, because each opens a connection to every voter. */
 const MAX_ENTRIES_TO_ALL = 8
 
-/** States that a reader of `changes` may be behind. Beyond that it misses the oldest ones. */
-const MAX_BUFFERED_STATES = 1024
-
 const noBytes = new Uint8Array(0)
 
+/** Returns the state machine of a node, and the highest code version that it supports. */
+export const machineOf = (options: MakeOptions<Definitions>) => {
+  const machine = new ObjectsMachine(options.objects, options)
+  return { machine, supports: Math.max(machine.supports, options.supports ?? 0) }
+}
+
 export const startObjects = Effect.fnUntraced(function* (options: MakeOptions<Definitions>) {
-  const {
-    digestMillis = 5000,
-    leaderWaitMillis = 10_000,
-    limits = {},
-    maxOpenCommands = 100_000,
-    objects,
-    ...nodeOptions
-  } = options
-  const machine = new ObjectsMachine(objects, limits)
+  const { digestMillis = 5000, leaderWaitMillis = 10_000, limits = {}, maxOpenCommands = 100_000 } = options
+  const { machine, supports } = machineOf(options)
   const { agreement, checks, instances } = machine
-  const supports = Math.max(machine.supports, options.supports ?? 0)
-  const bare = yield* RaftNode.make({ ...nodeOptions, leaderWaitMillis, limits, machine, supports })
+  const bare = yield* RaftNode.make({ ...options, leaderWaitMillis, machine, supports })
+  // A release without the object could not apply its old commands, so they must leave the log.
+  machine.onDrop = () => bare.driver.hint({ _tag: "Compact" })
   const status = Effect.map(bare.status, (known) =>
     checks.problem === undefined ? known : { ...known, problems: [...known.problems, checks.problem] }
   )
   const node: RaftNode.RaftNode = { ...bare, status }
+  yield* checks.verify(node, yield* replay(node), options.acceptRecomputedState ?? false)
   yield* declare(node, agreement, leaderWaitMillis)
   yield* checks.run(node, digestMillis)
   const context = yield* Effect.context<never>()
@@ -81,12 +86,14 @@ export const startObjects = Effect.fnUntraced(function* (options: MakeOptions<De
         )
         return Queue.into(Effect.all([requireRight, watch, node.stopped], { discard: true }), queue)
       },
-      { bufferSize: MAX_BUFFERED_STATES, strategy: "sliding" }
+      // Each state in the buffer may have a copy of its own of a large array.
+      { bufferSize: 1, strategy: "sliding" }
     )
   return {
     node,
     machine,
     changes,
+    drop: (object: string) => Effect.asVoid(node.propose(encodeNotice({ _tag: "Drop", object }))),
     send: (mode: Mode, command: OutgoingCommand) => senders[mode].send(command),
     /** Waits until the states are recent enough. A local read has no error type, so a wrong state is a defect. */
     read: (consistency: "linearizable" | "leased" | "local") =>

@@ -13,6 +13,8 @@ export type Request =
   /** Waits until the object has another revision. */
   | { readonly _tag: "Change"; readonly object: string; readonly revision: number }
   | { readonly _tag: "Status" }
+  | { readonly _tag: "Compact" }
+  | { readonly _tag: "Drop"; readonly object: string }
   | { readonly _tag: "SwitchVersion"; readonly version: number }
   | { readonly _tag: "Transfer"; readonly to: string | undefined }
 
@@ -24,6 +26,8 @@ export interface Results {
   readonly Read: ReadonlyArray<Uint8Array> | undefined
   readonly Change: number
   readonly Status: NodeStatus
+  readonly Compact: void
+  readonly Drop: void
   readonly SwitchVersion: void
   readonly Transfer: string | undefined
 }

@@ -7,7 +7,7 @@ import * as Objects from "../../src/Objects.ts"
 import * as Replicated from "../../src/Replicated.ts"
 import { byteCodec, type Codec } from "../../src/replicated/Definition.ts"
 import { conflict, shapeOf, unknownPart } from "../../src/replicated/Shape.ts"
-import { ids, restartable, startNode } from "../support/objects.ts"
+import { ids, restartable, soleNode, startNode } from "../support/objects.ts"
 
 const Before = Schema.Struct({ name: Schema.String })
 const After = Schema.Struct({ name: Schema.String, isBlocked: Schema.optionalKey(Schema.Boolean) })
@@ -20,9 +20,6 @@ const threeNodes = Effect.suspend(() => {
   const transport = new LocalNetwork()
   return Effect.forEach(ids, (id) => restartable(id, transport))
 })
-
-/** A node that is the only member. Each start ends the one before. */
-const soleNode = () => restartable("a", new LocalNetwork(), { members: { a: "a" }, tickMillis: 2 })
 
 describe("a new optional field", () => {
   it.live("is refused until all members can read it, and then no node loses it", () =>
@@ -73,6 +70,7 @@ describe("a new optional field", () => {
       yield* Effect.andThen(objects.user.touch(), node.compact)
       while (node.driver.raft.snapshotIndex === 0) yield* Effect.sleep(1)
       assert.include((yield* Effect.flip(start(release(Before, eve.value)))).message, "a snapshot has values")
+      assert.deepStrictEqual(yield* (yield* start(release(After, blocked.value))).objects.user.read(), blocked.value)
     })
   )
 })
@@ -144,12 +142,17 @@ describe("a node does not start", () => {
     })
   )
 
-  it.live("if a check of its own refuses a command in its log", () =>
+  it.live("if a transformation of its own refuses a command in its log, until the old release is back", () =>
     Effect.gen(function* () {
-      const below = (max: number) => ({ x: Objects.set(Schema.Int.check(Schema.makeFilter((n) => n < max))) })
-      const { start } = yield* soleNode()
+      const below = (max: number) => {
+        const decode = SchemaGetter.transform((n: number) => (n < max ? n : assert.fail("too large")))
+        const Small = Schema.Int.pipe(Schema.decodeTo(Schema.Int, { decode, encode: SchemaGetter.passthrough() }))
+        return { x: Objects.set(Small) }
+      }
+      const { start } = yield* soleNode({ stopSnapshotMillis: 0 })
       yield* Effect.forEach([7, 1], (yield* start(below(10))).objects.x.add)
       assert.include((yield* Effect.flip(start(below(5)))).message, `can't read the payload of a command "add"`)
+      assert.deepStrictEqual([...(yield* (yield* start(below(10))).objects.x.read()).keys()], [7, 1])
     })
   )
 })

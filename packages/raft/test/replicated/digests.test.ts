@@ -1,11 +1,11 @@
 /** Nodes notice when their states differ, and only then. */
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Exit, Hash, HashMap, HashSet, Logger, Option, Schema, Stream } from "effect"
+import { Duration, Effect, Exit, HashMap, HashSet, Logger, Option, Schema, SchemaGetter, Stream } from "effect"
 import { LocalNetwork } from "../../src/LocalNetwork.ts"
 import { MemoryDisk } from "../../src/MemoryLogStorage.ts"
 import * as Replicated from "../../src/Replicated.ts"
 import { finish } from "../../src/replicated/digest.ts"
-import { ids, startNode } from "../support/objects.ts"
+import { COLLIDING, ids, startNode } from "../support/objects.ts"
 
 const adding = (step: number) => ({
   counter: Replicated.define({
@@ -62,10 +62,10 @@ describe("a digest", () => {
   const instanceOf = (state: Replicated.Codec<any> | Replicated.SnapshotCodec<any>, initial: unknown) =>
     Replicated.define({ state, initial, commands: {}, apply: {} }).start()
   /** These keys have the same hash, so a hash map keeps them in the order in which they came. */
-  const colliding = ["a", "b", "c"].map((name) => ({ name, [Hash.symbol]: () => 1 }))
+  const colliding = COLLIDING.map((name) => ({ name }))
   const Key = Schema.Struct({ name: Schema.String })
   const mapOf = (keys: typeof colliding, value = 1) =>
-    HashMap.fromIterable(keys.map((key) => [key, key.name === "a" ? value : 0] as const))
+    HashMap.fromIterable(keys.map((key) => [key, key === colliding[0] ? value : 0] as const))
   const maps = [mapOf(colliding), mapOf(colliding.toReversed()), mapOf(colliding, 2)] as const
   const Entries = Schema.HashMap(Key, Schema.Int)
   const json: Replicated.SnapshotCodec<{ readonly names: HashSet.HashSet<string> }> = {
@@ -123,9 +123,35 @@ describe("a digest", () => {
     assert.strictEqual(finish(copy.digest()), digest)
   })
 
-  it("of a large state takes many short steps, also without chunks", () => {
-    const entries = HashMap.fromIterable(Array.from({ length: 30_000 }, (_, key) => [key, key] as const))
-    const Large = Schema.NullOr(Schema.Struct({ entries: Schema.HashMap(Schema.Int, Schema.Int) }))
-    assert.isAbove([...instanceOf(Large, { entries }).digest()].length, 10)
+  const numbers = Array.from({ length: 30_000 }, (_, at) => at)
+  const Numbers = Schema.Array(Schema.Int)
+  const rooms = Replicated.inChunks(
+    Schema.Tuple([Schema.Int, Numbers]),
+    (map: HashMap.HashMap<number, ReadonlyArray<number>>, more) => HashMap.setMany(map, more),
+    HashMap.empty()
+  )
+
+  it.each<readonly [string, Parameters<typeof instanceOf>[0], unknown]>([
+    [
+      "a hash map without chunks",
+      Schema.NullOr(Schema.Struct({ entries: Schema.HashMap(Schema.Int, Schema.Int) })),
+      { entries: HashMap.fromIterable(numbers.map((key) => [key, key] as const)) }
+    ],
+    ["a value of a hash map in chunks", rooms, HashMap.make([1, numbers])],
+    ["an element of a set", Schema.ReadonlySet(Numbers), new Set([numbers])],
+    ["a key of a map", Schema.ReadonlyMap(Numbers, Schema.Int), new Map([[numbers, 1]])]
+  ])("takes many short steps for %s", (_, schema, state) =>
+    assert.isAbove([...instanceOf(schema, state).digest()].length, 10)
+  )
+
+  it("does not encode a large value in one step", () => {
+    let encoded = 0
+    const encode = SchemaGetter.transform((all: ReadonlyArray<number>) => {
+      encoded++
+      return all.join()
+    })
+    const decode = SchemaGetter.transform((text: string) => text.split(",").map(Number))
+    const steps = [...instanceOf(Schema.String.pipe(Schema.decodeTo(Numbers, { decode, encode })), numbers).digest()]
+    assert.deepStrictEqual([steps.length > 10, encoded], [true, 0])
   })
 })

@@ -43,7 +43,7 @@ const samples = Effect.forEach(Object.entries(definitions), ([object, { commands
 ).pipe(Effect.map((all) => all.flat()))
 
 const restored = (chunks: Iterable<Uint8Array>): ObjectsMachine => {
-  const machine = new ObjectsMachine(definitions)
+  const machine = new ObjectsMachine(definitions, { id: "a" })
   const restore = machine.restoreChunks()
   for (const chunk of chunks) restore.add(chunk)
   restore.finish()
@@ -72,8 +72,8 @@ describe("replicas of objects", () => {
       const random = makeRandom(seed)
       const pick = <A>(items: ReadonlyArray<A>): A => items[Math.floor(nextRandom(random) * items.length)]!
       const context = { index: 1, term: 1, version: 0 }
-      const steady = new ObjectsMachine(definitions)
-      let other = new ObjectsMachine(definitions)
+      const steady = new ObjectsMachine(definitions, { id: "a" })
+      let other = new ObjectsMachine(definitions, { id: "a" })
       const adoption = encodeNotice({ _tag: "Adopt", revision: 0, members: [], declaration: steady.agreement.own })
       for (const machine of [steady, other]) machine.apply(adoption, context)
       for (let at = 0; at < commandCount; at++) {

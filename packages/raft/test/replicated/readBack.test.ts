@@ -1,10 +1,10 @@
 /** A state or a payload either reads back as it was written, or is refused. */
+import { inspect } from "node:util"
 import { assert, describe, it } from "@effect/vitest"
-import { Duration, Effect, Exit, HashMap, Logger, Option, Result, Schema, SchemaGetter } from "effect"
-import { LocalNetwork } from "../../src/LocalNetwork.ts"
+import { Duration, Effect, Equal, Exit, HashMap, HashSet, Logger, Option, Result, Schema, SchemaGetter } from "effect"
 import * as Objects from "../../src/Objects.ts"
 import * as Replicated from "../../src/Replicated.ts"
-import { restartable } from "../support/objects.ts"
+import { COLLIDING, soleNode } from "../support/objects.ts"
 
 const Counts = Schema.Record(Schema.String.check(Schema.isMaxLength(3)), Schema.Int)
 const Rounded = Schema.Int.pipe(
@@ -12,30 +12,78 @@ const Rounded = Schema.Int.pipe(
 )
 class Tally extends Schema.Class<Tally>("Tally")({ counts: Counts }) {}
 
-const soleNode = () => restartable("a", new LocalNetwork(), { members: { a: "a" }, tickMillis: 2 })
-
 describe("a snapshot", () => {
-  const snapshotOf = (state: Replicated.Codec<any> | Replicated.SnapshotCodec<any>, initial: unknown) => [
-    ...Replicated.define({ state, initial, trusted: true, commands: {}, apply: {} }).start().snapshot()
+  const instanceOf = (state: Replicated.Codec<any> | Replicated.SnapshotCodec<any>, initial: unknown) =>
+    Replicated.define({ state, initial, trusted: true, commands: {}, apply: {} }).start()
+  const snapshotOf: (...args: Parameters<typeof instanceOf>) => Array<Uint8Array> = (state, initial) => [
+    ...instanceOf(state, initial).snapshot()
   ]
-  const [short, long] = [{ ada: 1 }, { ada: 1, grace: 2 }]
+  const chunksOf = (schema: Replicated.Codec<any>) =>
+    Replicated.inChunks(schema, (all: ReadonlyArray<unknown>, more) => [...all, ...more], [])
+  const [short, long] = [{ ada: 1 }, { grace: 2, ada: 1 }]
+  const Point = Schema.Struct({ x: Schema.Int, y: Schema.optional(Schema.Int) })
+  const Loads = Schema.Record(Schema.String, Schema.Int)
+  const loads = { west: 0, north: 0, east: 0 }
+  const points = [
+    { x: 1, y: 2 },
+    { y: 3, x: 4 },
+    { y: undefined, x: -0 }
+  ]
+  const Tree: Replicated.Codec<any> = Schema.Record(
+    Schema.String,
+    Schema.suspend(() => Tree)
+  )
 
-  it.each<readonly [string, Replicated.Codec<any>, unknown, unknown, string]>([
-    ["a key that a record rejects", Counts, short, long, ".grace"],
-    ["such a key in a JSON string", Schema.fromJsonString(Counts), short, long, ".grace"],
+  it.each<readonly [string, Replicated.Codec<any>, unknown]>([
+    ["the order of a record", Loads, loads],
+    ["the order of a tree", Tree, { b: { z: {}, y: {} }, a: {} }],
+    ["the order of a struct", Schema.Array(Point), points],
     [
-      "such a key in a class",
-      Tally,
-      new Tally({ counts: short }),
-      Object.assign(new Tally({ counts: {} }), { counts: long }),
-      ".counts.grace"
+      "the order of a record with literal keys",
+      Schema.Record(Schema.Literals(["east", "north", "west"]), Schema.Int),
+      loads
     ],
+    [
+      "the order in keys and values",
+      Schema.ReadonlyMap(Point, Loads),
+      new Map(points.map((key) => [key, { ...loads }]))
+    ],
+    ["the order in a set", Schema.HashSet(Loads), HashSet.make(loads, long)],
+    ["the order of keys with one hash", Schema.HashSet(Schema.String), HashSet.fromIterable(COLLIDING.toReversed())],
+    ["a key named __proto__", Loads, JSON.parse(`{ "z": 1, "__proto__": 2, "a": 3 }`)],
+    ["a field that is not declared", Point, { note: { by: ["ada"] }, x: 1 }],
+    ["half of a character", Schema.Array(Schema.String), ["a", "😀".slice(0, 1)]],
+    ["a key that a check refuses", Counts, long],
+    ["such a key in a JSON string", Schema.fromJsonString(Counts), long],
+    ["such a key in a class", Tally, Object.assign(new Tally({ counts: {} }), { counts: long })],
     [
       "such a key in containers",
       Schema.HashMap(Schema.Int, Schema.Option(Schema.Result(Schema.NullOr(Counts), Schema.String))),
-      HashMap.make([1, Option.some(Result.succeed(short))], [2, Option.none()]),
-      HashMap.make([1, Option.some(Result.succeed(long))]),
-      "[].value.success.grace"
+      HashMap.make([1, Option.some(Result.succeed(long))], [2, Option.none()])
+    ]
+  ])("keeps %s", (_, schema, value) => {
+    for (const [codec, state] of [
+      [schema, value],
+      [chunksOf(schema), [value, value]]
+    ] as const) {
+      const copy = instanceOf(codec, state)
+      const restore = copy.restore()
+      for (const chunk of snapshotOf(codec, state)) restore.add(chunk)
+      restore.finish()
+      assert.notStrictEqual(copy.state, state)
+      assert.isTrue(Equal.equals(copy.state, state))
+      assert.strictEqual(inspect(copy.state, { depth: null }), inspect(state, { depth: null }))
+    }
+  })
+
+  it.each<readonly [string, Replicated.Codec<any>, unknown, unknown, string]>([
+    ["a date that is not declared", Point, { x: 1 }, { x: 1, at: new Date(0) }, ".at"],
+    [
+      "a key with a field that is not declared",
+      Schema.HashSet(Point),
+      HashSet.make({ x: 1 }),
+      HashSet.make({ x: 1, z: 1 }),
+      "[].z"
     ],
     ["a date as JSON", Schema.Unknown, { at: [1, null], no: undefined }, { at: [new Date(0)] }, ".at[]"],
     ["a map as JSON", Schema.Unknown, {}, new Map([[1, 1]]), ""],
@@ -50,7 +98,7 @@ describe("a snapshot", () => {
   ])("refuses %s", (_, schema, kept, lost, path) => {
     snapshotOf(schema, kept)
     assert.throws(() => snapshotOf(schema, lost), `state${path} would not read back`)
-    const chunked = Replicated.inChunks(schema, (all: ReadonlyArray<unknown>, more) => [...all, ...more], [])
+    const chunked = chunksOf(schema)
     snapshotOf(chunked, [kept])
     assert.throws(() => snapshotOf(chunked, [kept, lost]), `state[]${path} would not read back`)
   })
@@ -78,13 +126,13 @@ describe("a snapshot", () => {
     })
   })
 
-  it.live("that would drop a key is not made, so a restart loses nothing", () =>
+  it.live("that would round a value is not made, so a restart loses nothing", () =>
     Effect.gen(function* () {
       const counts = Replicated.define({
-        state: Counts,
+        state: Schema.Record(Schema.String, Rounded),
         initial: {},
         commands: { add: { payload: Schema.String } },
-        apply: { add: (self, name) => void (self.state = { ...self.state, [name]: 1 }) }
+        apply: { add: (self, name) => void (self.state = { ...self.state, [name]: 1.5 }) }
       })
       const lines: Array<string> = []
       const logger = Logger.layer([Logger.make(({ message }) => void lines.push(String(message)))])
@@ -92,7 +140,7 @@ describe("a snapshot", () => {
       const { node, objects } = yield* Effect.provide(start({ counts }), logger)
       yield* Effect.andThen(objects.counts.add("grace"), node.compact)
       while (lines.length === 0 && node.driver.raft.snapshotIndex === 0) yield* Effect.sleep(1)
-      assert.deepStrictEqual(yield* (yield* start({ counts })).objects.counts.read(), { grace: 1 })
+      assert.deepStrictEqual(yield* (yield* start({ counts })).objects.counts.read(), { grace: 1.5 })
       assert.include(lines[0], "no snapshot can keep the state of counts: state.grace would not read back")
     })
   )

@@ -5,14 +5,16 @@ import { assert, it } from "@effect/vitest"
 import { isFullScale } from "../support/scale.ts"
 import { seed } from "../support/seed.ts"
 
-const runs = process.env["WEFT_HISTORIES"] ?? (isFullScale ? "5000" : "120")
+const runs = process.env["WEFT_HISTORIES"] ?? (isFullScale ? "5000" : "95")
 
-it("nodes with two releases agree, or stop and say why", { timeout: 3_600_000 }, async ({ signal }) => {
+it("nodes with two releases agree, or stop and have a way back", { timeout: 3_600_000 }, async ({ signal }) => {
   const program = join(import.meta.dirname, "releasesWorker.ts")
-  const failures = await new Promise<string>((resolve) => {
+  const { failures, missing } = await new Promise<Record<"failures" | "missing", string>>((resolve) => {
     execFile(process.execPath, [program, `${seed}`, runs], { signal }, (error, output) =>
-      resolve(error === null ? "" : `${output}${error.message}`)
+      resolve({ failures: error === null ? "" : `${output}${error.message}`, missing: output.trim() })
     )
   })
   assert.strictEqual(failures, "", "replay: WEFT_SEED=n WEFT_HISTORIES=1 npx vitest run releases.simulation")
+  if (seed === 1 && process.env["WEFT_HISTORIES"] === undefined)
+    assert.strictEqual(missing, "", "these situations came in no run")
 })

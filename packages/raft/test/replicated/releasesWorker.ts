@@ -1,16 +1,31 @@
 /**
- * Three whole nodes go through upgrades, rollbacks, restarts and snapshots with two generated releases, in simulated time.
- * That replaces global timers, so this is a program of its own. Arguments: the first seed, and the number of runs.
+ * Three whole nodes go through upgrades, rollbacks, stops, crashes and snapshots with two generated releases. Each run ends
+ * by following the run book of the guide. Simulated time replaces global timers, so this is a program of its own.
+ * Arguments: the first seed, and the number of runs. Prints the first failure, and the situations that never came.
  */
 import assert from "node:assert/strict"
-import { Cause, Effect, Equal, Exit, Fiber, HashMap, Logger, Option, Random, Result, type Scope } from "effect"
+import {
+  Cause,
+  Effect,
+  Equal,
+  Exit,
+  Fiber,
+  HashMap,
+  Logger,
+  Option,
+  Random,
+  Result,
+  Schedule,
+  type Scope
+} from "effect"
 import { makeRandom, nextRandom } from "../../src/core/Random.ts"
 import { LocalNetwork } from "../../src/LocalNetwork.ts"
 import { MemoryDisk } from "../../src/MemoryLogStorage.ts"
 import type { RaftError } from "../../src/RaftError.ts"
 import type { RaftNode } from "../../src/RaftNode.ts"
+import type { Endpoint } from "../../src/Transport.ts"
 import { ids, startNode } from "../support/objects.ts"
-import { type Change, changes, generateReleases } from "../support/releases.ts"
+import { calendar, type Change, changes, generateReleases } from "../support/releases.ts"
 import { inSimulatedTime } from "../support/simulatedTime.ts"
 
 const [firstSeed = 1, runs = 1] = process.argv.slice(2).map(Number)
@@ -18,17 +33,38 @@ const digestMillis = 200
 
 type Step<A = void> = Effect.Effect<A, never, Scope.Scope>
 
+/** The situations that the runs are meant for, and that have not come yet. */
+const missing = new Set(["late reports", "recomputed", "accepted", "outvoted", "no majority"] as const)
+
+class SlowNetwork extends LocalNetwork {
+  /** How long the commands and reports of followers take. */
+  forwardMillis = 0
+
+  override open(endpoint: Endpoint) {
+    const receive: Endpoint["receive"] = (message) =>
+      message._tag === "Forward" && this.forwardMillis > 0
+        ? void setTimeout(() => endpoint.receive(message), this.forwardMillis)
+        : endpoint.receive(message)
+    return super.open({ ...endpoint, receive })
+  }
+}
+
+/** How a release with a hidden change spreads: by chance, or to all nodes, which then crash or save their states. */
+const plans = ["all crash", "random", "all save", "random"] as const
+
 interface Member {
   readonly id: string
-  readonly disk: MemoryDisk
+  disk: MemoryDisk
   isNew: boolean
+  /** Its process will end without a snapshot. */
+  willCrash?: boolean
   running?: { readonly node: RaftNode; readonly objects: any } | undefined
   /** Why it has stopped by itself, or could not start. */
   failure?: string | undefined
 }
 
 class Run {
-  private readonly transport = new LocalNetwork()
+  private readonly transport = new SlowNetwork()
   private readonly members: ReadonlyArray<Member> = ids.map((id) => ({ id, disk: new MemoryDisk(id), isNew: false }))
   private readonly releases: ReturnType<typeof generateReleases>
   private readonly change: Change
@@ -38,6 +74,8 @@ class Run {
   private lastKey = 0
   /** Whether the log has a command that the old release can't read. */
   private needsNew = false
+  /** Decides how the next process will end. */
+  private willCrash = () => this.pick(2) === 0
 
   constructor(change: Change, seed: number) {
     this.change = change
@@ -60,12 +98,20 @@ class Run {
     return running?.node.stop ?? Effect.void
   }
 
-  private start(member: Member, isNew: boolean): Step {
+  private start(member: Member, isNew: boolean, acceptRecomputedState = false): Step {
     return Effect.gen({ self: this }, function* () {
       yield* this.stop(member)
-      Object.assign(member, { isNew, failure: undefined })
+      Object.assign(member, { isNew, failure: undefined, willCrash: this.willCrash() })
       const limits = { keepEntries: 0, snapshotEntries: 5 + this.pick(60) }
-      const options = { transport: this.transport, disk: member.disk, digestMillis, limits, tickMillis: 50 }
+      const options = {
+        transport: this.transport,
+        disk: member.disk,
+        digestMillis,
+        limits,
+        tickMillis: 50,
+        acceptRecomputedState,
+        ...(member.willCrash && { stopSnapshotMillis: 0 })
+      }
       const noteFailure = Effect.catch(({ message }: Error) => Effect.sync(() => void (member.failure = message)))
       member.running = yield* noteFailure(startNode(member.id, this.releases[isNew ? "next" : "old"], options))
       if (member.running !== undefined) yield* Effect.forkScoped(noteFailure(member.running.node.stopped))
@@ -89,6 +135,8 @@ class Run {
 
   /** A command that needs the new release works if, and only if, all members have it. */
   private writeNew(member: Member): Step {
+    if (isIn(changes.reversible, this.change))
+      return Effect.map(this.write(member, true), (reason) => assert.ifError(reason))
     const isAllowed = this.needsNew || this.members.every(({ isNew }) => isNew)
     // A leader knows the code version of a member only after it has heard from it.
     const mayWait = this.change === "since" && !this.needsNew && this.running.length < ids.length
@@ -125,6 +173,24 @@ class Run {
     return member.running === undefined ? Effect.void : this.write(member, false)
   }
 
+  private get leader(): Step<Member> {
+    const found = Effect.suspend(() =>
+      Effect.fromNullishOr(this.running.find(({ running }) => running!.node.driver.raft.role === "leader"))
+    )
+    return Effect.orDie(Effect.retry(found, Schedule.spaced(50)))
+  }
+
+  /** The reports of both followers arrive after the next check has begun, while the states change. */
+  private delayReports(): Step {
+    return Effect.gen({ self: this }, function* () {
+      const leader = yield* this.leader
+      this.transport.forwardMillis = 1.25 * digestMillis
+      for (let count = 0; count < 4; count++) yield* Effect.delay(this.writeOld(leader), digestMillis)
+      this.transport.forwardMillis = 0
+      missing.delete("late reports")
+    })
+  }
+
   /** One random event. `canUpgrade`: whether the new release fits. */
   private event(canUpgrade: boolean): Step {
     const down = this.members.find(({ running }) => running === undefined)
@@ -139,15 +205,30 @@ class Run {
     return this.deploy(down ?? (isNew ? old : undefined) ?? member, isNew, isNew ? canUpgrade : !this.needsNew)
   }
 
-  /** All nodes that answer have the same state, with all acknowledged writes and no refused one. */
+  private statesOf({ running }: Member): Step<any> {
+    const read = (object: string): Effect.Effect<any> => Effect.orDie(running!.objects[object]?.read() ?? Effect.void)
+    return Effect.all({ ledger: read("ledger"), users: read("users"), recent: read("recent"), guests: read("guests") })
+  }
+
+  /** What the hidden changes change. */
+  private summaryOf(member: Member): Step<string> {
+    return Effect.map(this.statesOf(member), ({ ledger, recent }) => `${ledger.sum} ${[...recent.keys()].join()}`)
+  }
+
+  private get problems(): Step<ReadonlyArray<boolean>> {
+    return Effect.forEach(this.running, ({ running }) =>
+      Effect.map(running!.node.status, ({ problems }) => problems.some((problem) => problem.includes("differs")))
+    )
+  }
+
+  /** All nodes that answer have all acknowledged writes and no refused one. They have one state, or all say so. */
   private checkStates(): Step {
     return Effect.gen({ self: this }, function* () {
-      const sums = new Set<number>()
-      for (const { id, running } of this.running) {
-        const read = (object: string): Effect.Effect<any> =>
-          Effect.orDie(running!.objects[object]?.read() ?? Effect.void)
-        const states: any = yield* Effect.all({ ledger: read("ledger"), users: read("users"), guests: read("guests") })
-        sums.add(states.ledger.sum)
+      const summaries = new Set<string>()
+      for (const member of this.running) {
+        const { id } = member
+        const states = yield* this.statesOf(member)
+        summaries.add(yield* this.summaryOf(member))
         for (const { isAcknowledged, key, object, value } of this.writes) {
           const found =
             object === "ledger"
@@ -158,12 +239,11 @@ class Run {
             assert.fail(`${id} has ${JSON.stringify(found)} for ${object} ${key}, not ${JSON.stringify(expected)}`)
         }
       }
-      const reports = yield* Effect.forEach(this.running, ({ running }) => running!.node.status)
-      const isReported = reports.map(({ problems }) => problems.some((problem) => problem.includes("differs")))
+      const isReported = yield* this.problems
       assert.deepStrictEqual(
         isReported,
-        isReported.map(() => sums.size > 1),
-        `the sums are ${[...sums].join(", ")}`
+        isReported.map(() => summaries.size > 1),
+        `the states are ${[...summaries].join("; ")}`
       )
     })
   }
@@ -191,32 +271,99 @@ class Run {
           yield* this.deploy(member, isCompatible, true)
       }
       yield* isCompatible ? this.writeNew(this.any()) : this.deploy(this.any(), true, false)
+      if (this.pick(4) === 0) yield* this.delayReports()
       yield* Effect.sleep(3 * digestMillis)
-      yield* this.checkStates()
       this.checkHealthy()
+      yield* this.followRunBook(isCompatible)
     })
   }
 
-  /** Upgrades until a node stops. After each upgrade, the next digests must notice what differs. */
-  hidden(): Step {
+  /** Upgrades up to `count` nodes, until one does not start. None may start with another past than the digests show. */
+  private deployHidden(count: number): Step {
     return Effect.gen({ self: this }, function* () {
-      yield* this.history(false, 0)
-      for (let count = this.pick(4); count > 0; count--) yield* this.writeOld()
-      const upgraded = this.members.slice(0, 1 + this.pick(3))
-      for (const member of upgraded) {
-        if (this.pick(2) === 0) yield* Effect.andThen(member.running!.node.compact, Effect.sleep(1))
+      const isChecked = this.pick(3) > 0
+      if (isChecked) yield* Effect.sleep(3 * digestMillis)
+      const acknowledged = yield* this.summaryOf(this.any())
+      for (const member of this.members.slice(0, count)) {
+        const { willCrash } = member
+        // A node that has missed a command applies it with the new release. Only the next check shows that.
+        yield* this.statesOf(member)
         yield* this.start(member, true)
+        if (member.failure !== undefined) return assert.ok(willCrash, member.failure)
+        if (willCrash && !isChecked) return
+        assert.equal(yield* this.summaryOf(member), acknowledged, `${member.id} has recomputed the past`)
       }
-      for (let count = 0; count < 2; count++) yield* this.write(this.any(), false)
-      yield* Effect.sleep(10 * digestMillis)
-      for (const { failure } of this.members) if (failure !== undefined) assert.match(failure, /differs/)
+    })
+  }
+
+  /** A release has a change that no declaration shows. The next digests must notice what differs. */
+  hidden(plan: (typeof plans)[number]): Step {
+    return Effect.gen({ self: this }, function* () {
+      const { willCrash } = this
+      if (plan !== "random") this.willCrash = () => false
+      yield* this.history(false, 0)
+      this.willCrash = plan === "all crash" ? () => true : willCrash
+      for (let count = 2 + this.pick(4); count > 0; count--) yield* this.writeOld()
+      yield* this.deployHidden(plan === "random" ? 1 + this.pick(3) : 3)
+      for (let count = 0; count < 3; count++) yield* this.write(this.any(), false)
+      yield* Effect.sleep(5 * digestMillis)
+      for (const { failure } of this.members) if (failure !== undefined) assert.match(failure, /differs|another state/)
       assert.ok(this.running.length >= 2)
       yield* this.checkStates()
-      if (upgraded.length === 1)
-        assert.deepEqual(
-          this.running.map(({ id }) => id),
-          ids.slice(1)
-        )
+      const [first, second] = this.members
+      if (!second!.isNew && this.change !== "day") assert.ok(first!.failure, "the only node that differs runs")
+      // A busy node would have saved its state by itself.
+      if (plan === "all save")
+        for (const { running } of this.running) yield* Effect.andThen(running!.node.compact, Effect.sleep(1))
+      if (plan === "all crash" || this.pick(2) === 0) {
+        calendar.day++
+        for (const member of this.members) yield* this.stop(member)
+        for (const member of this.members) yield* this.start(member, member.isNew)
+      }
+      yield* this.followRunBook(false)
+    })
+  }
+
+  /** The node gets the state of the leader. */
+  private copyState(member: Member): Step {
+    return Effect.gen({ self: this }, function* () {
+      yield* this.stop(member)
+      const { node } = (yield* this.leader).running!
+      const { applied } = yield* node.status
+      yield* node.compact
+      while ((yield* node.status).firstIndex <= applied) yield* Effect.sleep(50)
+      member.disk = new MemoryDisk(member.id)
+      yield* this.start(member, member.isNew)
+      yield* this.statesOf(member)
+    })
+  }
+
+  /** Does what "When nodes stop or differ" in the guide says. Then all nodes answer, and have one state with all writes. */
+  private followRunBook(isNew: boolean): Step {
+    return Effect.gen({ self: this }, function* () {
+      const failed = (text: string) => this.members.filter(({ failure }) => failure?.includes(text))
+      if (failed("majority agrees").length > 0) missing.delete("outvoted")
+      if (failed("acceptRecomputedState").length > 0) missing.delete("recomputed")
+      const restarted = this.members.filter((member) => member.isNew !== isNew || !this.running.includes(member))
+      for (const member of restarted) yield* this.start(member, isNew)
+      if (this.running.length < 2) {
+        missing.delete("accepted")
+        for (const member of failed("acceptRecomputedState")) yield* this.start(member, isNew, true)
+      }
+      // First a node that has stopped, then one of two that differ, and then the one that these outvote.
+      for (let repairs = 0; restarted.length > 0 && repairs < 3; repairs++) {
+        yield* Effect.andThen(this.leader, Effect.sleep(5 * digestMillis))
+        assert.ok(this.running.length >= 2, `no majority runs: ${failed("")[0]?.failure}`)
+        const leader = yield* this.leader
+        const [stopped] = failed("")
+        if (stopped === undefined && !(yield* this.problems).includes(true)) break
+        if (stopped === undefined) missing.delete("no majority")
+        yield* this.copyState(stopped ?? this.running.find((member) => member !== leader)!)
+      }
+      this.checkHealthy()
+      for (const member of this.members) yield* this.writeOld(member)
+      assert.ok(!(yield* this.problems).includes(true), "the nodes still differ")
+      yield* this.checkStates()
     })
   }
 }
@@ -227,7 +374,9 @@ const isIn = (group: ReadonlyArray<Change>, change: Change) => group.includes(ch
 for (let seed = firstSeed; seed < firstSeed + runs; seed++) {
   const change = allChanges[seed % allChanges.length]!
   const run = new Run(change, seed)
-  const program = isIn(changes.hidden, change) ? run.hidden() : run.declared(isIn(changes.compatible, change))
+  Object.assign(calendar, { day: 1, instant: 2 })
+  const plan = plans[Math.floor(seed / allChanges.length) % plans.length]!
+  const program = isIn(changes.hidden, change) ? run.hidden(plan) : run.declared(!isIn(changes.refused, change))
   const exit = await inSimulatedTime(() =>
     program.pipe(
       Effect.scoped,
@@ -240,4 +389,6 @@ for (let seed = firstSeed; seed < firstSeed + runs; seed++) {
   if (Exit.isSuccess(exit)) continue
   console.log(`seed ${seed}, change "${change}": ${Cause.pretty(exit.cause)}`)
   process.exitCode = 1
+  break
 }
+console.log([...missing].join(", "))

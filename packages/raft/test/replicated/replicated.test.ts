@@ -211,7 +211,7 @@ describe("reads", () => {
 })
 
 describe("changes", () => {
-  it.live("has the state of a node, then each new one, and ends when the node stops", () =>
+  it.live("has the state of a node, then the newest, and ends when the node stops", () =>
     Effect.gen(function* () {
       const [a, b] = yield* startThree({ account: Account, other: Objects.counter })
       const { changes, read } = b!.objects.account
@@ -219,17 +219,16 @@ describe("changes", () => {
       assert.deepStrictEqual(yield* pull, [0])
       yield* Effect.forEach([1, 2, 3], a!.objects.account.pay, { concurrency: "unbounded" })
       yield* Effect.all([Effect.flip(a!.objects.account.take(100)), a!.objects.other.inc(), read(), b!.node.stop])
-      assert.deepStrictEqual(yield* Stream.runCollect(Stream.fromPull(Effect.succeed(pull))), [1, 3, 6])
+      assert.deepStrictEqual(yield* Stream.runCollect(Stream.fromPull(Effect.succeed(pull))), [6])
     })
   )
 
-  it.live("a slow reader misses the oldest states, but never the newest", () =>
+  it.live("keeps only the newest state for a slow reader", () =>
     Effect.gen(function* () {
       const [a] = yield* startThree({ counter: Objects.counter })
       const pull = yield* Stream.toPull(a!.objects.counter.changes)
       yield* Effect.andThen(pull, Effect.replicateEffect(a!.objects.counter.inc(), 1100, { concurrency: "unbounded" }))
-      const states = yield* pull
-      assert.deepStrictEqual([states.length, states.at(-1)], [1024, 1100])
+      assert.deepStrictEqual(yield* pull, [1100])
     })
   )
 

@@ -1,5 +1,5 @@
 /** Clusters of replicated objects in one process. */
-import { Effect, Exit, Scope } from "effect"
+import { Effect, Exit, Schema, Scope } from "effect"
 import { LocalNetwork } from "../../src/LocalNetwork.ts"
 import { layer, MemoryDisk } from "../../src/MemoryLogStorage.ts"
 import * as Replicated from "../../src/Replicated.ts"
@@ -56,11 +56,28 @@ export const restartable = Effect.fnUntraced(function* (
   let scope = yield* Scope.make()
   const stop = Effect.suspend(() => Scope.close(scope, Exit.void))
   yield* Effect.addFinalizer(() => stop)
-  const start = <const Objects extends Replicated.Definitions>(objects: Objects) =>
+  const start = <const Objects extends Replicated.Definitions>(objects: Objects, once: Partial<Options> = {}) =>
     Effect.gen(function* () {
       yield* stop
       scope = yield* Scope.make()
-      return yield* Scope.provide(startNode(id, objects, { transport, disk, ...options }), scope)
+      return yield* Scope.provide(startNode(id, objects, { transport, disk, ...options, ...once }), scope)
     })
   return { start, stop }
+})
+
+/** A node that is the only member. Each start ends the one before. */
+export const soleNode = (options: Partial<Options> = {}) =>
+  restartable("a", new LocalNetwork(), { members: { a: "a" }, tickMillis: 2, ...options })
+
+/** Strings to which Effect gives one hash. */
+export const COLLIDING = ["nnc", "nOb", "Aac"]
+
+/** Releases of an account whose payments cost a fee. A release that `canClose` has another declaration. */
+export const accountWith = (fee: number, canClose = false) => ({
+  account: Replicated.define({
+    state: Schema.Int,
+    initial: 1000,
+    commands: { pay: { payload: Schema.Int }, ...(canClose && { close: {} }) },
+    apply: { pay: (self, amount) => void (self.state -= amount + fee), close: (self) => void (self.state = 0) }
+  })
 })

@@ -2,15 +2,21 @@
 import { Effect, HashMap, Option, Schema } from "effect"
 import * as Objects from "../../src/Objects.ts"
 import * as Replicated from "../../src/Replicated.ts"
+import { PersistentMap } from "../../src/replicated/PersistentMap.ts"
 
 export const changes = {
   /** These work in a rolling upgrade. */
   compatible: ["field", "optional literal", "literal", "member", "command", "since", "object"],
+  /** So do these, and the old release can read all that the new one writes. */
+  reversible: ["wider check", "unused object"],
   /** A node with one of these must not run. */
   refused: ["required field", "default", "type", "nullable", "maxSize", "initial"],
   /** No declaration shows these. */
-  hidden: ["method", "clock"]
+  hidden: ["method", "clock", "day", "order"]
 } as const
+
+/** What the functions of two changes read besides their arguments. All nodes see one `day`, but never one `instant`. */
+export const calendar = { day: 1, instant: 2 }
 
 export type Change = (typeof changes)[keyof typeof changes][number]
 
@@ -42,6 +48,7 @@ const places: ReadonlyArray<readonly [(inner: Codec) => Codec, (inner: unknown) 
 const userOf = (change: Change | undefined): Schema.Top =>
   Schema.Struct({
     name: change === "nullable" ? Schema.NullOr(Schema.String) : Schema.String,
+    nick: Schema.optionalKey(Schema.String.check(Schema.isMaxLength(change === "wider check" ? 9 : 3))),
     age: change === "type" ? Schema.Number : Schema.Int,
     role: Schema.Literals(["guest", "member", ...(change === "literal" ? ["admin"] : [])]),
     plan: Schema.optionalKey(Schema.Literals(["free", "paid", ...(change === "optional literal" ? ["trial"] : [])])),
@@ -60,6 +67,8 @@ const userOf = (change: Change | undefined): Schema.Top =>
 /** What only the new release can say about a user. */
 const news: Partial<Record<Change, object>> = {
   field: { isBlocked: true },
+  "wider check": { nick: "very long" },
+  "unused object": {},
   literal: { role: "admin" },
   "optional literal": { plan: "trial" },
   member: { contact: { _tag: "Phone", to: 5 } }
@@ -77,7 +86,8 @@ export const generateReleases = (change: Change, pick: (count: number) => number
     const value = path.reduce((inner, [wrap]) => wrap(inner), userOf(change) as Codec)
     const payload = Schema.Struct({ key: Schema.Int, value })
     const set = (self: { state: any }, entry: any) => {
-      const sum = self.state.sum + (change === "method" ? 2 : change === "clock" ? performance.now() + 2 : 1)
+      const step = { method: 2, clock: calendar.instant++, day: calendar.day }[change as string] ?? 1
+      const sum = self.state.sum + step
       self.state = { sum, entries: HashMap.set(self.state.entries, entry.key, entry.value) }
     }
     const added = { command: { payload }, since: { payload, since: 1 } }[change as string]
@@ -87,10 +97,25 @@ export const generateReleases = (change: Change, pick: (count: number) => number
       commands: { set: { payload }, ...(added && { add: added }) },
       apply: { set, add: set }
     })
+    const recent = Replicated.define<PersistentMap<number, unknown>, any>({
+      state: Replicated.inChunks(Schema.Tuple([Schema.Int, value]), (map, more) => map.withAll(more)),
+      initial: PersistentMap.empty,
+      trusted: true,
+      commands: { set: { payload } },
+      apply: {
+        set: (self, { key, value }: any) => {
+          self.state =
+            change === "order" ? PersistentMap.from([[key, value], ...self.state]) : self.state.with(key, value)
+        }
+      }
+    })
     return {
       ledger,
+      recent,
       users: Objects.dict(Schema.Int, value),
-      tasks: Objects.queue(Schema.Int, { maxSize: change === "maxSize" ? 2 : 1 }),
+      ...(change !== "unused object" && {
+        tasks: Objects.queue(Schema.Int, { maxSize: change === "maxSize" ? 2 : 1 })
+      }),
       ...(change === "object" && { guests: Objects.dict(Schema.Int, value) })
     }
   }
@@ -102,7 +127,7 @@ export const generateReleases = (change: Change, pick: (count: number) => number
     const value = path.reduce((inner, [, wrap]) => wrap(inner), inner)
     if (isNew && change === "object") return { object: "guests", command: "set", key, value }
     if (isNew && news[change] === undefined) return { object: "ledger", command: "add", key, value }
-    return { object: key % 2 === 0 ? "ledger" : "users", command: "set", key, value }
+    return { object: ["ledger", "users", "recent"][key % 3]!, command: "set", key, value }
   }
 
   const releaseOf = (change?: Change) => {

@@ -24,6 +24,11 @@ export interface StateMachine {
    * applied, until the next call. If the snapshot is given up, `return` of the iterator is called.
    */
   snapshot(): Uint8Array | Iterable<Uint8Array>
+  /**
+   * Whether the node shall make a snapshot now. `due`: the log is long, or `compact` was called; after `false` the node
+   * asks again while the log is long. `stop`: the node stops in order. By default, it makes only those that are due.
+   */
+  wantsSnapshot?(occasion: "due" | "stop"): boolean
   /** Replaces the state. `bytes`: all chunks of a snapshot together. Copy what you keep. */
   restore(bytes: Uint8Array): void
   /** Begins to replace the state chunk by chunk. If present, used instead of `restore`. */

@@ -1,0 +1,124 @@
+/**
+ * Keeps what a command can see of a state, and its Schema does not keep:
+ * - The order of keys. `SchemaBinary` sorts those of a record, and has an order of its own for a struct.
+ * - A field that the Schema does not declare, if it is JSON.
+ * - Half of a surrogate pair in a string, as `slice` leaves it.
+ *
+ * Otherwise a node that has restored a snapshot could compute other results than the rest. The writer of a snapshot
+ * decodes each chunk, and compares the copy with the state. It stores an outline beside the chunk, or refuses the state.
+ */
+import * as Chunk from "effect/Chunk"
+import * as Option from "effect/Option"
+import * as Predicate from "effect/Predicate"
+import * as Result from "effect/Result"
+import * as Schema from "effect/Schema"
+import { isMap, isSet } from "./digest.ts"
+import { isPlain } from "./Shape.ts"
+
+/** An object with its keys, a collection, or a value that the copy lacks. `parts` are positions in the outline, or `AS_READ`. */
+type Node =
+  | { readonly keys?: ReadonlyArray<string>; readonly parts: ReadonlyArray<number> }
+  | { readonly value?: unknown }
+
+/** JSON. Equal nodes are stored once, and the last one is the root. */
+export type Outline = ReadonlyArray<Node>
+
+/** The part needs no change. */
+const AS_READ = -1
+
+type Fields = Record<string, unknown>
+
+/** Where a value is. `held`: in a collection that can't replace it. `hashed`: anywhere in a key or an element of a set. */
+type Place = "free" | "held" | "hashed"
+
+const hasFields = (value: unknown): value is Fields =>
+  isPlain(value) || (Predicate.isObject(value) && Schema.isSchema(value.constructor))
+
+const elementsOf = (value: unknown): ReadonlyArray<unknown> | undefined => {
+  if (Array.isArray(value)) return value
+  if (isMap(value)) return [...value].flat()
+  if (isSet(value) || Chunk.isChunk(value)) return [...value]
+  if (Option.isOption(value)) return Option.toArray(value)
+  return Result.isResult(value) ? [Result.merge(value)] : undefined
+}
+
+const isJson = Schema.is(Schema.Json)
+
+/** Compares a state with the copy that was decoded from its bytes. Throws if no outline can make them equal. */
+export const outlineOf = (state: unknown, copy: unknown): string => {
+  const nodes = new Map<string, number>()
+  const path: Array<string | undefined> = []
+  const add = (node: Node): number => {
+    const text = JSON.stringify(node)
+    if (!nodes.has(text)) nodes.set(text, nodes.size)
+    return nodes.get(text)!
+  }
+  const refuse = (): never => {
+    throw new Error(
+      `state${path.map((key) => (key === undefined ? "[]" : `.${key}`)).join("")} would not read back as it was written. ` +
+        "Declare each field in the Schema of the state, and cut no string within a character"
+    )
+  }
+  const lacking = (value: unknown, place: Place) =>
+    place === "free" && (value === undefined || isJson(value)) ? add({ value }) : refuse()
+  const below = (key: string | undefined, part: () => number): number => {
+    path.push(key)
+    const position = part()
+    path.pop()
+    return position
+  }
+  const visit = (written: unknown, read: unknown, place: Place): number => {
+    if (Object.is(written, read)) return AS_READ
+    if (!Predicate.isObjectKeyword(written) || !Predicate.isObjectKeyword(read)) return lacking(written, place)
+    const inner = place === "hashed" ? place : "free"
+    if (hasFields(read)) {
+      const keys = Object.keys(written)
+      const partAt = (key: string, value = (written as Fields)[key]) =>
+        Object.hasOwn(read, key) ? visit(value, read[key], inner) : lacking(value, inner)
+      return add({ keys, parts: keys.map((key) => below(key, () => partAt(key))) })
+    }
+    const [before, after] = [elementsOf(written), elementsOf(read)]
+    if (before === undefined || after === undefined) return AS_READ
+    if (before.length !== after.length) return refuse()
+    const placeAt = (at: number): Place => {
+      if (place === "hashed" || Array.isArray(read)) return inner
+      return isSet(read) || (isMap(read) && at % 2 === 0) ? "hashed" : "held"
+    }
+    const parts = after.map((part, at) => below(undefined, () => visit(before[at], part, placeAt(at))))
+    return parts.every((part) => part === AS_READ) ? AS_READ : add({ parts })
+  }
+  visit(state, copy, "free")
+  return `[${[...nodes.keys()].join(",")}]`
+}
+
+/** Makes a value that was just decoded equal to the state of the outline. May modify the value. */
+export const applyOutline = <A>(copy: A, outline: Outline): A => {
+  const visit = (read: unknown, position: number, isHeld: boolean): unknown => {
+    const node = outline[position]
+    if (node === undefined) return read
+    if (!("parts" in node)) return node.value
+    const { keys, parts } = node
+    if (keys === undefined) {
+      const isArray = Array.isArray(read)
+      for (const [at, element] of (elementsOf(read) ?? []).entries()) {
+        const part = visit(element, parts[at] ?? AS_READ, !isArray)
+        if (isArray) Reflect.set(read, at, part)
+      }
+      return read
+    }
+    if (!hasFields(read)) return read
+    const own = (key: string) => (Object.hasOwn(read, key) ? read[key] : undefined)
+    const entries = keys.map((key, at) => [key, visit(own(key), parts[at]!, false)] as const)
+    const present = Object.keys(read)
+    const isKept = entries.every(([key, value], at) => key === present[at] && Object.is(value, read[key]))
+    if (isKept && present.length === keys.length) return read
+    // An object from which keys were deleted takes several times the memory, so a new one is better.
+    if (!isHeld && isPlain(read)) return Object.fromEntries(entries)
+    // The constructor of a newer class may have set further fields.
+    for (const key of isPlain(read) ? present : keys) Reflect.deleteProperty(read, key)
+    for (const [key, value] of entries)
+      Reflect.defineProperty(read, key, { value, configurable: true, enumerable: true, writable: true })
+    return read
+  }
+  return visit(copy, outline.length - 1, false) as A
+}

@@ -1,0 +1,127 @@
+/**
+ * Removes the checks from a Schema. The sender of a command runs the checks of its payload, and no replica runs any.
+ * A check may read a clock, or be wider in the next release. On a replica, it would then stop the node, or give it
+ * another state than the others.
+ *
+ * Effect's `disableChecks` alone would decode other values, so these checks stay:
+ * - Those by which `SchemaBinary` chooses the bytes of a number, such as `isInt`.
+ * - Those that decide between two members of a union, two records of a struct, or the parts of a template literal.
+ */
+import { memoize } from "effect/Function"
+import * as Schema from "effect/Schema"
+import * as SchemaAST from "effect/SchemaAST"
+import { FIXED_WIDTH, representationOf, structOf } from "./Shape.ts"
+
+type AST = SchemaAST.AST
+
+/** Returns the encoded side of a node, or the decoded one. */
+type Side = (ast: AST) => AST
+
+const decoded: Side = (ast) => ast
+const encoded: Side = (ast) => (ast.encoding === undefined ? ast : encoded(ast.encoding.at(-1)!.to))
+
+/** Looks through inner unions. */
+const alternativesOf = (member: AST, side: Side): ReadonlyArray<AST> => {
+  const ast = side(member)
+  if (ast._tag === "Suspend") return alternativesOf(ast.thunk(), side)
+  return ast._tag === "Union" ? ast.types.flatMap((type) => alternativesOf(type, side)) : [ast]
+}
+
+/** No value is of two kinds. `undefined`: the node may accept values of any kind. */
+const kindOf = (ast: AST): string | undefined => {
+  switch (ast._tag) {
+    case "Literal":
+      return typeof ast.literal
+    case "TemplateLiteral":
+      return "string"
+    case "UniqueSymbol":
+      return "symbol"
+    case "Objects":
+      return ast.propertySignatures.length + ast.indexSignatures.length > 0 ? "objects" : undefined
+    case "Declaration":
+      if (structOf(ast) !== undefined) return "objects"
+      return /^effect\/schema\/(?!\w*Json)\w+/.exec(representationOf(ast))?.[0]
+    default:
+      return ["Any", "Enum", "ObjectKeyword", "Unknown", "Void"].includes(ast._tag) ? undefined : ast._tag.toLowerCase()
+  }
+}
+
+/** The required fields of a struct or a class that have only literals. */
+const tagsOf = (ast: AST, side: Side): ReadonlyMap<PropertyKey, ReadonlyArray<unknown>> => {
+  const struct = structOf(ast) ?? ast
+  return new Map(
+    (struct._tag === "Objects" ? struct.propertySignatures : []).flatMap(({ name, type }) => {
+      const values = alternativesOf(type, side)
+      if (SchemaAST.isOptional(side(type)) || !values.every(SchemaAST.isLiteral)) return []
+      return [[name, values.map(({ literal }) => literal)] as const]
+    })
+  )
+}
+
+const areDisjoint = (a: AST, b: AST, side: Side): boolean => {
+  const [kind, otherKind] = [kindOf(a), kindOf(b)]
+  if (kind === undefined || otherKind === undefined) return false
+  if (a._tag === "Literal" && b._tag === "Literal") return a.literal !== b.literal
+  const tags = tagsOf(b, side)
+  const differs = ([name, values]: readonly [PropertyKey, ReadonlyArray<unknown>]) =>
+    tags.get(name)?.every((value) => !values.includes(value)) === true
+  return kind !== otherKind || [...tagsOf(a, side)].some(differs)
+}
+
+/** Whether a member without its checks could take a value from another one, in decoding or in encoding. */
+const decides = (union: SchemaAST.Union, at: number): boolean =>
+  [decoded, encoded].some((side) => {
+    const own = alternativesOf(union.types[at]!, side)
+    return union.types.some((type, other) => {
+      // An earlier member goes first anyway. But if both have one node, `SchemaBinary` must see that it is the same.
+      const isAhead = other < at && union.options?.mode !== "oneOf"
+      const meets = (b: AST) => own.some((a) => (isAhead ? a === b : !areDisjoint(a, b, side)))
+      return other !== at && alternativesOf(type, side).some(meets)
+    })
+  })
+
+const checksOfLayout = (checks: ReadonlyArray<SchemaAST.Check<never>>): ReadonlyArray<SchemaAST.Check<never>> =>
+  checks.flatMap((check) => {
+    if (check.annotations?.[FIXED_WIDTH] !== undefined || representationOf(check) === "effect/schema/isInt")
+      return [check]
+    return check._tag === "FilterGroup" ? checksOfLayout(check.checks) : []
+  })
+
+/** The fields of a node that have other nodes, without their checks. */
+const partsOf = (ast: AST): object | undefined => {
+  switch (ast._tag) {
+    case "Arrays":
+      return { elements: ast.elements.map(strip), rest: ast.rest.map(strip) }
+    case "Objects": {
+      const { indexSignatures: records, propertySignatures: fields } = ast
+      const key = fields.length + records.length > 1 ? decoded : strip
+      return {
+        propertySignatures: fields.map(({ name, type }) => new SchemaAST.PropertySignature(name, strip(type))),
+        indexSignatures: records.map(({ parameter, type }) => new SchemaAST.IndexSignature(key(parameter), strip(type)))
+      }
+    }
+    case "Union":
+      return { types: ast.types.map((type, at) => (decides(ast, at) ? type : strip(type))) }
+    case "Declaration":
+      return { typeParameters: ast.typeParameters.map(strip) }
+    case "Suspend":
+      return { thunk: () => strip(ast.thunk()) }
+    default:
+      return undefined
+  }
+}
+
+const strip: (ast: AST) => AST = memoize((ast: AST): AST => {
+  const parts = partsOf(ast)
+  if (parts === undefined && ast.checks === undefined && ast.encoding === undefined) return ast
+  const checks = checksOfLayout(ast.checks ?? [])
+  return Object.assign(Object.create(Object.getPrototypeOf(ast)), ast, parts, {
+    checks: checks.length > 0 ? checks : undefined,
+    encodingChecks: undefined,
+    encoding: ast.encoding?.map(({ to, transformation }) => new SchemaAST.Link(strip(to), transformation))
+  })
+})
+
+/** Returns a Schema with the same bytes and the same decoded values, which also accepts what only a check refuses. */
+export const withoutChecks = <A>({ ast }: Schema.ConstraintCodec<A, unknown>): Schema.ConstraintCodec<A, unknown> =>
+  Schema.make<Schema.Codec<A, unknown>>(strip(ast))

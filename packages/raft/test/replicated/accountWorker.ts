@@ -1,0 +1,32 @@
+/** The thread of a node with an account and a log on disk. Its argument is the JSON of `Settings`. */
+import { Effect } from "effect"
+import * as ReplicatedThread from "../../src/ReplicatedThread.ts"
+import * as SqliteLogStorage from "../../src/SqliteLogStorage.ts"
+import * as TcpTransport from "../../src/TcpTransport.ts"
+import { accountWith } from "../support/objects.ts"
+
+export interface Settings {
+  readonly id: string
+  readonly path: string
+  readonly fee: number
+  readonly canClose?: boolean
+  readonly join?: ReadonlyArray<string>
+  readonly acceptRecomputedState?: boolean
+  readonly stopSnapshotMillis?: number
+}
+
+const { canClose, fee, path, ...options } = JSON.parse(process.argv[2]!) as Settings
+
+await ReplicatedThread.serve(
+  Effect.map(TcpTransport.make({ listen: "127.0.0.1:0" }), (transport) => ({
+    ...options,
+    objects: accountWith(fee, canClose),
+    transport,
+    storage: SqliteLogStorage.layer({ path }),
+    tickMillis: 200,
+    digestMillis: 100,
+    leaderWaitMillis: 60_000,
+    founderWaitMillis: 0,
+    ...(options.join === undefined && { members: { [options.id]: transport.address } })
+  }))
+)
