@@ -48,6 +48,12 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
     isApplication: true,
     load: () => workloadsOf(import("./applications/counters.ts"))
   },
+  "hand-overs": {
+    title: "a mutex and a semaphore between processes, beside a list in Redis",
+    needs: [redis, postgres],
+    isApplication: true,
+    load: () => workloadsOf(import("./applications/handOvers.ts"))
+  },
   requests: {
     title: "the latency of single requests of a web service, beside ioredis and BullMQ",
     needs: [redis],
@@ -198,6 +204,11 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
     title: "a tuple space over TCP, beside Rinda",
     needs: [ruby],
     load: () => workloadsOf(import("./servers/remoteTuples.ts"))
+  },
+  "tuple-hand-over": {
+    title: "a tuple that takers wait for on Redis, beside BLPOP",
+    needs: [redis],
+    load: () => workloadsOf(import("./servers/tupleHandOver.ts"))
   },
   "remote-locks": {
     title: "a lock over typed RPC, beside the same on a RemoteStore",

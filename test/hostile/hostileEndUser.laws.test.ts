@@ -137,8 +137,8 @@ const hostileRun = Effect.gen(function* () {
   expect(tags.filter((tag) => !eve.sent.has(tag)).length).toBeLessThan(isFullScale ? 1 : tags.length * 0.8)
   for (const client of clients) expect(client.successes.get(open)).toBeGreaterThan(requests / perRound / 2)
   const needsNoRight = planOf(served).served.flatMap(([tag, { table }]) =>
-    Object.entries(table).flatMap(([name, { isUpkeep, right, runs }]) =>
-      isUpkeep === true || right === "own" || runs === "unguarded" ? [`${tag}.${name}`] : []
+    Object.entries(table).flatMap(([name, { isUpkeep, right }]) =>
+      isUpkeep === true || right === "own" ? [`${tag}.${name}`] : []
     )
   )
   // Everybody has the right to these, though some of them always fail.

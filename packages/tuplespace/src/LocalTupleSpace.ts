@@ -15,33 +15,31 @@ import { inMillis } from "@weft/domain/extension"
 import { isPauseNear, withoutYield } from "@weft/domain/internal"
 import { invalidInput, limitExceeded, overloaded } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
+import { isDeadLetter } from "@weft/domain/core/sessions/TupleRules"
 import { typeId } from "@weft/domain/core/typeId"
 import { type Entry, SpaceTable } from "./core/SpaceTable.ts"
 import * as Template from "./core/Template.ts"
 import type { Compiled, Match, Predicates } from "./core/Template.ts"
 import { aritiesOf, arityMismatch } from "./internal/arities.ts"
 import { describer } from "./internal/describer.ts"
+import { endOfLease } from "./internal/endOfLease.ts"
 import { type Listener, makeListener, noticesOf, notifyOne } from "./internal/listeners.ts"
 import { type SpaceLimits, limitsOf } from "./internal/limits.ts"
-import type { Definition, Interest, Leased, LocalTupleSpace, Notice, TupleSpace } from "./TupleSpace.ts"
+import type { Definition, Interest, Leased, Notice, TupleSpace } from "./TupleSpace.ts"
 import { reportListening } from "@weft/domain/internal/client"
 
-/** Makes a space in this process. Every call makes a new space, even with the same name. */
+/** Makes a space in this process. Every call makes a new space, even with the same name. A server can't offer it. */
 export const make = <TS extends Schema.Constraint, Ps extends Predicates = {}>(
   name: string,
   definition: Definition<TS, Ps> & (TS["Type"] extends ReadonlyArray<unknown> ? unknown : "A space holds tuples")
-): LocalTupleSpace<Extract<TS["Type"], ReadonlyArray<unknown>>, Ps> => new Space(name, definition)
-
-/** Whether a value is a space that `make` has made. */
-export const isLocal = (value: unknown): value is LocalTupleSpace<any, any> => Space.is(value)
+): TupleSpace<Extract<TS["Type"], ReadonlyArray<unknown>>, Ps> => new Space(name, definition)
 
 /** After so many new tuples with a time to live, expired tuples are removed. */
 const tuplesPerCleanup = 1024
 
-class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements LocalTupleSpace<T, Ps> {
+class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements TupleSpace<T, Ps> {
   static readonly is = typeId(this, "LocalTupleSpace")
   readonly name: string
-  readonly definition: Definition<Schema.Constraint, Ps>
   /** The takes and reads that wait now, with their templates. Stamps show the order in which they came. */
   readonly interests: Effect.Effect<ReadonlyArray<Interest>>
   readonly takeDeadLetters: Effect.Effect<ReadonlyArray<T>>
@@ -62,7 +60,6 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
 
   constructor(name: string, definition: Definition<Schema.Constraint, Ps>) {
     this.name = name
-    this.definition = definition
     this.isTuple = Schema.is(definition.tuple)
     this.describe = describer(definition.tuple)
     this.predicates = definition.predicates ?? {}
@@ -124,7 +121,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
           this.leased++
           return { entry, done: false }
         }),
-        (lease) => Effect.map(this.now(), (now) => lease.done || this.requeue(lease.entry, now)),
+        (lease, exit) => Effect.map(this.now(), (now) => lease.done || this.endLease(lease.entry, exit, now)),
         { interruptible: true }
       ),
       (lease): Leased<Match<T, P>> => ({
@@ -153,25 +150,9 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
       })
     )
 
-  /** Takes for a caller in another process, who may requeue the tuples. See `ShareableSpace`. */
-  readonly takeFor = <A>(
-    template: unknown,
-    max: number | undefined,
-    taken: (tuples: ReadonlyArray<T>, requeue: () => void) => A
-  ): Effect.Effect<A, StoreError> => {
-    const toResult = (found: ReadonlyArray<Entry<T>>): A =>
-      taken(
-        found.map(({ tuple }) => tuple),
-        () => found.forEach((entry) => this.undoTake(entry))
-      )
-    return max === undefined
-      ? this.match(template, true, (entry) => toResult([entry]))
-      : this.matchAll(template, true, max, toResult)
-  }
-
   /** Requeues a tuple that its taker never saw. This doesn't count as a return. */
   private undoTake(entry: Entry<T>): void {
-    this.table.requeue({ ...entry, returns: entry.returns - 1 })
+    this.table.requeue(entry, entry.returns)
     this.resumeWaiters()
   }
 
@@ -200,11 +181,12 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     if (this.listeners.size > 0) for (const listener of Array.from(this.listeners)) notifyOne(listener, tuple)
   }
 
-  private requeue(entry: Entry<T>, now: number): void {
+  private endLease(entry: Entry<T>, exit: Exit.Exit<unknown, unknown>, now: number): void {
     this.leased--
-    if (entry.returns + 1 > this.limits.maxReturns) this.deadLetters.push(entry.tuple)
+    const returns = entry.returns + (endOfLease(exit) === "released" ? 1 : 0)
+    if (isDeadLetter(returns, this.limits.maxReturns)) this.deadLetters.push(entry.tuple)
     // Otherwise it has expired. A waiting taker must not get it.
-    else if (entry.expiresAtMillis > now) this.table.requeue(entry)
+    else if (entry.expiresAtMillis > now) this.table.requeue(entry, returns)
     this.resumeWaiters()
   }
 

@@ -54,7 +54,7 @@ it("a lease whose request arrives late is held by nobody", () => {
   )
 })
 
-it("a tuple that was handed to a take which then fails goes back", () => {
+it("a tuple that was due to a take which then fails is free again", () => {
   const { sync: _, ...memory } = MemoryBackend.make()
   let isRefusing = true
   const backend = Backend.of({
@@ -64,7 +64,8 @@ it("a tuple that was handed to a take which then fails goes back", () => {
         ({ writes }) =>
           writes.length > 0 &&
           writes.every((write) => write._tag === "Delete" || write._tag === "Add") &&
-          writes.some((write) => write._tag === "Delete" && write.key.includes("flight"))
+          writes.some((write) => write._tag === "Delete" && write.key.includes("wait")) &&
+          writes.some((write) => write._tag === "Add")
       )
       return isRefusing && receives
         ? Effect.fail(storeError(new Denied({ message: "refused" })))
@@ -77,7 +78,7 @@ it("a tuple that was handed to a take which then fails goes back", () => {
     yield* space.out(["a", "1"])
     yield* Fiber.join(waiting)
     isRefusing = false
-    yield* waitForCount(1)
+    assert.deepStrictEqual(yield* space.take(["a", any]), ["a", "1"])
   }).pipe(Effect.provide(Store.layer(Layer.succeed(Backend, backend), { commitGraceMillis: 20 })), (program) =>
     new Sim().run(program)
   )

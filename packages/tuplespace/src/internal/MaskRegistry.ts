@@ -1,8 +1,8 @@
 /**
  * Reads which indexes a tuple space in a store has (step 2 in docs/internals/TUPLES.md). An index finds tuples of one
  * length (arity) by their values in certain fields. A bit mask says which fields: the mask 0b101 stands for the first
- * and the third. The store has one cell for each index. Each transaction that needs the indexes reads these cells, so
- * it never uses an outdated list. The cache only saves encoding and decoding.
+ * and the third. The store has one cell for each index. Each transaction that needs the indexes has these cells in its
+ * read set, so it never commits with an outdated list.
  */
 import type { Range } from "@weft/domain/core/commits/Commit"
 import type { Key } from "@weft/domain/core/keys/Key"
@@ -10,7 +10,7 @@ import { encodePart } from "@weft/domain/core/keys/KeyCodec"
 import * as KeyDecode from "@weft/domain/core/keys/KeyDecode"
 import type { Value } from "@weft/domain/core/values/Value"
 import { type Item, type TxView } from "@weft/domain/extension"
-import { readyValue } from "@weft/domain/internal"
+import { readyValue, StableRange } from "@weft/domain/internal"
 import { classesOf, rangeOf, type SpaceKeys } from "./SpaceKeys.ts"
 
 /** Arities to cache. Another one clears the cache. */
@@ -34,7 +34,7 @@ export interface IndexedMasks {
 }
 
 interface CachedArity {
-  readonly range: Range
+  readonly cells: StableRange
   kept: IndexedMasks
 }
 
@@ -48,20 +48,27 @@ export class MaskRegistry {
 
   /** Returns the range of an arity's cells. */
   range(arity: number): Range {
-    return this.#arity(arity).range
+    return this.#arity(arity).cells.range
   }
 
   /** Returns the key of an index's cell. */
   cellKey(arity: number, mask: number): Key {
-    return this.#arity(arity).range.start + encodePart(mask)
+    return this.range(arity).start + encodePart(mask)
   }
 
   /** Reads the masks of an arity. */
   read(tx: TxView, arity: number): IndexedMasks {
     const cached = this.#arity(arity)
-    const items = tx.range(cached.range)
-    if (!isSame(cached.kept, items)) cached.kept = toIndexedMasks(items, cached.range.start)
-    return cached.kept
+    return masksIn(cached, cached.cells.read(tx))
+  }
+
+  /**
+   * Like `read`, without a round trip, for a transaction of its own that writes. The read cache would not keep the masks
+   * for long beside busy writers.
+   */
+  guess(tx: TxView, arity: number): IndexedMasks {
+    const cached = this.#arity(arity)
+    return masksIn(cached, cached.cells.guess(tx))
   }
 
   /** Returns the position of a tuple in each index. Tuples with the same values there have the same position. */
@@ -73,7 +80,10 @@ export class MaskRegistry {
     let cached = this.#arities.get(arity)
     if (cached === undefined) {
       const prefix = this.#masks + encodePart(arity)
-      cached = { range: rangeOf(prefix, readLimit), kept: { prefix, masks: [0], cells: [], ready: [] } }
+      cached = {
+        cells: new StableRange(rangeOf(prefix, readLimit)),
+        kept: { prefix, masks: [0], cells: [], ready: [] }
+      }
       if (this.#arities.size >= maxArities) this.#arities.clear()
       this.#arities.set(arity, cached)
     }
@@ -87,6 +97,11 @@ export const isReadyValue = (value: Value): boolean => value.size === readyValue
 /** Returns whether the index of a mask can be used. */
 export const isReadyIn = ({ masks, ready }: IndexedMasks, mask: number): boolean =>
   mask === 0 || ready[masks.indexOf(mask) - 1] === true
+
+const masksIn = (cached: CachedArity, items: ReadonlyArray<Item>): IndexedMasks => {
+  if (!isSame(cached.kept, items)) cached.kept = toIndexedMasks(items, cached.cells.range.start)
+  return cached.kept
+}
 
 const isSame = ({ cells, ready }: IndexedMasks, items: ReadonlyArray<Item>): boolean => {
   if (items.length !== cells.length) return false

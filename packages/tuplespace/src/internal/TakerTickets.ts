@@ -22,8 +22,6 @@ export interface TicketRecord {
   readonly nonce: string
   /** Missing if only the taker's process can match the template. */
   readonly template?: TemplateData | undefined
-  /** Whether the taker is about to take the tuple at its position itself (`TupleClaims.ts`). */
-  readonly isClaim?: boolean | undefined
   /** The template as text, for `interests`. */
   readonly shown: ReadonlyArray<unknown>
 }
@@ -86,10 +84,10 @@ export class Templates {
   private readonly failures = new Map<string, TakeFailure>()
   private readonly foreignTemplates = new WeakMap<TicketRecord, Template.Compiled>()
   private readonly predicates: Template.Predicates
-  /** What the sessions begin with whose takes this process may serve. */
+  /** What the sessions begin with whose tickets this process respects. */
   private readonly sessionPrefix: string
 
-  /** `user`: `Capabilities.user`. Such a process can't hand a tuple to other users, whose processes serve themselves. */
+  /** `user`: `Capabilities.user`. Such a process can't check the tickets of other users, so it treats them as private. */
   constructor(predicates: Template.Predicates, user?: string) {
     this.sessionPrefix = ownPrefix(user)
     this.predicates = predicates
@@ -125,7 +123,7 @@ export class Templates {
     return this.ownTemplates.size
   }
 
-  /** Returns `undefined` for a template that only another process can match, or serve. */
+  /** Returns `undefined` for a template that only another process can match, or check. */
   templateOf(record: TicketRecord): Template.Compiled | undefined {
     if (!record.sid.startsWith(this.sessionPrefix)) return undefined
     const decoded = this.ownTemplates.get(record.nonce) ?? this.foreignTemplates.get(record)

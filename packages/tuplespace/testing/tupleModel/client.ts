@@ -49,6 +49,8 @@ const withChanges = (focus: ClientFocus, changes: Partial<Client>): ClientFocus 
 
 const currentAction = ({ at, script }: Client): Action => script[at]!
 
+const keysOf = ({ cleanupKey, ticketKey }: Client) => ({ cleanupKey: cleanupKey!, ticketKey: ticketKey! })
+
 const operationOf = ({ setup, state }: ClientFocus, client: Client, kind: CommitKind): ((tx: TxView) => unknown) => {
   const { cells } = setup
   const template = client.template!
@@ -83,10 +85,11 @@ const operationOf = ({ setup, state }: ClientFocus, client: Client, kind: Commit
       return (tx) => sessionOps.open(tx, sessionName(client.process, client.sessionNumber + 1))
     case "receive":
       return (tx) => {
-        const received = cells.receivedTuple(tx, client.cleanupKey!)
-        if (received === undefined || received === "gone") return undefined
-        cells.settle(tx, client.cleanupKey!, "received")
-        return received
+        const due = cells.redeem(tx, keysOf(client), template, client.offer!)
+        if (due === undefined) return undefined
+        if (currentAction(client).act !== "lease") return cells.receive(tx, due, client.cleanupKey!)
+        cells.handOver(tx, due, client.cleanupKey!, client.taking!.nonce)
+        return "leased"
       }
     case "leaseFirst":
       return (tx) => {
@@ -139,7 +142,7 @@ export const onCommitted = (before: ClientFocus, kind: CommitKind, value: unknow
     case "open":
       return onSessionOpened(focus)
     case "receive":
-      return value === undefined ? retryAction(focus) : onTuple(focus, value as Taken<Tuple>)
+      return onOfferTaken(withChanges(focus, { offer: undefined }), value as Taken<Tuple> | "leased" | undefined)
     case "leaseFirst":
       return onLeaseSearched(focus, value as "gone" | "none" | "taken")
     case "done":
@@ -178,6 +181,13 @@ const onTuple = (focus: ClientFocus, taken: Taken<Tuple>): State => {
   return startNextAction(withConsumed(focus, taken.tuple[1]))
 }
 
+/** If the tuple of an offer has gone, the client goes on waiting. */
+const onOfferTaken = (focus: ClientFocus, taken: Taken<Tuple> | "leased" | undefined): State => {
+  if (typeof taken === "object") return onTuple(focus, taken)
+  if (clientOf(focus).isEnding) return requeueAll(focus)
+  return withChanges(focus, taken === "leased" ? { phase: "hold", taking: undefined } : { phase: "await" }).state
+}
+
 const retryAction = (focus: ClientFocus): State => {
   if (clientOf(focus).isEnding) return requeueAll(focus)
   return scheduleAction(
@@ -212,12 +222,9 @@ const onTicketStored = (
 ): State => {
   if (value === undefined) return clientOf(focus).isEnding ? requeueAll(focus) : openNewSession(focus)
   if (clientOf(focus).isEnding) return requeueAll(focus)
-  const { process: at, taking } = clientOf(focus)
   const stamp = stampBytes(version, value.index)
-  const { state } = withChanges(focus, { phase: "await", cleanupKey: takesPrefix(taking!.sid) + stamp })
-  const process = state.processes[at]!
-  const newKeys = { ...process.newKeys, tickets: [...process.newKeys.tickets, value.prefix + stamp] }
-  return { ...state, processes: state.processes.with(at, { ...process, newKeys }) }
+  const cleanupKey = takesPrefix(clientOf(focus).taking!.sid) + stamp
+  return withChanges(focus, { phase: "await", cleanupKey, ticketKey: value.prefix + stamp }).state
 }
 
 const onLeaseSearched = (focus: ClientFocus, value: "gone" | "none" | "taken"): State => {
@@ -242,22 +249,18 @@ export const continueLease = (focus: ClientFocus): State => {
 
 const release = (focus: ClientFocus): State => send(focus, "release")
 
-/** Waits until a tuple was handed over to the client. */
-export const awaitTuple = (focus: ClientFocus): State => {
-  const { cells } = focus.setup
-  const { cleanupKey } = clientOf(focus)
+/** Waits until the client's ticket is gone, because its session has ended. The client then takes again. */
+export const checkTicket = (focus: ClientFocus): State => {
   const { isWaiting, request } = runOperation(
     focus.state.store,
     (tx) => {
-      if (cells.receivedTuple(tx, cleanupKey!) === undefined) throw retry
+      if (focus.setup.cells.isWaiting(tx, keysOf(clientOf(focus)))) throw retry
     },
     focus.state.now
   )
-  if (isWaiting) return withChanges(focus, { watch: { request, isStale: false } }).state
-  const delivered = withChanges(focus, { watch: undefined, taking: undefined })
-  return currentAction(clientOf(focus)).act === "lease"
-    ? withChanges(delivered, { phase: "hold" }).state
-    : send(delivered, "receive")
+  return isWaiting
+    ? withChanges(focus, { watch: { request, isStale: false } }).state
+    : retryAction(withChanges(focus, { watch: undefined }))
 }
 
 /** From now on the process sees every new tuple. Then a take sends its ticket, and a reader looks again. */

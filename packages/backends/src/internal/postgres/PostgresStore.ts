@@ -17,17 +17,18 @@ import { makeEntry } from "@weft/domain/core/commits/shortLived"
 import { turnName, turnUseOf } from "@weft/domain/core/commits/Turns"
 import { epochOf, type Version } from "@weft/domain/core/commits/Version"
 import { type Channel, channelsOf } from "@weft/domain/core/keys/Channels"
+import { expiringShare } from "@weft/domain/core/machine/RecentCommits"
 import { closedError, commitUnknown } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
-import type { Interest, LogPage } from "../shared/ChangeReader.ts"
+import { channelsWith, type Interest, type LogPage } from "../shared/ChangeReader.ts"
+import type { Announcer } from "./Announcer.ts"
 import { arrayText, bytesOf, cellOf, channelParams, keyOf, commitKeysOf } from "./columns.ts"
 import { commitResults, decodeReplies, encodeBatch, type RepliesRow, settingFields } from "./commitCodec.ts"
-import { type Response, type Server, withRealClock } from "./connections/Server.ts"
+import { type Behind, type Response, type Server, withRealClock } from "./connections/Server.ts"
 import { changeParameters, changesOf, type Knowledge } from "./fastPath/Changes.ts"
 import type { CircuitBreaker } from "./fastPath/CircuitBreaker.ts"
 import { Fronts } from "./Fronts.ts"
 import { LargeValues } from "./largeValues.ts"
-import type { Notifier } from "./Notifier.ts"
 import { type CallFailed, toStoreError } from "./postgresError.ts"
 import { quoted } from "./sql/schemaSql.ts"
 import { originOf } from "@weft/domain/core/StoreIdentity"
@@ -37,7 +38,7 @@ import { type OpenedRow, serverNameSql } from "./sql/openSql.ts"
 export interface Options {
   readonly server: Server
   /** Tells other processes of a commit. */
-  readonly announce: Notifier["announce"]
+  readonly announcer: Announcer
   readonly schema: string
   readonly namespace: string
   /** How messages name the store. */
@@ -116,6 +117,7 @@ interface CellsRow extends Update {
 /** A result of `read_log`. */
 interface LogRow extends Stamp {
   readonly log_start: Version
+  readonly expiring: Version | null
   readonly last_version: Version
   readonly clients: Column<Uint8Array>
   readonly sequences: ReadonlyArray<number>
@@ -150,6 +152,8 @@ export class PostgresStore {
   private readonly knownClient: { ofBatches?: string | undefined; withSql?: string | undefined } = {}
   /** The clients that may have a turn, as far as this process knows. */
   private readonly holders = new Set<string>()
+  /** Whether the last commit has found a process that listens. */
+  private hasListeners = false
   readonly known: KnownStore
   private readonly openLock = Semaphore.makeUnsafe(1)
 
@@ -207,7 +211,7 @@ export class PostgresStore {
       if (next !== undefined) return StoreError.is(next) ? Effect.fail(next) : this.openStep(next)
       if (epochOf(this.seen) === epochOf(seen)) return Effect.void
       this.cache.addCommits([], [], { version: this.seen }, this.cache.ask())
-      if (seen >= 0) options.announce(namespace, this.seen, "all")
+      if (seen >= 0) options.announcer.announce(namespace, this.seen, "all")
       this.onNewVersion?.("all")
       return Effect.void
     })
@@ -261,11 +265,13 @@ export class PostgresStore {
   private query<Row, A>(
     [sql, params]: Statement,
     toError: (failure: CallFailed) => StoreError,
-    onResponse: (response: Response<Row>) => Effect.Effect<A, StoreError>
+    onResponse: (response: Response<Row>) => Effect.Effect<A, StoreError>,
+    behind?: Behind
   ): Effect.Effect<A, StoreError> {
     const { clock, server } = this.options
     const mark = clock.mark()
-    return Effect.matchEffect(server.query<Row & { readonly seconds: number | null }>(sql, params, this.seen < 0), {
+    const sent = server.query<Row & { readonly seconds: number | null }>(sql, params, this.seen < 0, behind)
+    return Effect.matchEffect(sent, {
       onFailure: (failure) => Effect.fail(toError(failure)),
       onSuccess: (response) => {
         const { seconds } = response.rows[0]!
@@ -360,7 +366,8 @@ export class PostgresStore {
       const id = mayBeCommitted || failure.mayHaveRun ? firstId(requests) : undefined
       return id ? this.unknown(id, failure.message, failure.cause) : this.toError(failure)
     }
-    return this.query(call, toError, onResponse)
+    const behind = this.hasListeners ? this.options.announcer.behind(this.namespace, requests) : undefined
+    return this.query(call, toError, onResponse, behind)
   }
 
   private unknown(id: Commit.CommitId, why: string, cause?: unknown): StoreError {
@@ -387,7 +394,8 @@ export class PostgresStore {
       // A request with a known id is answered with the version of its first copy, which may have had other writes.
       if (reply._tag === "Committed" && reply.version > version - own.length) this.fronts.addCommit(requests[i]!, reply)
     })
-    if (own.length > 0 && row.has_listeners) this.options.announce(this.namespace, version, channelsIn(own))
+    this.hasListeners = row.has_listeners
+    if (own.length > 0 && row.has_listeners) this.options.announcer.announce(this.namespace, version, channelsIn(own))
     this.see(row, own)
   }
 
@@ -464,14 +472,16 @@ export class PostgresStore {
 
   /** Returns the next commits after `from` that meet an interest, if the log has them. */
   readLog(from: Version, interests: ReadonlyArray<Interest>): Effect.Effect<LogPage, StoreError> {
-    const channels = [interests, interests.filter(({ values }) => values)].flatMap((some) =>
-      channelParams(some.map(({ channel }) => channel))
+    const channels = (["keys", "before", "values"] as const).flatMap((detail) =>
+      channelParams(channelsWith(interests, detail))
     )
-    return this.call("read_log", [String(from), ...channels], (rows: ReadonlyArray<LogRow>) => {
-      const { last_version: upTo, log_start: trimmedTo, store_version: version } = rows.at(-1)!
+    const isForSnapshot = interests.some(({ detail }) => detail === "before")
+    const safeBytes = isForSnapshot ? Math.floor(expiringShare * this.options.recentBytes) : Number.MAX_SAFE_INTEGER
+    return this.call("read_log", [String(from), ...channels, String(safeBytes)], (rows: ReadonlyArray<LogRow>) => {
+      const { expiring, last_version: upTo, log_start: trimmedTo, store_version: version } = rows.at(-1)!
       const logStart = Math.max(trimmedTo, version - this.options.limits.recentCommits)
       this.note(rows.at(-1)!)
-      return { version, logStart, upTo, records: rows.flatMap(recordsOf) }
+      return { version, logStart, expiring: expiring ?? undefined, upTo, records: rows.flatMap(recordsOf) }
     })
   }
 

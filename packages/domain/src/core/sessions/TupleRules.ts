@@ -1,6 +1,6 @@
 /**
  * Decides what happens to a tuple when the process that takes it confirms, gives up or dies. While a take waits for a
- * tuple, it has a ticket in a queue. The tuple that it gets is set aside until the end of the take.
+ * tuple, it has a ticket in a queue. A leased tuple is set aside until the end of the lease.
  *
  * This is not in the package of tuple spaces, because any process may have to clean up after another one, even if it does
  * not use that package. Numbers in brackets are steps of the algorithm in docs/internals/TUPLES.md.
@@ -11,7 +11,7 @@ export type TakeCleanup = "ticket" | "restore" | undefined
 
 /**
  * How a take ends: `received` by its caller [14], `done` or `released` by a lease [17], `cancelled` [15], or `died`
- * with its session [16].
+ * with its session [16]. An interrupted lease and the planned end of a session are `cancelled`.
  */
 export type TakeEnd = "received" | "done" | "cancelled" | "released" | "died"
 

@@ -47,6 +47,8 @@ export class AsyncReader implements Reader {
   static readonly is = typeId(this, "AsyncReader")
   /** Keys that `getUsuallyAbsent` has found absent. */
   readonly absentKeys = new Set<Key>()
+  /** For each collection, how often `assumeNew` would have been right lately. */
+  readonly insertCredits = new Map<Key, number>()
   readonly fetcher: Fetcher
   private readonly engine: ContendedEngine & EngineWithPast
   private readonly holds: Holds
@@ -388,6 +390,11 @@ export class AsyncReader implements Reader {
     if (snapshot.state === "empty" || version === snapshot.version) return cell
     const isOlder = typeof cell === "object" && cell.version <= snapshot.version
     return isOlder && epochOf(version) === epochOf(snapshot.version) ? cell : "unknown"
+  }
+
+  /** Whether the read cache can give an attempt a range. */
+  isCached(attempt: AsyncAttempt, range: Range): boolean {
+    return this.cachedRange(attempt, range, this.cacheVersion(attempt)) !== undefined
   }
 
   private cachedRange({ snapshot }: AsyncAttempt, range: Range, version: Version): ReadonlyArray<Entry> | undefined {

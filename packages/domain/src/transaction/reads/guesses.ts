@@ -2,13 +2,19 @@
  * Lets an operation guess what the store has, which saves the round trip of a read. The guess joins the read set, so the
  * commit validates it. A wrong one costs an attempt, but is no conflict. Only a first attempt guesses, and none on a
  * store in memory, or that holds its version.
+ *
+ * No error follows from a guess. An attempt that has guessed either commits writes, or runs again without guessing.
  */
-import type { Cell, Range } from "../../core/commits/Commit.ts"
+import { isTooLarge } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Cell, Entry, Range } from "../../core/commits/Commit.ts"
 import { JournalEntry, WriteKind } from "../../core/commits/JournalEntry.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Value } from "../../core/values/Value.ts"
 import { asAttempt, type Attempt } from "../kernel/Attempt.ts"
-import type { TxView } from "../kernel/TxView.ts"
+import type { Restart } from "../kernel/Ending.ts"
+import type { Participant } from "../kernel/Participant.ts"
+import type { Item, TxView } from "../kernel/TxView.ts"
 import type { AsyncReader } from "./AsyncReader.ts"
 import { type AsyncAttempt, isAsync } from "./AsyncSnapshot.ts"
 
@@ -23,7 +29,34 @@ export const mayGuess = (attempt: Attempt): attempt is AsyncAttempt =>
   attempt.snapshot.past === undefined
 
 // The cast is right, because no other reader opens such a snapshot.
-const readerOf = ({ engine }: AsyncAttempt) => engine.reader as AsyncReader
+export const readerOf = ({ engine }: AsyncAttempt) => engine.reader as AsyncReader
+
+const unchecked: Restart = { _tag: "Restart", reason: "its outcome had rested on a guess" }
+
+/**
+ * Only a commit with writes validates a guess, and the limits of a request are checked before that. So any other outcome might
+ * be the result of a wrong guess.
+ */
+class GuessCheck implements Participant {
+  private readonly guessing: Attempt
+
+  constructor(guessing: Attempt) {
+    this.guessing = guessing
+  }
+
+  beforeCommit(attempt: Attempt, isWriting: boolean): void {
+    if (attempt === this.guessing && !isWriting) attempt.abort(unchecked)
+  }
+
+  onFailedCommit(error: StoreError): Restart | undefined {
+    return this.guessing.transaction.attempt === this.guessing && isTooLarge(error) ? unchecked : undefined
+  }
+}
+
+const noteAssumption = (attempt: AsyncAttempt): void => {
+  if (!attempt.snapshot.hasAssumptions) attempt.transaction.join(new GuessCheck(attempt))
+  attempt.snapshot.hasAssumptions = true
+}
 
 /** Returns a cell that was read, for a later `assume`. Never waits: `undefined` if it came from a pending commit. */
 export const acknowledgedCell = (tx: TxView, key: Key): Cell | undefined => {
@@ -38,13 +71,13 @@ export const acknowledgedCell = (tx: TxView, key: Key): Cell | undefined => {
 export const assume = (tx: TxView, key: Key, cell: Cell | undefined): void => {
   const attempt = asAttempt(tx)
   if (!mayGuess(attempt)) return
-  const { journal, snapshot } = attempt
+  const { journal } = attempt
   // If the operation runs again after a fetch, its journal entries still exist, but `rollback` has cleared their cells.
   const entry = journal.find(key) ?? journal.addEntry(new JournalEntry(key))
   if (entry.known || entry.kind !== WriteKind.none) return
   entry.base = cell
   entry.known = true
-  snapshot.hasAssumptions = true
+  noteAssumption(attempt)
 }
 
 /** Like `assume`, for empty ranges. Returns `false` if the operation must read them instead, also where that is cheap. */
@@ -53,7 +86,7 @@ export const assumeEmpty = (tx: TxView, ranges: ReadonlyArray<Range>): boolean =
   if (!mayGuess(attempt) || attempt.engine.backend.capabilities.reach === "host") return false
   if (ranges.some(({ end, start }) => readerOf(attempt).speculativeReads.isWritten(start, end))) return false
   for (const { end, start } of ranges) attempt.journal.addRange({ start, end, entries: [], isAssumed: true })
-  attempt.snapshot.hasAssumptions = true
+  noteAssumption(attempt)
   return true
 }
 
@@ -72,4 +105,49 @@ export const getUsuallyAbsent = (tx: TxView, key: Key): Value | undefined => {
   if (value !== undefined || absentKeys.size >= maxAbsentKeys) absentKeys.delete(key)
   else absentKeys.add(key)
   return value
+}
+
+/** A short range that rarely changes. It remembers the entries that each opened store has last read there. */
+export class StableRange {
+  readonly range: Range
+  readonly #lastRead = new WeakMap<object, ReadonlyArray<Entry>>()
+
+  constructor(range: Range) {
+    this.range = range
+  }
+
+  /** Like `tx.range`. */
+  read(tx: TxView): ReadonlyArray<Item> {
+    const items = tx.range(this.range)
+    const read = isAsync(asAttempt(tx)) ? this.#inReadSet(tx) : undefined
+    if (read !== undefined) this.#lastRead.set(tx.store, read.entries)
+    return items
+  }
+
+  /**
+   * Like `read`, but assumes that the range is unchanged if a read would cost a round trip. This is only for operations
+   * that write, and that are a transaction of their own.
+   */
+  guess(tx: TxView): ReadonlyArray<Item> {
+    const attempt = asAttempt(tx)
+    if (!mayGuess(attempt)) return this.read(tx)
+    const entries = this.#lastRead.get(tx.store)
+    const { end, start } = this.range
+    if (entries === undefined || this.#isInMemory(attempt) || readerOf(attempt).speculativeReads.isWritten(start, end))
+      return this.read(tx)
+    attempt.journal.addRange({ start, end, entries, isAssumed: true })
+    noteAssumption(attempt)
+    return entries.map(({ cell, key }) => ({ key, value: cell.value }))
+  }
+
+  /** A store checks a range that was read by its recent commits, which is cheaper than comparing the entries. */
+  #isInMemory(attempt: AsyncAttempt): boolean {
+    if (attempt.engine.backend.capabilities.reach === "host" || this.#inReadSet(attempt) !== undefined) return true
+    return readerOf(attempt).isCached(attempt, this.range)
+  }
+
+  #inReadSet(tx: TxView) {
+    const { end, start } = this.range
+    return asAttempt(tx).journal.ranges?.findLast((each) => each.start === start && each.end === end)
+  }
 }

@@ -1,0 +1,180 @@
+/**
+ * The takes of one process that wait in one space. Decides when a take is offered a tuple, and when it must look at the
+ * store (steps 11 and 12 in docs/internals/TUPLES.md). Does no I/O: `SpaceWatcher.ts` brings the changes and the looks.
+ *
+ * | state | meaning | what follows |
+ * | --- | --- | --- |
+ * | `new` | Its ticket is not stored yet. | `due`, when it is |
+ * | `due` | The process may not know all its matches. | `looking` |
+ * | `looking` | A read of the store is in flight. | `offered`, `following` or `behind` |
+ * | `behind` | Earlier takers are due its matches, which the feed has not shown. | `due`, at the next change |
+ * | `following` | The feed has shown all its matches. | `offered`, or `due` if its pair is not certain |
+ * | `offered` | Its fiber takes a tuple. | its end, or `due` if the tuple has gone |
+ */
+import type { Cell, Entry, KeyChange } from "@weft/domain/core/commits/Commit"
+import type { Key } from "@weft/domain/core/keys/Key"
+import { type Compiled, matchesSafely } from "../core/Template.ts"
+import { FollowedSpace, type FollowedTuple } from "./FollowedSpace.ts"
+import type { Pair } from "./matchInStore.ts"
+import { stampOf } from "./SpaceKeys.ts"
+import type { FoundTicket } from "./TakerQueue.ts"
+import type { Templates } from "./TakerTickets.ts"
+
+/** The tuple that a waiting take is due. With the cells, the take needs no read. */
+export interface Offer {
+  readonly tupleKey: Key
+  readonly tupleCell: Cell | undefined
+  readonly ticketCell: Cell | undefined
+}
+
+/** A pair that a look has found. */
+export interface LookedPair<T> extends Pair<T> {
+  readonly offer: Offer
+}
+
+interface Take {
+  readonly nonce: string
+  readonly template: Compiled
+  state: "new" | "due" | "looking" | "behind" | "following" | "offered"
+  /** Key of its ticket. Empty while it is `new`. */
+  key: Key
+  /** Number of changes when its last look began. */
+  lookedAt: number
+}
+
+export class WaitingTakes<T extends ReadonlyArray<unknown>> {
+  /** Tickets that are due a tuple, and that this process does not serve. A ticket leaves when it is removed. */
+  readonly holders = new Map<Key, FoundTicket>()
+  readonly #templates: Templates
+  readonly #onOffer: (nonce: string, offer: Offer) => void
+  readonly #takes = new Map<string, Take>()
+  readonly #due = new Set<Take>()
+  readonly #behind = new Set<Take>()
+  #followed: FollowedSpace<T>
+  /** Counts the commits that may have freed a tuple. */
+  #changes = 0
+
+  constructor(templates: Templates, onOffer: (nonce: string, offer: Offer) => void) {
+    this.#templates = templates
+    this.#onOffer = onOffer
+    this.#followed = new FollowedSpace(templates)
+  }
+
+  get isLookDue(): boolean {
+    return this.#due.size > 0
+  }
+
+  add(nonce: string, template: Compiled): void {
+    this.#takes.set(nonce, { nonce, template, state: "new", key: "", lookedAt: -1 })
+    this.#templates.add(nonce, template)
+  }
+
+  /** Notes that a take has its ticket, or still has it because the tuple of its offer has gone. */
+  wait(nonce: string, key: Key): void {
+    const take = this.#takes.get(nonce)!
+    take.key = key
+    this.#followed.adoptTicket(key)
+    this.#enter(take, "due")
+  }
+
+  remove(nonce: string): void {
+    this.#enter(this.#takes.get(nonce)!, "new")
+    this.#takes.delete(nonce)
+    this.#templates.remove(nonce)
+  }
+
+  /** Begins to follow the space, which has these tickets. */
+  follow(tickets: ReadonlyArray<Entry>): void {
+    this.#followed = new FollowedSpace(this.#templates)
+    this.holders.clear()
+    const inOrder = tickets.toSorted((a, b) => (stampOf(a.key) < stampOf(b.key) ? -1 : 1))
+    for (const { cell, key } of inOrder) this.#followed.addTicket(key, cell)
+    this.lookAgain()
+  }
+
+  /** Lets all takes look at the store, because the process may have missed a tuple. */
+  lookAgain(): void {
+    for (const take of this.#takes.values())
+      if (take.state !== "new" && take.state !== "offered") this.#enter(take, "due")
+  }
+
+  /** Applies one commit: its changes of tickets, the keys of its changed tuples, and those of them that a take may get. */
+  apply(tickets: ReadonlyArray<KeyChange>, changed: ReadonlyArray<Key>, added: ReadonlyArray<FollowedTuple<T>>): void {
+    for (const { after, key } of tickets) {
+      this.#followed.remove(key)
+      if (after === undefined) this.holders.delete(key)
+      else this.#followed.addTicket(key, after)
+    }
+    for (const key of changed) this.#followed.remove(key)
+    for (const tuple of added) this.#followed.addTuple(tuple)
+    // A new ticket is behind all others.
+    if (changed.length === 0 && tickets.every(({ after }) => after !== undefined)) return
+    this.#changes++
+    for (const take of this.#behind) this.#enter(take, "due")
+  }
+
+  /** Offers each take the tuple that it is due by the feed. */
+  decide(): void {
+    for (const { isCertain, ticket, tuple } of this.#followed.pairs()) {
+      const take = this.#takeOf(ticket)
+      if (take?.state !== "following") continue
+      if (isCertain) this.#offer(take, { tupleKey: tuple.key, tupleCell: tuple.cell, ticketCell: ticket.cell })
+      else if (take.lookedAt < this.#changes) this.#enter(take, "due")
+    }
+  }
+
+  /** Returns the nonces of up to `max` takes that must look at the store, by their tickets. End the look before the next one. */
+  beginLook(max: number): ReadonlyMap<Key, string> {
+    const look = new Map<Key, string>()
+    for (const take of this.#due) {
+      if (look.size === max) break
+      look.set(take.key, take.nonce)
+      take.lookedAt = this.#changes
+      this.#enter(take, "looking")
+    }
+    return look
+  }
+
+  /** `pairs` is `undefined` if the look has failed. */
+  endLook(look: ReadonlyMap<Key, string>, pairs: ReadonlyArray<LookedPair<T>> | undefined): void {
+    for (const { offer, ticket } of pairs ?? []) {
+      const take = this.#takeOf(ticket)
+      if (take?.state === "looking") this.#offer(take, offer)
+    }
+    for (const nonce of look.values()) {
+      const take = this.#takes.get(nonce)
+      if (take?.state !== "looking") continue
+      if (pairs !== undefined && this.#knowsMatches(take, pairs)) this.#enter(take, "following")
+      else this.#enter(take, pairs === undefined || take.lookedAt < this.#changes ? "due" : "behind")
+    }
+  }
+
+  /** A take has got nothing, so `pairs` has all its matches. The process keeps these only once it has seen the ticket. */
+  #knowsMatches({ key, template }: Take, pairs: ReadonlyArray<Pair<T>>): boolean {
+    const hasTicket = this.#followed.has(key)
+    return pairs.every(
+      ({ tuple }) => (hasTicket && this.#followed.has(tuple.key)) || !matchesSafely(template, tuple.tuple)
+    )
+  }
+
+  /** Returns the take of a ticket that is due a tuple. Notes the ticket if this process has no such take. */
+  #takeOf(ticket: FoundTicket): Take | undefined {
+    const take = this.#takes.get(ticket.record.nonce)
+    if (take?.key === ticket.key) return take
+    if (!this.holders.has(ticket.key)) this.holders.set(ticket.key, ticket)
+    return undefined
+  }
+
+  #offer(take: Take, offer: Offer): void {
+    this.#enter(take, "offered")
+    this.#onOffer(take.nonce, offer)
+  }
+
+  #enter(take: Take, state: Take["state"]): void {
+    take.state = state
+    if (state === "due") this.#due.add(take)
+    else this.#due.delete(take)
+    if (state === "behind") this.#behind.add(take)
+    else this.#behind.delete(take)
+  }
+}
