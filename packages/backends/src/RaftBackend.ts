@@ -62,7 +62,7 @@ export type Consistency = "linearizable" | "quorum" | "all"
 
 export interface Options extends Omit<
   RaftNode.Options,
-  "stepped" | "machine" | "storage" | "transport" | "limits" | "supports" | "leaderClock"
+  "stepped" | "machine" | "storage" | "transport" | "limits" | "supports" | "leaderClock" | "stopSnapshotMillis"
 > {
   /** File of this node's log. Its directory must exist. If left out, the log is in memory. */
   readonly path?: string | undefined

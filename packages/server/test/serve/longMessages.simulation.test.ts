@@ -59,7 +59,9 @@ it("a call or a response that is too long fails, and nothing is lost", () =>
         const taken = yield* client.photos.pollUpTo(all.length)
         expect(yield* client.photos.size).toBe(all.length - taken.length)
         yield* Effect.forEach(all, (_, i) => collections.tasks.out(["x".repeat(15 * 1024 * 1024), i]))
-        expect((yield* Effect.flip(client.tasks.readAll([any, any]))).reason).toMatchObject(limit)
+        // The commit of a take has its result, so the store refuses it before a response could be too long.
+        const { reason } = yield* Effect.flip(client.tasks.takeAll([any, any]))
+        expect(reason).toMatchObject({ ...limit, limit: "requestBytes" })
         expect(yield* client.tasks.count([any, any])).toBe(all.length)
         yield* client.inbox.offer(7)
         expect(yield* Fiber.join(waits)).toBe(7)
