@@ -7,6 +7,7 @@ import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
 import { expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
+import { denied } from "../../src/backend/errors.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
 import * as DSet from "../../src/collections/DSet.ts"
@@ -144,6 +145,33 @@ it("a wrong guess costs no Schedule of the calls that have read its writes", () 
       yield* Effect.forEach([users.set(1, user(50)), copy], (each) => run(withoutRetries(each)), { concurrency: 2 })
       expect(yield* Fiber.join(first)).toBe(false)
       expect(yield* run(users.values({ limit: 3 }))).toEqual([user(0), user(50), user(2)])
+    })
+  ))
+
+it("a process that may no longer write is denied only the calls that would write", () =>
+  simulate(
+    Effect.gen(function* () {
+      const open = farStore()
+      yield* (yield* open()).run(Effect.andThen(seen.add(0), insert(0)))
+      let mayWrite = true
+      const { run } = yield* open({
+        hasCache: true,
+        wrap: (backend) => ({
+          ...backend,
+          commit: (requests) => (mayWrite ? backend.commit(requests) : Effect.fail(denied("It may only read")))
+        })
+      })
+      const addsOf = (n: number) => [seen.add(n), users.compareAndSet(n, "empty", user(n))]
+      const outcomesFor = (n: number) =>
+        run(Effect.forEach(addsOf(n), (call) => Effect.catch(call, ({ reason }) => Effect.succeed(reason._tag))))
+      yield* Effect.forEach(numbers(20, 100), outcomesFor)
+      mayWrite = false
+      expect([yield* outcomesFor(0), yield* outcomesFor(1)]).toEqual([
+        [false, false],
+        ["Denied", "Denied"]
+      ])
+      mayWrite = true
+      expect(yield* outcomesFor(1)).toEqual([true, true])
     })
   ))
 

@@ -34,8 +34,8 @@ export const readerOf = ({ engine }: AsyncAttempt) => engine.reader as AsyncRead
 const unchecked: Restart = { _tag: "Restart", reason: "its outcome had rested on a guess" }
 
 /**
- * Only a commit with writes validates a guess, and the limits of a request are checked before that. So any other outcome might
- * be the result of a wrong guess.
+ * Only a commit with writes validates a guess, and its limits and the right to write are checked before that. So any other
+ * outcome might be the result of a wrong guess.
  */
 class GuessCheck implements Participant {
   private readonly guessing: Attempt
@@ -49,7 +49,8 @@ class GuessCheck implements Participant {
   }
 
   onFailedCommit(error: StoreError): Restart | undefined {
-    return this.guessing.transaction.attempt === this.guessing && isTooLarge(error) ? unchecked : undefined
+    const isRefused = isTooLarge(error) || error.reason._tag === "Denied"
+    return isRefused && this.guessing.transaction.attempt === this.guessing ? unchecked : undefined
   }
 }
 
