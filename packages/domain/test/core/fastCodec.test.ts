@@ -8,6 +8,7 @@ import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
+import * as SchemaGetter from "effect/SchemaGetter"
 import { describe, expect, it } from "vitest"
 import { Value } from "../../src/core/values/Value.ts"
 import { codecBytes, headerBytes, withHeader } from "../../src/core/values/ValueCodec.ts"
@@ -261,6 +262,27 @@ describe("the fast codec", () => {
     }
     expect(fastOf(Schema.Struct({ n: Schema.Int }))!.encode(moving)?.decoded).toEqual({ n: 1 })
     expect(reads).toBe(1)
+  })
+
+  it("checks the value of the caller, and not only what a transformation leaves of it", () => {
+    const Seconds = Schema.Int.pipe(
+      Schema.decodeTo(Schema.Date, {
+        decode: SchemaGetter.transform((seconds) => new Date(1000 * seconds)),
+        encode: SchemaGetter.transform((date) => Math.floor(date.getTime() / 1000))
+      })
+    )
+    const Period = Schema.Struct({ start: Seconds, end: Seconds }).check(
+      Schema.makeFilter(({ end, start }) => start <= end)
+    )
+    class Booking extends Schema.Class<Booking>("Booking")(Period) {}
+    const booking = new Booking({ start: new Date(5100), end: new Date(5500) })
+    const takers = (schema: Schema.Top) => [
+      fastOf(schema)!.encode(booking) !== undefined,
+      Exit.isSuccess(oracleOf(schema).encode(booking))
+    ]
+    expect([Period, Booking].flatMap(takers)).toEqual([true, true, true, true])
+    booking.start.setTime(5900)
+    expect([Period, Booking].flatMap(takers)).toEqual([false, false, false, false])
   })
 
   it("declines bytes that the Schema does not describe exactly, or that fail a check", () => {

@@ -1,6 +1,6 @@
 /** What the fast codec makes of each node of a Schema. `FastCodec.ts` has the design. */
 import { identity } from "effect/Function"
-import type * as SchemaAST from "effect/SchemaAST"
+import * as SchemaAST from "effect/SchemaAST"
 import { decline } from "./decline.ts"
 import type { Reader } from "./Reader.ts"
 import type { RowTable } from "./RowTable.ts"
@@ -89,10 +89,13 @@ export const withChecks = (part: Part, ast: SchemaAST.AST): Part => {
   const { copy, handOut, validate } = part
   if (handOut === undefined)
     return { ...part, copy: (input) => checked(copy(input)), validate: (cached) => checked(validate(cached)) }
+  // A transformation in the part may change a value, as by rounding it. Effect checks the value before that.
+  const isTransformed = SchemaAST.toType(ast) !== ast
   return {
     ...part,
     copy: (input) => {
       const cached = copy(input)
+      if (isTransformed) checked(input)
       checked(handOut(cached))
       return cached
     },
