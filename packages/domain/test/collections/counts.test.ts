@@ -5,7 +5,7 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { beforeAll, expect, it } from "vitest"
-import type { Backend } from "../../src/backend/Backend.ts"
+import type { Backend, ReadRequest } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
 import * as DList from "../../src/collections/DList.ts"
@@ -78,6 +78,27 @@ it.each<[string, Call, unknown]>([
   // A read set takes at least 90 bytes for a row. What a reader has fetched comes and goes, and makes up to 25.
   expect(perRow).toBeLessThan(50)
 })
+
+it("a count that others push over maxSnapshotBytes names the cure, and then succeeds", () =>
+  new Sim().run(
+    Effect.gen(function* () {
+      const notes = DMap.indexed("notes", {
+        key: Schema.Int,
+        value: Schema.Struct({ state: Schema.Int, text: Schema.String }),
+        indexes: { state: { fields: ["state"] } }
+      })
+      const store = MemoryBackend.make()
+      const write = (length: number) => notes.setMany(Array.from({ length }, (_, key) => [key, { state: 0, text: "" }]))
+      const writer = yield* FarStore.openProcess(store)
+      yield* writer.run(write(2 * pageItems))
+      // Before each read, the writer changes entries, but none of their index cells.
+      const far = FarStore.remote(store, { there: Effect.andThen(Effect.sleep(1), writer.run(write(20))) })
+      const present = { ...far, read: ({ keys, ranges }: ReadRequest) => far.read({ keys, ranges }) }
+      const { run } = yield* FarStore.openProcess(present, { maxSnapshotBytes: 5000 })
+      expect((yield* Effect.flip(run(notes.by.state.count()))).message).toContain("Tx.transact without readOnly")
+      expect(yield* run(Tx.transact(notes.by.state.count()))).toBe(2 * pageItems)
+    }).pipe(withoutReports, Effect.scoped, Effect.orDie)
+  ))
 
 it("a count outlives its snapshot", async () => {
   const raiseEpoch = (page: number) => (page === 3 ? server.raiseEpoch!(0) : Effect.void)

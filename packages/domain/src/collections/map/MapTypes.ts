@@ -654,6 +654,8 @@ export interface MapIndex<in out I, in out K, in out V, out R = Store> {
   /**
    * Returns how many entries `entries` would return. Pass a `limit` to count only so far, as for "99+".
    *
+   * - Errors: as a report with `readOnly`, `LimitExceeded` if others replace more than `maxSnapshotBytes` of the map meanwhile.
+   *   Inside a transaction without `readOnly`, it goes on if the counted cells are unchanged.
    * - Conflicts: as `keys`.
    * - Cost: as `keys`, so it grows with the count. A total counts at a fixed cost. It needs memory for a few pages. Only inside
    *   a transaction without `readOnly`, each index cell stays in the read set, with about 170 bytes.

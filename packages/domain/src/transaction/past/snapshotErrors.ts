@@ -9,12 +9,14 @@ export interface SnapshotLoss {
   readonly cause?: "gap" | "other store" | undefined
 }
 
+const forWriters = "If the transaction writes later, let it write first. It then needs no snapshot."
+
 export const lostInGap = (): SnapshotLoss => ({
   cause: "gap",
   error: unavailable(
     "This read has lost its snapshot, because the store has forgotten commits before this process could follow them. " +
       "Others have written very much at once, or the process was paused or cut off. Nothing was written. Try again, or read less at once. " +
-      "If the transaction writes later, let it write first. It then needs no snapshot.",
+      forWriters,
     { code: "SnapshotLost" }
   )
 })
@@ -31,7 +33,9 @@ export const lostInEpoch = (): SnapshotLoss => ({
 export const lostAtLimit = (actual: number, max: number): SnapshotLoss => ({
   error: limitExceeded(
     `This read has lost its snapshot, because others have replaced ${actual} bytes of cells since it began (maxSnapshotBytes is ${max}). ` +
-      "Nothing was written. Read less or faster in one transaction or stream, or raise maxSnapshotBytes in the Store.layer of the process that reads.",
+      "Nothing was written. Read less or faster in one transaction or stream, or raise maxSnapshotBytes in the Store.layer of the process that reads. " +
+      "If what it reads seldom changes, run it in Tx.transact without readOnly, which needs memory for all that it reads. " +
+      forWriters,
     { limit: "maxSnapshotBytes", max, actual }
   )
 })

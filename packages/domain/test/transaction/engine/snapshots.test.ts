@@ -252,6 +252,19 @@ for (const [where, connect] of Object.entries(stores))
       assert.deepInclude(reason, { _tag: "LimitExceeded", limit: "maxSnapshotBytes" })
     })
 
+    test("a long writer that fails at that limit is told the cure, and then commits", function* () {
+      const { bank, office } = yield* setUp(connect, { maxSnapshotBytes: 20_000 })
+      const replaceAll = files.setMany(ids.map((id) => [id, "x".repeat(1000)]))
+      yield* Effect.andThen(bank.run(replaceAll), office.run(logins.set(0, 0)))
+      yield* Effect.forkScoped(bank.run(Effect.forever(Effect.delay(replaceAll, 40))))
+      const readAll = Effect.forEach([0, 25, 50, 75], (from) => Effect.delay(files.values({ from, limit: 25 }), 60))
+      const save = Effect.flatMap(readAll, (all) => logins.set(0, all.flat().length))
+      const { message } = yield* Effect.flip(office.run(Tx.transact(save)))
+      assert.match(message, /maxSnapshotBytes.*let it write first/)
+      yield* office.run(Tx.transact(Effect.andThen(logins.set(0, 0), save)))
+      assert.deepStrictEqual(yield* office.run(logins.get(0)), Option.some(ids.length))
+    })
+
     for (const isExpired of [false, true])
       test(`a reader moves to a newer version only if what it has read is alive there: ${!isExpired}`, function* () {
         const { bank, office } = yield* setUp(connect, { maxSnapshotBytes: 20_000 })
