@@ -267,8 +267,8 @@ describe("the fast codec", () => {
   it("checks the value of the caller, and not only what a transformation leaves of it", () => {
     const Seconds = Schema.Int.pipe(
       Schema.decodeTo(Schema.Date, {
-        decode: SchemaGetter.transform((seconds) => new Date(1000 * seconds)),
-        encode: SchemaGetter.transform((date) => Math.floor(date.getTime() / 1000))
+        decode: SchemaGetter.transform((seconds: number) => new Date(1000 * seconds)),
+        encode: SchemaGetter.transform((date: Date) => Math.floor(date.getTime() / 1000))
       })
     )
     const Period = Schema.Struct({ start: Seconds, end: Seconds }).check(
