@@ -3,6 +3,7 @@ import * as Clock from "effect/Clock"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
 import * as Logger from "effect/Logger"
 import * as Queue from "effect/Queue"
 import type * as Scope from "effect/Scope"
@@ -11,11 +12,13 @@ import { assert, describe, it } from "vitest"
 import type { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import type { Change } from "../../src/core/commits/Commit.ts"
-import type { Key } from "../../src/core/keys/Key.ts"
+import { type Key, prefixEnd } from "../../src/core/keys/Key.ts"
 import * as SystemKeys from "../../src/core/SystemKeys.ts"
-import { Coordination, Lock, type Store } from "../../src/index.ts"
+import { Coordination, Lock, Store } from "../../src/index.ts"
 import type { HeldRecord } from "../../src/locks/internal/HeldRecord.ts"
 import { type AnyLock, Holding } from "../../src/locks/LockTree.ts"
+import { retry } from "../../src/transaction/kernel/TxView.ts"
+import * as Operation from "../../src/transaction/run/Operation.ts"
 import * as FarStore from "../../testing/FarStore.ts"
 import * as FaultyBackend from "../../testing/FaultyBackend.ts"
 import { Prng } from "../../testing/Prng.ts"
@@ -138,6 +141,105 @@ it("a waiter does not trust the commits behind a gap, which may hide an upgrade"
       yield* Effect.forkScoped(Stream.runForEach(changes, (change) => Queue.offer(feed, change)))
       yield* holder.run(reader.downgrade({ read: ["/a"] }))
       yield* Fiber.join(waiting)
+    })
+  ))
+
+describe("a second feed of a waiter's process that has the same tickets", () => {
+  const tree = Lock.make("tree")
+  const { locks } = SystemKeys.shared
+  /** Its channels differ from a waiter's. So do those of an upgrade, and of each client of a server. */
+  const followAllLocks = Operation.make(Store, "follow", (tx) => {
+    tx.range({ start: locks, end: prefixEnd(locks) })
+    throw retry
+  })
+
+  /** The first feed of `waiter` reports nothing while `firstFeed` is closed. */
+  const openProcesses = Effect.gen(function* () {
+    const server = MemoryBackend.make()
+    const firstFeed = Latch.makeUnsafe(true)
+    let feeds = 0
+    const changes: Service["changes"] = (request) => {
+      const isFirst = request.ranges?.some(({ start }) => isTicket(start)) === true && feeds++ === 0
+      return Stream.tap(server.changes(request), () => (isFirst ? firstFeed.await : Effect.void))
+    }
+    const holder = yield* FarStore.openProcess(FarStore.remote(server))
+    const waiter = yield* FarStore.openProcess({ ...FarStore.remote(server), changes })
+    const hold = Effect.fnUntraced(function* (lock: AnyLock<Store>) {
+      const fiber = yield* Effect.forkScoped(holder.run(lock.withLock(Effect.never)))
+      yield* Effect.sleep(50)
+      return Effect.andThen(Fiber.interrupt(fiber), Effect.sleep(50))
+    })
+    const start = <A, E>(self: Effect.Effect<A, E, Store>) =>
+      Effect.tap(Effect.forkScoped(waiter.run(self)), Effect.sleep(50))
+    return { firstFeed, hold, holder, start, waiter }
+  })
+
+  it("does not grant a lock although it began after an upgrade", () =>
+    simulated(
+      Effect.gen(function* () {
+        const { firstFeed, hold, holder, start } = yield* openProcesses
+        const release = yield* hold(tree.write("/b"))
+        const reader = yield* holder.run(tree.read("/a").scoped)
+        const waiting = yield* start(tree.read("/a", "/b").withLock(Effect.void))
+        yield* firstFeed.close
+        yield* holder.run(reader.upgrade({ write: ["/a"] }))
+        yield* start(followAllLocks)
+        yield* release
+        assert.isUndefined(waiting.pollUnsafe())
+        yield* firstFeed.open
+        yield* holder.run(reader.downgrade({ read: ["/a"] }))
+        yield* Fiber.join(waiting)
+      })
+    ))
+
+  it("does not make a token smaller than that of the last holder", () =>
+    simulated(
+      Effect.gen(function* () {
+        const { firstFeed, hold, holder, start } = yield* openProcesses
+        const releaseFirst = yield* hold(tree.write("/a"))
+        const second = yield* Effect.forkScoped(holder.run(Effect.scoped(tree.write("/a").scoped)))
+        yield* Effect.sleep(50)
+        const mayEnd = yield* Deferred.make<void>()
+        const useThird = Effect.tap(tree.write("/a").scoped, Deferred.await(mayEnd))
+        const third = yield* Effect.forkScoped(holder.run(Effect.scoped(useThird)))
+        yield* Effect.sleep(50)
+        const last = yield* start(Effect.scoped(tree.write("/a").scoped))
+        yield* firstFeed.close
+        yield* Effect.andThen(releaseFirst, Fiber.join(second))
+        yield* start(followAllLocks)
+        yield* Deferred.succeed(mayEnd, undefined)
+        yield* Effect.delay(firstFeed.open, 50)
+        assert.isAbove((yield* Fiber.join(last)).token, (yield* Fiber.join(third)).token)
+      })
+    ))
+
+  it("does not make the waiter read again", () =>
+    simulated(
+      Effect.gen(function* () {
+        const { hold, start, waiter } = yield* openProcesses
+        const releases = yield* Effect.replicateEffect(hold(tree.read("/a")), 3)
+        const waiting = yield* start(tree.write("/a").withLock(Effect.void))
+        yield* Fiber.interrupt(yield* start(followAllLocks))
+        const { waits } = waiter.stats
+        yield* Effect.all(releases)
+        yield* Fiber.join(waiting)
+        assert.strictEqual(waiter.stats.waits, waits)
+      })
+    ))
+})
+
+it("a free permit is had within a time limit below a round trip, also after others have used the semaphore", () =>
+  simulated(
+    Effect.gen(function* () {
+      const { run } = yield* FarStore.openProcess(FarStore.remote(MemoryBackend.make()))
+      const semaphore = Coordination.semaphore("a", { permits: 2 })
+      const hurried = run(semaphore.take(1, { timeout: 1 }).withLock(Effect.void))
+      const hold = Effect.tap(Effect.forkScoped(run(semaphore.take().withLock(Effect.never))), Effect.sleep(50))
+      const holders = [yield* hold, yield* hold]
+      assert.strictEqual((yield* Effect.flip(hurried)).reason._tag, "LockTimeout")
+      yield* Fiber.interruptAll(holders)
+      yield* Effect.delay(hurried, 50)
+      yield* Effect.andThen(hold, hurried)
     })
   ))
 

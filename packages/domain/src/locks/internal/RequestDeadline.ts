@@ -27,16 +27,11 @@ export class RequestDeadline {
     return Math.max(0, this.#endMillis - monotonicMillis(this.#clock))
   }
 
-  readonly #passed = Effect.suspend(() => Effect.sleep(this.leftMillis))
-
-  /** Ends the wait for other holders at the deadline. */
-  limitWait<A, E, R>(wait: Effect.Effect<A, E, R>): Effect.Effect<A, E | LockError, R> {
-    return Effect.raceFirst(wait, Effect.andThen(this.#passed, this.fail))
-  }
+  readonly passed = Effect.suspend(() => Effect.sleep(this.leftMillis))
 
   /** Calls to the store also get the grace period. Otherwise a free lock could not be had in less than a round trip. */
   limitCalls<A, E, R>(calls: Effect.Effect<A, E, R>, grace: Grace): Effect.Effect<A, E | LockError, R> {
-    const over = Effect.andThen(this.#passed, grace.waitUnlessDown(Effect.never))
+    const over = Effect.andThen(this.passed, grace.waitUnlessDown(Effect.never))
     return Effect.raceFirst(calls, Effect.andThen(over, this.fail))
   }
 }

@@ -6,6 +6,7 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
 import { invalidInput } from "../../backend/errors.ts"
 import { asPatient } from "../../backend/Outages.ts"
 import { StoreError } from "../../backend/StoreError.ts"
@@ -25,6 +26,7 @@ import { lockOutside, refuseInTransaction } from "../../transaction/run/onlyOuts
 import * as Operation from "../../transaction/run/Operation.ts"
 import { despiteOutages } from "../../transaction/run/patiently.ts"
 import { withVersion } from "../../transaction/run/withVersion.ts"
+import { OnWait } from "../../transaction/waiting/OnWait.ts"
 import { LockError } from "../LockTree.ts"
 import type { Restore } from "./heldLocks.ts"
 import type { RequestDeadline } from "./RequestDeadline.ts"
@@ -103,6 +105,27 @@ export const lookingOnce = (
     mayBeFree = false
     return tx.startOver()
   }
+}
+
+/**
+ * Ends the wait for other holders at the deadline. A request that has queued without looking may be granted already. So the
+ * read that tells is no wait, and gets the grace period of a call (`RequestDeadline.limitCalls`).
+ */
+export const limitWait = <E, R>(
+  granted: Effect.Effect<void, E, R>,
+  deadline: RequestDeadline | undefined
+): Effect.Effect<void, E | LockError, R> => {
+  if (deadline === undefined) return granted
+  return Effect.withFiber((fiber) => {
+    const isWaiting = Latch.makeUnsafe()
+    const tellCaller = fiber.getRef(OnWait)
+    const onWait = () => {
+      isWaiting.openUnsafe()
+      tellCaller?.()
+    }
+    const timedOut = isWaiting.await.pipe(Effect.andThen(deadline.passed), Effect.andThen(deadline.fail))
+    return Effect.raceFirst(Effect.provideService(granted, OnWait, onWait), timedOut)
+  })
 }
 
 /** How a request waits. */

@@ -44,7 +44,6 @@ const maxFeedRanges = 64
 /** A transaction that waits for a change. */
 export interface AttemptWaiter extends Waiter {
   readonly attempt: Attempt
-  /** The feed that reports its changes. `undefined` on a store in memory. */
   readonly feed: ChangeFeed | undefined
   version: number
   /** Ends the wait with an error of the store. */
@@ -241,7 +240,7 @@ export class ChangeFeed {
     if (version <= this.position) return
     this.position = version
     this.remember(version, keys)
-    this.waiters.notify(version, keys)
+    this.waiters.notify(version, keys, this)
   }
 
   private ownWaiters(): ReadonlyArray<AttemptWaiter> {

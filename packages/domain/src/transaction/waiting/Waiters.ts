@@ -16,6 +16,8 @@ export interface Waiter {
   /** Version of its snapshot. Commits up to here don't wake it. */
   readonly version: Version
   readonly wakes?: WakeFilter | undefined
+  /** The feed that reports all its changes. `undefined` on a store in memory. */
+  readonly feed?: object | undefined
   /** Called once, in a microtask of its own, never on the stack of the commit. */
   readonly wake: () => void
 }
@@ -65,13 +67,15 @@ export class Waiters {
     return true
   }
 
-  /** Called after a commit, with all keys that it touched. */
-  notify(version: Version, keys: ReadonlyArray<Key>): void {
+  /** Called after a commit, with all keys that it touched, or those of them that `feed` follows. */
+  notify(version: Version, keys: ReadonlyArray<Key>, feed?: object): void {
     if (this.all.size === 0) return
     const filtered = new Map<Waiter, Array<Key>>()
     const touch = (waiter: Waiter, key: Key): void => {
       if (version <= waiter.version) return
       if (waiter.wakes === undefined) return this.wakeNow(waiter)
+      // A filter needs each commit whole, once and in order. Another feed may be ahead, or have begun later.
+      if (waiter.feed !== feed) return
       const touched = filtered.get(waiter)
       if (touched === undefined) filtered.set(waiter, [key])
       else if (touched.at(-1) !== key) touched.push(key)
