@@ -224,7 +224,9 @@ export const make = Effect.fnUntraced(function* (options: Options) {
     if (known !== undefined) {
       const call = send(connection, known, sql, params)
       const sent = behind !== undefined && known.isDirect ? Effect.andThen(forkBehind(connection, behind), call) : call
-      return Effect.catch(sent, (error) => onFailure(connection, callFailed(error, true)))
+      const handled = Effect.catch(sent, (error) => onFailure(connection, callFailed(error, true)))
+      // If an interrupted call fails after its `begin`, nobody hears of that, and the next call finds a failed transaction.
+      return known.isReadCommitted ? handled : Effect.onInterrupt(handled, () => pool.invalidate(connection))
     }
     return Effect.matchEffect(inspect(connection), {
       onFailure: (failure) => onFailure(connection, failure),
