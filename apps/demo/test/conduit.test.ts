@@ -107,11 +107,17 @@ it("the feed and page 50 of each list decode only the articles that they show", 
     yield* Data.articles.setMany(all.map((article) => [article.id, article]))
 
     const codec = Description.of(Data.articles)!.base.codec!
-    const decode = codec.decode.bind(codec)
+    const [copyOf, decode] = [codec.copyOf.bind(codec), codec.decode.bind(codec)]
     let decoded = 0
     codec.decode = (value, key) => {
       decoded++
       return decode(value, key)
+    }
+    // A reader of a cached value gets a copy instead.
+    codec.copyOf = (value) => {
+      const copy = copyOf(value)
+      if (copy !== undefined) decoded++
+      return copy
     }
     const page50 = { offset: 980 }
     for (const [list, newest] of [
