@@ -215,11 +215,12 @@ const isFounder = (id: NodeId, members: Options["members"]): members is NonNulla
   members !== undefined && Object.hasOwn(members, id)
 
 const raftOptions = (
-  { announceCommits = false, founding, id, leaseDriftBound, limits = {}, members, supports }: Options,
+  { announceCommits = false, founding, id, leaseDriftBound, limits = {}, machine, members, supports }: Options,
   runOptions: Required<Pick<RaftOptions, "cluster" | "seed">>
 ): RaftOptions => ({
   id,
   announceCommits,
+  dropsOldEntries: machine.wantsSnapshot !== undefined,
   // Not from `Random`: two clusters whose programs have the same seed must differ, too.
   newIdentity: randomInt(1, maxIdentity),
   ...runOptions,

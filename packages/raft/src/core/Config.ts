@@ -160,6 +160,11 @@ export interface RaftOptions {
    * latest with a heartbeat. Costs a message to each follower and its response, unless an append is due. Default false.
    */
   readonly announceCommits?: boolean
+  /**
+   * Drops the entries below the snapshot at the start, instead of keeping them for slow followers. These then get the
+   * snapshot. Use it if the code may have changed since the entries were applied. Default false.
+   */
+  readonly dropsOldEntries?: boolean
   /** Highest code version of commands that this node can apply. It reports this to the leader. Default 0. */
   readonly supports?: number
   /** First value of the clock in ticks. Default 0. */

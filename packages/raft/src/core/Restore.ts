@@ -35,6 +35,7 @@ export const restore = (options: RaftOptions, restored: Restored): State => {
   s.contactAt = s.now
   if (isEmpty(restored)) startEmpty(s, options)
   else startFromDisk(s, restored)
+  if (options.dropsOldEntries === true) dropOldEntries(s)
   s.cluster = s.configurations.inForce.configuration.cluster ?? options.cluster
   return s
 }
@@ -74,6 +75,15 @@ const startFromDisk = (s: State, restored: Restored): void => {
   s.submittedIndex = s.log.lastIndex
   for (const { from, to } of restored.corrupted) s.events.push({ _tag: "CorruptionFound", from, to })
   s.isRepairing = s.holes.length > 0
+}
+
+/** Beside a corrupted snapshot, the old entries may be all that is left of the data. */
+const dropOldEntries = (s: State): void => {
+  const index = s.snapshot?.index ?? 0
+  if (s.needsSnapshot || s.log.compactedTo >= index) return
+  s.log.compactTo(index)
+  s.keptBytes = 0
+  s.compactPending = index
 }
 
 /** Rebuilds the log, with placeholders for corrupted entries, in order of index. */

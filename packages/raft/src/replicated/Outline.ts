@@ -2,6 +2,7 @@
  * Keeps what a command can see of a state, and its Schema does not keep:
  * - The order of keys. `SchemaBinary` sorts those of a record, and has an order of its own for a struct.
  * - A field that the Schema does not declare, if it is JSON.
+ * - That an object has no prototype, as those of `Object.groupBy`. With one, a record would have the key `constructor`.
  * - Half of a surrogate pair in a string, as `slice` leaves it.
  *
  * Otherwise a node that has restored a snapshot could compute other results than the rest. The writer of a snapshot
@@ -17,7 +18,7 @@ import { isPlain } from "./Shape.ts"
 
 /** An object with its keys, a collection, or a value that the copy lacks. `parts` are positions in the outline, or `AS_READ`. */
 type Node =
-  | { readonly keys?: ReadonlyArray<string>; readonly parts: ReadonlyArray<number> }
+  | { readonly keys?: ReadonlyArray<string>; readonly isBare?: true; readonly parts: ReadonlyArray<number> }
   | { readonly value?: unknown }
 
 /** JSON. Equal nodes are stored once, and the last one is the root. */
@@ -40,6 +41,12 @@ const elementsOf = (value: unknown): ReadonlyArray<unknown> | undefined => {
   if (isSet(value) || Chunk.isChunk(value)) return [...value]
   if (Option.isOption(value)) return Option.toArray(value)
   return Result.isResult(value) ? [Result.merge(value)] : undefined
+}
+
+/** A Schema also reads a field from a getter of a class. The copy has no such getter, so it must keep the field. */
+const keysOf = (written: object, read: Fields): ReadonlyArray<string> => {
+  const isHidden = (key: string) => key in written && !Object.prototype.propertyIsEnumerable.call(written, key)
+  return [...Object.keys(written), ...Object.keys(read).filter(isHidden)]
 }
 
 const isJson = Schema.is(Schema.Json)
@@ -72,10 +79,11 @@ export const outlineOf = (state: unknown, copy: unknown): string => {
     if (!Predicate.isObjectKeyword(written) || !Predicate.isObjectKeyword(read)) return lacking(written, place)
     const inner = place === "hashed" ? place : "free"
     if (hasFields(read)) {
-      const keys = Object.keys(written)
+      const keys = keysOf(written, read)
       const partAt = (key: string, value = (written as Fields)[key]) =>
         Object.hasOwn(read, key) ? visit(value, read[key], inner) : lacking(value, inner)
-      return add({ keys, parts: keys.map((key) => below(key, () => partAt(key))) })
+      const parts = keys.map((key) => below(key, () => partAt(key)))
+      return add(Object.getPrototypeOf(written) === null ? { keys, parts, isBare: true } : { keys, parts })
     }
     const [before, after] = [elementsOf(written), elementsOf(read)]
     if (before === undefined || after === undefined) return AS_READ
@@ -97,7 +105,7 @@ export const applyOutline = <A>(copy: A, outline: Outline): A => {
     const node = outline[position]
     if (node === undefined) return read
     if (!("parts" in node)) return node.value
-    const { keys, parts } = node
+    const { isBare, keys, parts } = node
     if (keys === undefined) {
       const isArray = Array.isArray(read)
       for (const [at, element] of (elementsOf(read) ?? []).entries()) {
@@ -107,13 +115,14 @@ export const applyOutline = <A>(copy: A, outline: Outline): A => {
       return read
     }
     if (!hasFields(read)) return read
+    if (isBare) Reflect.setPrototypeOf(read, null)
     const own = (key: string) => (Object.hasOwn(read, key) ? read[key] : undefined)
     const entries = keys.map((key, at) => [key, visit(own(key), parts[at]!, false)] as const)
     const present = Object.keys(read)
     const isKept = entries.every(([key, value], at) => key === present[at] && Object.is(value, read[key]))
     if (isKept && present.length === keys.length) return read
     // An object from which keys were deleted takes several times the memory, so a new one is better.
-    if (!isHeld && isPlain(read)) return Object.fromEntries(entries)
+    if (!isHeld && !isBare && isPlain(read)) return Object.fromEntries(entries)
     // The constructor of a newer class may have set further fields.
     for (const key of isPlain(read) ? present : keys) Reflect.deleteProperty(read, key)
     for (const [key, value] of entries)

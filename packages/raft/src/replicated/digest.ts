@@ -3,8 +3,9 @@
  * do other work in between.
  *
  * The digest is the sum of a hash for each value in the state, which also depends on the value's position. So the order
- * of a hash map or of a record's keys does not matter. Only what the Schema describes counts.
- * An absent field adds nothing, so a new optional field does not change the digest.
+ * of a hash map or of a record's keys does not matter.
+ * An absent field adds nothing, and a field that a struct does not declare counts as if it did. So a release that declares
+ * a new optional field has the same digest, also if states have that field already.
  */
 import { crc32 } from "node:zlib"
 import { memoize } from "effect/Function"
@@ -16,7 +17,7 @@ import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 import { type Codec, uncheckedCodec } from "./Definition.ts"
 import { PersistentMap } from "./PersistentMap.ts"
-import { guardOf, representationOf, structOf } from "./Shape.ts"
+import { guardOf, isPlain, representationOf, structOf } from "./Shape.ts"
 
 /** Values in one step, which then takes about a millisecond. */
 const STEP_VALUES = 2048
@@ -29,6 +30,8 @@ export type Digesting = Generator<void, number>
 
 /** The Schema of a value. Without one, all its fields count. */
 type Guide = SchemaAST.AST | undefined
+
+type Fields = Readonly<Record<PropertyKey, unknown>>
 
 type Part = readonly [value: unknown, guide: Guide, position: number]
 
@@ -90,7 +93,7 @@ const typesIn = (ast: SchemaAST.AST): ReadonlyArray<SchemaAST.AST> => {
 /** Finds the guide that describes a value directly. Encoding takes one step, so it is only for what can't be walked. */
 const resolve = (value: unknown, guide: Guide): readonly [unknown, Guide] => {
   if (guide === undefined || (value === undefined && guide.encoding === undefined)) return [value, undefined]
-  if (structOf(guide) !== undefined) return resolve(value, structOf(guide))
+  if (structOf(guide) !== undefined) return [value, guide]
   if (guide.encoding !== undefined && needsEncoding(guide))
     return resolve(encoderOf(guide)({ value }).value, SchemaAST.toEncoded(guide))
   if (guide._tag === "Suspend") return resolve(value, guide.thunk())
@@ -108,8 +111,10 @@ export const isMap = (value: unknown): value is Iterable<readonly [unknown, unkn
 export const isSet = (value: unknown): value is Iterable<unknown> => value instanceof Set || HashSet.isHashSet(value)
 
 class Digester {
-  /** The objects without a Schema that were visited. They may have cycles. Not set for JSON, which has none. */
+  /** For a state without a Schema: the objects that were visited. They may have cycles. */
   private readonly seen: WeakSet<object> | undefined
+  /** For a state with a Schema: the undeclared objects around the present value. They may have cycles, too. */
+  private readonly around = new Set<object>()
 
   constructor(seen?: WeakSet<object>) {
     this.seen = seen
@@ -140,10 +145,13 @@ class Digester {
   }
 
   private *partsOf(value: object, guide: Guide, position: number): Parts {
-    if (this.seen?.has(value) === true) return
+    if (this.seen?.has(value) === true || this.around.has(value)) return
     this.seen?.add(value)
+    if (guide === undefined) this.around.add(value)
     const [first, second] = guide?._tag === "Declaration" ? guide.typeParameters : []
-    if (isMap(value)) for (const [key, part] of value) yield [part, second, mix(position, yield [key, first, 0])]
+    // The other fields of a class are its own affair: caches, or what the constructor of a newer release derives.
+    if (guide !== undefined && structOf(guide) !== undefined) yield* declaredFieldsOf(value as Fields, first, position)
+    else if (isMap(value)) for (const [key, part] of value) yield [part, second, mix(position, yield [key, first, 0])]
     else if (isSet(value)) yield* unordered(value, first, position)
     else if (Option.isOption(value)) yield* ordered(Option.toArray(value), () => first, position)
     else if (Array.isArray(value) && guide?._tag === "Arrays") {
@@ -151,7 +159,9 @@ class Digester {
       yield* ordered(value, (i) => elements[i] ?? rest[Math.max(0, rest.length - value.length + i)], position)
     } else if (Array.isArray(value) || PersistentMap.is(value) || first !== undefined)
       yield* ordered(value as Iterable<unknown>, () => first, position)
-    else yield* fieldsOf(value as Readonly<Record<PropertyKey, unknown>>, guide, position)
+    else if (guide !== undefined || this.seen !== undefined || isPlain(value))
+      yield* fieldsOf(value as Fields, guide, position)
+    if (guide === undefined) this.around.delete(value)
   }
 }
 
@@ -173,16 +183,22 @@ function* ordered(elements: Iterable<unknown>, guideAt: (index: number) => Guide
   for (const element of elements) yield [element, guideAt(index), mix(position, index++)]
 }
 
-function* fieldsOf(value: Readonly<Record<PropertyKey, unknown>>, guide: Guide, position: number): Parts {
-  const struct = guide?._tag === "Objects" ? guide : undefined
-  const fields = struct?.propertySignatures ?? []
-  for (const { name, type } of fields) {
+function* declaredFieldsOf(value: Fields, guide: Guide, position: number): Parts {
+  for (const { name, type } of guide?._tag === "Objects" ? guide.propertySignatures : []) {
     if (value[name] !== undefined) yield [value[name], type, mix(position, crc32(String(name)))]
   }
-  if (struct?.indexSignatures.length === 0) return
-  const records = struct?.indexSignatures ?? []
+}
+
+const namesOf = memoize(
+  (struct: SchemaAST.Objects) => new Set(struct.propertySignatures.map(({ name }) => String(name)))
+)
+
+function* fieldsOf(value: Fields, guide: Guide, position: number): Parts {
+  yield* declaredFieldsOf(value, guide, position)
+  const struct = guide?._tag === "Objects" ? guide : undefined
+  const [declared, records] = [struct && namesOf(struct), struct?.indexSignatures ?? []]
   for (const key of Object.keys(value)) {
-    if (value[key] === undefined || fields.some(({ name }) => name === key)) continue
+    if (declared?.has(key) === true || value[key] === undefined) continue
     const record = records.find(({ parameter }) => guardOf(parameter)(key)) ?? records[0]
     yield [value[key], record?.type, mix(position, crc32(key))]
   }

@@ -93,7 +93,9 @@ describe("a digest", () => {
       ...maps
     ],
     ["a record", Schema.Record(Schema.String, Schema.Int), { b: 1, a: 2 }, { a: 2, b: 1 }, { a: 1, b: 2 }],
-    ["a struct", Schema.Array(Key), [{ name: "a" }], [{ name: "a", excess: 1 }], [{ name: "a" }, { name: "a" }]],
+    ["a struct", Schema.Array(Key), [{ name: "a" }], [{ name: "a" }], [{ name: "a" }, { name: "a" }]],
+    ["a field that is not declared", Key, { name: "a", n: [1] }, { n: [1], name: "a" }, { name: "a", n: [2] }],
+    ["a class where a struct is declared", Schema.Struct({}), { name: "a" }, new User({ name: "a" }), { name: "b" }],
     [
       "a field whose key is omitted",
       Schema.Struct({ user: Schema.OptionFromOptionalKey(User) }),
@@ -121,6 +123,24 @@ describe("a digest", () => {
     for (const chunk of instanceOf(schema, equal).snapshot()) restore.add(chunk)
     restore.finish()
     assert.strictEqual(finish(copy.digest()), digest)
+  })
+
+  it("stays the same when a release declares a field that the state has already", () => {
+    const state = { name: "a", at: new Date(5), notes: [{ by: "b" }], user: new User({ name: "c" }) }
+    const [at, notes] = [Schema.Date, Schema.Array(Schema.Struct({ by: Schema.String }))]
+    const digestWith = (fields: Schema.Struct.Fields) =>
+      finish(instanceOf(Schema.Struct({ ...Key.fields, user: User, ...fields }) as Replicated.Codec, state).digest())
+    assert.strictEqual(digestWith({ at: Schema.optional(at), notes: Schema.optionalKey(notes) }), digestWith({}))
+  })
+
+  it("ends at a cycle, and leaves out the caches of a class", () => {
+    const digestWith = (cache: number) => {
+      const user = Object.assign(new User({ name: "a" }), { cache })
+      const ring: Array<unknown> = [user]
+      ring.push(ring)
+      return finish(instanceOf(Schema.Struct({ user: User }), { user, ring }).digest())
+    }
+    assert.strictEqual(digestWith(1), digestWith(2))
   })
 
   const numbers = Array.from({ length: 30_000 }, (_, at) => at)

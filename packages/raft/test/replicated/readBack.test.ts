@@ -52,6 +52,7 @@ describe("a snapshot", () => {
     ["the order of keys with one hash", Schema.HashSet(Schema.String), HashSet.fromIterable(COLLIDING.toReversed())],
     ["a key named __proto__", Loads, JSON.parse(`{ "z": 1, "__proto__": 2, "a": 3 }`)],
     ["a field that is not declared", Point, { note: { by: ["ada"] }, x: 1 }],
+    ["that a record has no prototype", Schema.Array(Loads), [Object.assign(Object.create(null), loads), loads]],
     ["half of a character", Schema.Array(Schema.String), ["a", "😀".slice(0, 1)]],
     ["a key that a check refuses", Counts, long],
     ["such a key in a JSON string", Schema.fromJsonString(Counts), long],
@@ -101,6 +102,24 @@ describe("a snapshot", () => {
     const chunked = chunksOf(schema)
     snapshotOf(chunked, [kept])
     assert.throws(() => snapshotOf(chunked, [kept, lost]), `state[]${path} would not read back`)
+  })
+
+  it("keeps a declared field that a getter supplies", () => {
+    class Cart extends Schema.Class<Cart>("Cart")({ price: Schema.Int }) {
+      get total() {
+        return 2 * this.price
+      }
+    }
+    const State = Schema.Struct({
+      cart: Schema.Struct({ price: Schema.Int, total: Schema.Int }),
+      error: Schema.Struct({ message: Schema.String })
+    })
+    const state = { cart: new Cart({ price: 3 }), error: new Error("no") }
+    const copy = instanceOf(State, state)
+    const restore = copy.restore()
+    for (const chunk of snapshotOf(State, state)) restore.add(chunk)
+    restore.finish()
+    assert.deepStrictEqual(copy.state, { cart: { price: 3, total: 6 }, error: { message: "no" } })
   })
 
   it("accepts a state whose copy differs only in what its Schema does not describe", () => {

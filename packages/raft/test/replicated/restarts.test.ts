@@ -41,6 +41,20 @@ describe("a release that changes a function", () => {
     }).pipe(ignoringStalls)
   )
 
+  it.live.each(["has lost its log", "has missed the commands"])("does not run them again on a node that %s", (how) =>
+    Effect.gen(function* () {
+      const transport = new LocalNetwork()
+      const [a, b, c] = yield* Effect.forEach(ids, (id) => restartable(id, transport, { tickMillis: 5 }))
+      const [old] = yield* Effect.forEach([a!, b!, c!], ({ start }) => start(accountWith(1)))
+      yield* Effect.andThen(old!.objects.account.read(), c!.stop)
+      yield* Effect.replicateEffect(old!.objects.account.pay(10), 10)
+      yield* Effect.all([a!.stop, b!.stop], { concurrency: 2 })
+      const third = how === "has lost its log" ? yield* restartable("c", transport, { tickMillis: 5 }) : c!
+      const next = yield* Effect.forEach([a!, b!, third], ({ start }) => start(accountWith(5)))
+      assert.deepStrictEqual(yield* Effect.forEach(next, ({ objects }) => objects.account.read()), [890, 890, 890])
+    }).pipe(ignoringStalls)
+  )
+
   it.live("does not start after a crash, and saves nothing of the state that it has computed", () =>
     Effect.gen(function* () {
       const { start } = yield* soleNode()
@@ -135,6 +149,19 @@ describe("a release may leave out an object", () => {
       assert.include((yield* Effect.flip(a!.objects.old.inc())).message, `"c" does not know the command old.inc`)
       yield* (yield* members[2]!.start(both)).objects.kept.inc()
       assert.strictEqual(yield* a!.objects.old.inc(), 1)
+    }).pipe(ignoringStalls)
+  )
+
+  it.live("after drop, and a node that was down meanwhile comes back as its error says", () =>
+    Effect.gen(function* () {
+      const [a, b, c] = yield* threeNodes()
+      const [first, , third] = yield* Effect.forEach([a!, b!, c!], ({ start }) => start(both))
+      yield* Effect.andThen(third!.objects.old.inc(), c!.stop)
+      yield* Effect.eventually(first!.drop("old"))
+      for (const { start } of [a!, b!]) yield* (yield* start(one)).objects.kept.inc()
+      assert.include((yield* Effect.flip(c!.start(one))).message, "start it once with the release before")
+      assert.strictEqual(yield* (yield* c!.start(both)).objects.kept.read(), 2)
+      assert.strictEqual(yield* (yield* c!.start(one)).objects.kept.inc(), 3)
     }).pipe(ignoringStalls)
   )
 

@@ -27,6 +27,9 @@ export interface StateMachine {
   /**
    * Whether the node shall make a snapshot now. `due`: the log is long, or `compact` was called; after `false` the node
    * asks again while the log is long. `stop`: the node stops in order. By default, it makes only those that are due.
+   *
+   * A node with this method also drops the entries below its snapshot when it starts. So a follower that lacks them gets
+   * the snapshot, and does not apply them with newer code.
    */
   wantsSnapshot?(occasion: "due" | "stop"): boolean
   /** Replaces the state. `bytes`: all chunks of a snapshot together. Copy what you keep. */
