@@ -96,6 +96,26 @@ const rewrites: Record<string, (work: (name: string, failures?: number) => Part)
     mended: retry(step("call", permit.withLock(work("call", 1)))),
     work: ["call", "call"]
   }),
+  "a wait for a signal after a race for it": (work) => {
+    const approved = (hook: Part) =>
+      all(Effect.raceFirst(hook, sleep("reminder", 60_000)), hook, step("ship", work("ship")))
+    return {
+      refused: approved(signal("hook")),
+      advice: "fork the wait once",
+      mended: Effect.flatMap(Effect.forkChild(signal("hook")), (fiber) => approved(Fiber.join(fiber))),
+      work: ["ship"]
+    }
+  },
+  "one deadline in parallel races": (work) => {
+    const races = (limit: Part) =>
+      all(beside(...["a", "b"].map((name) => Effect.raceFirst(signal(name), limit))), step("close", work("close")))
+    return {
+      refused: races(sleep("limit", 10_000)),
+      advice: "fork the wait once",
+      mended: Effect.flatMap(Effect.forkChild(sleep("limit", 10_000)), (fiber) => races(Fiber.join(fiber))),
+      work: ["close"]
+    }
+  },
   "one step in two branches": (work) => {
     const [user, a, b] = [step("user", work("user")), step("a", work("a")), step("b", work("b"))]
     return {

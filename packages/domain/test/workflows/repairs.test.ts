@@ -117,6 +117,17 @@ describe("a resume", () => {
         charge,
         Effect.onError(signal("go"), () => Effect.orDie(other))
       ),
+    "ends a step with a cleanup": (charge, other) =>
+      beside(
+        all(sleep("nap", 500), charge),
+        step(
+          "outer",
+          step(
+            "inner",
+            Effect.onError(signal("go"), () => Effect.orDie(other))
+          )
+        )
+      ),
     "a living branch passes to another": (charge, other) =>
       Effect.flatMap(Deferred.make<void, unknown>(), (charged) =>
         beside(

@@ -22,6 +22,8 @@ export interface OuterStep {
   innerWaits: number
   /** The last lock, permit or leased item that the step's code has asked for. */
   holds: string | undefined
+  /** Set once the branch is interrupted. It stays blocked until the run drops the wait. */
+  interruption: Interruption | undefined
 }
 
 /** A `DurableDeferred.raceAll` whose branches run. */

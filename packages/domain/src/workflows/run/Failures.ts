@@ -8,7 +8,7 @@
 import type * as Cause from "effect/Cause"
 import * as Predicate from "effect/Predicate"
 import { choiceOf, isTimer, isWork, partsOf, type Path, prefixes, type Repair } from "../stored/entries.ts"
-import type { Branch } from "./Branch.ts"
+import type { Branch, OuterStep } from "./Branch.ts"
 
 export interface Failed {
   readonly branch: Branch
@@ -35,6 +35,10 @@ const contentsOf = (cause: Cause.Cause<unknown>): Set<unknown> => {
       for (const part of [...Object.values(each), Reflect.get(each, "cause") ?? each]) found.add(part)
   return found
 }
+
+/** Whether the code of a step may react to a failure. The finalizers of an interrupted step react to those around it. */
+const mayReactTo = (failed: Failed, step: OuterStep | undefined): boolean =>
+  failed.branch.step === step || (step?.interruption !== undefined && mayReactTo(failed, step.branch.step))
 
 export class Failures {
   /** By the names that operators use, the latest last. */
@@ -63,7 +67,7 @@ export class Failures {
     // A backoff and a further attempt belong to their failure.
     if (name.includes(prefixes.retry)) return
     for (const [choice, failed] of this.#all) {
-      if (failed.branch.step !== step || choice === choiceOf(label)) continue
+      if (!mayReactTo(failed, step) || choice === choiceOf(label)) continue
       failed.isFollowed = true
       failed.needsOperator ||= hasCompensation || (isWork(label) && !isTimer(name))
     }

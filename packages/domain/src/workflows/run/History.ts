@@ -122,9 +122,12 @@ export class History {
     return this.#inside.has(id)
   }
 
-  /** Returns the labels of what earlier runs have given inside a race or a step. */
-  givenInside(id: string): Array<string> {
-    return (this.#inside.get(id) ?? []).flatMap(({ how, path }) => (gives(how) ? labelIn(path.at(-1)!) : []))
+  /** Returns the labels of what earlier runs have given inside a race or a step, ever or after the last turn taken. */
+  givenInside(id: string, when: "ever" | "later" = "ever"): Array<string> {
+    const turns = (this.#inside.get(id) ?? []).filter(
+      ({ position }) => when === "ever" || position > this.#lastPosition
+    )
+    return turns.flatMap(({ how, path }) => (gives(how) ? labelIn(path.at(-1)!) : []))
   }
 
   passInside(id: string): void {

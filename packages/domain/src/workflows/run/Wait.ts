@@ -5,7 +5,7 @@ import type { AnyFiber } from "../../interop/fibers.ts"
 import type { Store } from "../../store/Store.ts"
 import type { Transaction } from "../../transaction/Tx.ts"
 import type { Entry } from "../stored/entries.ts"
-import type { Compensation, Interruption, OuterStep } from "./Branch.ts"
+import type { Compensation, OuterStep } from "./Branch.ts"
 import type { Probe } from "./DataWaits.ts"
 
 /** A part of a run's commit. */
@@ -65,8 +65,6 @@ export interface Wait extends Request, OuterStep {
   readonly children: Set<string>
   /** The fiber of the step's code. */
   fiber: AnyFiber | undefined
-  /** Set once the branch is interrupted. It stays blocked until the run drops the wait. */
-  interruption: Interruption | undefined
   resume: (self: Effect.Effect<Entry>) => void
 }
 

@@ -221,6 +221,8 @@ export class WorkflowRun implements RunState {
         return Effect.callback<void>((dropped) => {
           if (!this.waits.has(wait.id) || this.state._tag === "closed") return dropped(Effect.void)
           wait.interruption = this.branches.reason
+          // A replay enters no interrupted step, so only the history knows what its finalizers have done.
+          for (const label of this.history.givenInside(wait.id, "later")) this.failures.asked(label, branch, false)
           wait.resume = () => dropped(Effect.void)
           this.changed()
         }, onRun)
@@ -238,13 +240,16 @@ export class WorkflowRun implements RunState {
     if (step?.holds !== undefined && !(kind === "step" && isTimer(name)))
       return `It waits for ${describe(label)} inside ${describe(step.label)}, which has taken ${step.holds}. A suspension or a crash would give that away. End that step before the wait: Effect.andThen(stepWithLock, wait). Put a retry outside: Activity.retry(stepWithLock, { times: 3 }). Deploy, and resume`
     if (signals.has(label, attempt) && this.history.turnOf(id) === undefined)
-      return `It has received ${describe(label)} already, and would get the same value again. To use that value twice, keep it in a variable. In a loop, keep that name for the first round, and add the index to the later ones, also at the sender. Then deploy, and resume`
+      return `It has received ${describe(label)} already, and would get the same value again. To share it, fork the wait once, and join that fiber. In a loop, keep that name for the first round, and add the index to the later ones, also at the sender. Then deploy, and resume`
     const count = (this.uses.get(label) ?? 0) + 1
     this.uses.set(label, count)
     const isOnce = kind === "step" || isTimer(name) || name.startsWith(prefixes.race)
     if (count <= (isOnce ? 1 : this.shared.maxJournalEntries)) return undefined
     const often = isOnce ? "twice" : `more than ${count - 1} times (maxJournalEntries)`
-    return `It comes to ${describe(label)} ${often}, and would get the first outcome again. To share that, ask once, before any branch or retry: Effect.flatMap(step, rest). Else add the index of the loop to the later names, or the outer Activity.CurrentAttempt. Replace Effect.retry by Activity.retry. Deploy, and resume`
+    const once = isTimer(name)
+      ? "fork the wait once, and join that fiber"
+      : "ask once, before any branch or retry: Effect.flatMap(step, rest)"
+    return `It comes to ${describe(label)} ${often}, and would get the first outcome again. To share that, ${once}. Else add the index of the loop to the later names, or the outer Activity.CurrentAttempt. Replace Effect.retry by Activity.retry. Deploy, and resume`
   }
 
   #add(
