@@ -238,6 +238,8 @@ class AttachedSession extends SessionEnd implements Sessions.Session {
   readonly firstToken: number
   /** Always 0. The client sends the heartbeats, so a blocked event loop of this server says nothing about the lease. */
   readonly longestBlock = Effect.succeed(0)
+  /** The client watches its lease itself, and uses no grant after it. */
+  readonly mayHaveExpired = (): boolean => false
   readonly #engine: Engine
   readonly #origin: TokenRules.TokenOrigin
   /** A random prefix for the slots that this server makes, because other servers make slots in the same session. */

@@ -46,6 +46,11 @@ export class Renewals implements Heartbeats {
 
   readonly isDue = (): boolean => this.#now() - this.#acknowledgedMillis >= this.#periodMillis
 
+  /** Whether no heartbeat was acknowledged for a lease. After a pause, that is so before `run` has noticed it. */
+  isOverdue(): boolean {
+    return this.#now() - this.#acknowledgedMillis >= this.#options.leaseMillis
+  }
+
   /** Returns the longest time for which the event loop has kept a heartbeat waiting, in milliseconds. */
   longestBlock(): number {
     return Math.max(this.#blockedMillis, this.#now() - this.#wakeMillis)

@@ -130,6 +130,8 @@ class OpenSession extends SessionEnd implements Session {
 
   nextSlot = (): Key => encodePart(this.#slots++)
 
+  mayHaveExpired = (): boolean => this.renewals.isOverdue()
+
   readonly longestBlock: Effect.Effect<number> = Effect.sync(() => this.renewals.longestBlock())
 }
 

@@ -35,6 +35,8 @@ export interface Session {
    * Returns the longest time for which the event loop of this process was blocked during the session, in milliseconds.
    */
   readonly longestBlock: Effect.Effect<number>
+  /** Whether another process may have removed the session unnoticed, as after a pause of this one. */
+  readonly mayHaveExpired: () => boolean
   /** Returns a key for a cleanup action, unique within the session. */
   readonly nextSlot: () => Key
   /** Waits for the end of the session, then fails. */

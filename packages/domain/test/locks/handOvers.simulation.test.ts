@@ -144,6 +144,39 @@ it("a waiter does not trust the commits behind a gap, which may hide an upgrade"
     })
   ))
 
+it.each([
+  ["mutex", Coordination.mutex("a")],
+  ["permit", Coordination.semaphore("a", { permits: 1 }).take()]
+] as const)("a waiter that was paused beyond its lease does not enter a %s by an old release", (_, lock) =>
+  simulated(
+    Effect.gen(function* () {
+      const server = MemoryBackend.make()
+      const [feed, timers] = [Latch.makeUnsafe(true), Latch.makeUnsafe(true)]
+      const clock = yield* Clock.Clock
+      const sleep: typeof clock.sleep = (duration) => Effect.andThen(clock.sleep(duration), timers.await)
+      const withPauses = Effect.provideService(Clock.Clock, Object.create(clock, { sleep: { value: sleep } }))
+      const changes: Service["changes"] = (request) =>
+        Stream.tap(Stream.rechunk(server.changes(request), 1), () => Effect.andThen(feed.await, Effect.yieldNow))
+      const other = yield* FarStore.openProcess(FarStore.remote(server))
+      const waiter = yield* withPauses(FarStore.openProcess({ ...FarStore.remote(server), changes }))
+      const start = <A, E>(self: Effect.Effect<A, E>) => Effect.tap(Effect.forkScoped(self), Effect.sleep(50))
+      let entries = 0
+      const enter = withPauses(waiter.run(lock.withLock(Effect.sync(() => entries++))))
+
+      const first = yield* start(other.run(lock.withLock(Effect.never)))
+      const waiting = yield* start(enter)
+      yield* Effect.all([feed.close, timers.close, Fiber.interrupt(first)])
+      const isHeld = Latch.makeUnsafe()
+      const second = yield* start(other.run(lock.withLock(Effect.andThen(isHeld.open, Effect.never))))
+      yield* Effect.all([isHeld.await, feed.open, Effect.delay(timers.open, 50)])
+      assert.strictEqual((yield* Effect.flip(Fiber.join(waiting))).reason._tag, "LockLost")
+      assert.strictEqual(entries, 0)
+      yield* Effect.andThen(Fiber.interrupt(second), Effect.delay(enter, 50))
+      assert.strictEqual(entries, 1)
+    })
+  )
+)
+
 describe("a second feed of a waiter's process that has the same tickets", () => {
   const tree = Lock.make("tree")
   const { locks } = SystemKeys.shared

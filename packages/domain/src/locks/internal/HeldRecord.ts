@@ -98,11 +98,13 @@ export abstract class HeldRecord<Id> extends Guard<Id> implements Fence {
    * Returns whether the request is granted. If `mayWait` agrees, first waits for that (`TicketsAhead.ts`). The fencing
    * token follows from the version of the read that shows the grant, or of the commit that has removed the last obstacle.
    *
-   * A grant lasts. So a grant that was read from an outdated copy of the store is still valid, and needs no check.
+   * A grant lasts as long as its session. So a grant from an outdated copy of the store, or from an old change, needs no check.
+   * Only a process that was paused beyond its lease asks the store, because another may hold the lock by now.
    */
   protected look(read: ReadAhead, mayWait = (): boolean => false): Effect.Effect<boolean, Failure, Id> {
     let grantedAt: Version | undefined
     const look = (tx: TxView): "granted" | "waits" | "gone" => {
+      if (this.session.mayHaveExpired()) grantedAt = undefined
       if (grantedAt !== undefined) return "granted"
       const ahead = read(tx)
       if (ahead === undefined) return "gone"
@@ -115,7 +117,7 @@ export abstract class HeldRecord<Id> extends Guard<Id> implements Fence {
       })
     }
     const looked = versioned(this.store, `${this.label}.look`, look, {
-      isFinal: (state) => state !== "gone",
+      isFinal: (state) => state !== "gone" && !this.session.mayHaveExpired(),
       knownVersion: () => grantedAt
     })
     return Effect.flatMap(looked, ({ value, version }) => {
