@@ -86,7 +86,7 @@ export class Agreement {
         `The node has stopped, and its data is intact. Start it with the release of the other members. ` +
         `If it has that release, its log is from before a \`drop\`: start it once with the release before, until it has caught up. ` +
         `A new release may change checks, and add objects, commands, optional fields, literals and members of unions. ` +
-        `It may leave out an object that was never used, or after \`drop\`. ` +
+        `It may leave out an object that was never used, or that has had no command since its \`drop\`. ` +
         `For any other change, keep the old object or command, and add one with a new name`
     )
   }

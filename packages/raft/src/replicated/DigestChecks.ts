@@ -127,7 +127,7 @@ export class DigestChecks {
         new Error(
           `${found}. A function has changed, or uses more than its arguments. The node has stopped, and its data is intact. ` +
             "Start it with the release that it had before. If other nodes have the state, you can also start it with an empty log. " +
-            "To keep the new state instead, start all nodes once with `acceptRecomputedState: true`"
+            "If the new state is the right one, start all nodes once with `acceptRecomputedState: true`"
         )
       )
     })
