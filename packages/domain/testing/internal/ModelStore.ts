@@ -98,7 +98,7 @@ const transactionAt = (store: ModelStore, nowMillis: number): RunningTransaction
   const clock = () => ({ currentTimeMillisUnsafe: () => nowMillis })
   const join = <P>(participant: P) => participant
   // An attempt uses only these members of its transaction. The model has no run loop, so no participant is called.
-  return { engine: engineOf(store), clock, find: () => undefined, join } as unknown as RunningTransaction
+  return { engine: engineOf(store), options: {}, clock, find: () => undefined, join } as unknown as RunningTransaction
 }
 
 /** Runs an operation on a store. `nowMillis` is its wall clock. */
