@@ -12,6 +12,8 @@ import * as DBytes from "../../src/collections/DBytes.ts"
 import * as DSet from "../../src/collections/DSet.ts"
 import * as DMap from "../../src/collections/map/DMap.ts"
 import * as DQueue from "../../src/collections/queue/DQueue.ts"
+import type { Change } from "../../src/core/commits/Commit.ts"
+import { isSystemKey } from "../../src/core/SystemKeys.ts"
 import { Store } from "../../src/store/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import { expectRefusal } from "../jobs/support.ts"
@@ -62,7 +64,11 @@ const countChangedCells = (self: Effect.Effect<void, StoreError, Store>) =>
       Stream.takeUntil((change) => (change._tag === "Gap" ? change.to : change.version) >= to),
       Stream.runCollect
     )
-    return changes.map((change) => (change._tag === "Commit" ? change.changes.length : 0))
+    // A report or a heartbeat of the process may commit at any time.
+    const isUpkeep = (change: Change) => change._tag === "Commit" && change.changes.every(({ key }) => isSystemKey(key))
+    return changes
+      .filter((change) => !isUpkeep(change))
+      .map((change) => (change._tag === "Commit" ? change.changes.length : 0))
   })
 
 export const bulkLaws: ReadonlyArray<Law> = [
