@@ -14,7 +14,12 @@ const sum = DRef.make("sum", { value: Schema.Int, initial: 0 })
 
 /** The long body waits five times this long, in milliseconds. That is more than a time slice. */
 const restMillis = 10
-const maxAttempts = 8
+
+/**
+ * The long body gives up after so many attempts. It needs six, and on a busy machine a few more, because each stall can cost
+ * it a turn. `starvation.simulation.test.ts` has the exact bound, in simulated time.
+ */
+const maxAttempts = 100
 
 const increment = (i: number) => {
   const cell = cells[i % cells.length]!
@@ -26,8 +31,7 @@ const long = (countCommits: () => number) =>
   Tx.transact(
     Effect.gen(function* () {
       const { number } = yield* Tx.attempt
-      // It starves. Fail instead of running forever.
-      if (number > 4 * maxAttempts) return number
+      if (number > maxAttempts) return number
       let total = 0
       for (const cell of cells) {
         total += yield* cell.get
