@@ -72,7 +72,7 @@ const cachedRange = (range: Range, entries: ReadonlyArray<Entry>, version: Versi
 const bytesOf = (entries: ReadonlyArray<Entry>): number =>
   entries.reduce((sum, { cell, key }) => sum + entryBytes + key.length + cell.value.memoryBytes, 0)
 
-const defaultBytes = 40 * 1024 * 1024
+const defaultBytes = 80 * 1024 * 1024
 
 /** Replaces the default size of the caches that `ReadCache.make` makes, and of the cache of a file. */
 export const ReadCacheBytes = Context.Reference<number | undefined>("@weft/domain/ReadCacheBytes", {
@@ -97,7 +97,7 @@ export class ReadCache implements Backend.ReadCache {
   /** Whether any cell may have `wasSent`. A process that has the store to itself need not look for these. */
   private hasForeignCells = false
 
-  /** `maxBytes`: memory for everything, 40 MiB by default. Three quarters of it are for cells. */
+  /** `maxBytes`: memory for everything, 80 MiB by default. Three quarters of it are for cells. */
   constructor(maxBytes = defaultBytes) {
     this.cells = new CachedCells(maxBytes * 0.75)
     this.log = new KeyLog(maxBytes * 0.05)
@@ -387,7 +387,7 @@ export class ReadCache implements Backend.ReadCache {
 
   /** Returns `outdated` for a cell that is too large. For any other, the cache needs the changes of its channel. */
   private admit(key: Key, cell: Cell): Cell {
-    if (cell === outdated || cell.value.size > this.maxValueBytes) return outdated
+    if (cell === outdated || cell.value.memoryBytes > this.maxValueBytes) return outdated
     this.interest.use(this.channelOfKey(key))
     return cell
   }

@@ -16,7 +16,7 @@ const keys = Array.from({ length: 4000 }, (_, i) => `key ${i}`.padEnd(40))
 const rangeAt = (start: string) => ({ start, end: `${start}~` })
 const sum = (sizes: ReadonlyArray<number>) => sizes.reduce((a, b) => a + b, 0)
 
-it.each([10, 1000, maxBytes / 32, maxBytes])("values of %i bytes never take more than the limit", (size) => {
+it.each([10, 1000, maxBytes / 64, maxBytes])("values of %i bytes never take more than the limit", (size) => {
   const cache = new ReadCache(maxBytes)
   const value = new Value(new Uint8Array(size))
   keys.forEach((key, since) => {
@@ -51,9 +51,8 @@ it("a key that is overwritten again and again counts once, and pushes out no oth
 const longKeys = keys.slice(0, 1000).map((key) => key.padEnd(1037))
 
 /** A cache, and the calls of a process that has the store to itself. */
-const soleProcess = () => {
-  const cache = new ReadCache(maxBytes)
-  const value = new Value(new Uint8Array(3))
+const soleProcess = (cache = new ReadCache(maxBytes), valueBytes = 3) => {
+  const value = new Value(new Uint8Array(valueBytes))
   let version = 0
   const fetch = (key: string, isAbsent = false) => {
     const cells = [isAbsent ? undefined : { value, version: 0 }]
@@ -104,6 +103,12 @@ it("cells that are only written use all free memory, and leave it to those that 
   for (const key of fetched) fetch(key)
   expect(cached(written)).toEqual([])
   expect(cached(fetched.toReversed()).length).toBeGreaterThan(70)
+})
+
+it("a process that fills a map with 16 MB finds all of it in a cache of the default size", () => {
+  const { cached, write } = soleProcess(new ReadCache(), 4000)
+  keys.forEach(write)
+  expect(cached(keys)).toEqual(keys)
 })
 
 it("a cache that is full of read cells keeps the last that were written, and both stay within the limit", () => {
