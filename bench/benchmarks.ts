@@ -42,6 +42,12 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
     isApplication: true,
     load: () => workloadsOf(import("./applications/transfers.ts"))
   },
+  burst: {
+    title: "a burst on a hot key while requests keep arriving, beside SQL with row locks",
+    needs: [postgres],
+    isApplication: true,
+    load: () => workloadsOf(import("./applications/burst.ts"))
+  },
   counters: {
     title: "additions to counters by key, beside one DCounter",
     needs: [redis, postgres],

@@ -6,7 +6,7 @@ export interface Row {
   readonly text: readonly [string, string, string]
   readonly benchmark: string
   readonly workloads: ReadonlyArray<string>
-  /** The guide has all rows. The README has a few wins and losses. */
+  /** The guide has all rows. The README has those of what it begins with, wins and losses alike. */
   readonly isInReadme?: true
 }
 
@@ -32,39 +32,60 @@ const quiet = (work: string, peer: string, workload: string, counts = [16, 64]):
     ...counts.map((clients) => `${workload}, ${clients} clients`)
   )
 
+const mutex = (store: string, system: string): Row =>
+  row(["locks: 4 processes share a mutex", store, "a list in Redis, with `BLMOVE`"], "hand-overs", `${system}, a mutex`)
+
+const rowLocks = "SQL by hand, with row locks"
+
 const far = "1 ms each way, 4 processes"
 
 export const rows: ReadonlyArray<Row> = [
-  inReadme(orders("orders, 4 warm processes", "PostgreSQL", `Weft on PostgreSQL, ${far}, plain, warm`)),
+  inReadme(
+    row(
+      ["transactions: 4 processes transfer between 10 accounts", "PostgreSQL", rowLocks],
+      "transfers",
+      `Weft on PostgreSQL, ${far}, transactions`
+    )
+  ),
+  inReadme(orders("transactions: orders of 4 warm processes", "PostgreSQL", `Weft on PostgreSQL, ${far}, plain, warm`)),
   orders("orders, 4 processes that have just started", "PostgreSQL", `Weft on PostgreSQL, ${far}, plain, cold`),
   orders("orders, 4 warm processes", "Redis", `Redis, ${far}, plain, warm`),
   orders("orders, 4 processes that have just started", "Redis", `Redis, ${far}, plain, cold`),
   orders("the same with counters for sums", "Redis", `Redis, ${far}, tuned, cold`),
-  inReadme(orders("orders, as functions of a server", "its server", `served, ${far}, functions`)),
-  inReadme(quiet("add jobs", "pg-boss", "add a job")),
-  inReadme(quiet("update entries", "SQL by hand", "an update")),
-  quiet("insert a row and a job by `add_job`", "pg-boss", "a row and a job by add_job", [16]),
-  quiet("do that by `PostgresTx`", "pg-boss", "a row and a job by PostgresTx", [16]),
+  orders("orders, as functions of a server", "its server", `served, ${far}, functions`),
+  inReadme(row(["a burst of 600 on a hot key: the p99", "PostgreSQL", rowLocks], "burst", "600 at once, 3 processes")),
+  inReadme(mutex("Redis", "Redis")),
+  inReadme(mutex("PostgreSQL", "Weft on PostgreSQL")),
+  inReadme(
+    row(["Raft: 64 commands in flight, in memory", "3 nodes", "PySyncObj"], "raft-throughput", "10 bytes, 64 in flight")
+  ),
   inReadme(
     row(
-      ["one busy process adds jobs, on a fast disk", "PostgreSQL", "pg-boss"],
-      "postgres",
-      "64 callers add jobs, beside pg-boss"
+      ["Raft: durable commands, one at a time; 64 in flight", "3 nodes", "etcd"],
+      "raft-durable",
+      ...[1, 64].map((count) => `100 bytes, ${count} in flight`)
     )
+  ),
+  quiet("add jobs", "pg-boss", "add a job"),
+  quiet("update entries", "SQL by hand", "an update"),
+  quiet("insert a row and a job by `add_job`", "pg-boss", "a row and a job by add_job", [16]),
+  quiet("do that by `PostgresTx`", "pg-boss", "a row and a job by PostgresTx", [16]),
+  row(
+    ["one busy process adds jobs, on a fast disk", "PostgreSQL", "pg-boss"],
+    "postgres",
+    "64 callers add jobs, beside pg-boss"
   ),
   row(
     ["4 workers run 90,000 jobs", "PostgreSQL", "pg-boss"],
     "postgres",
     "a backlog of 90,000, 4 workers, beside pg-boss"
   ),
-  inReadme(row(["16 callers add jobs", "Redis", "BullMQ"], "jobs", "Redis, 16 callers add jobs")),
-  inReadme(
-    row(
-      ["4 workers run jobs: their first 20,000; after 60,000", "Redis", "BullMQ"],
-      "jobs",
-      "Redis, the first 20,000 jobs of 4 workers",
-      "Redis, a backlog, 4 workers"
-    )
+  row(["16 callers add jobs", "Redis", "BullMQ"], "jobs", "Redis, 16 callers add jobs"),
+  row(
+    ["4 workers run jobs: their first 20,000; after 60,000", "Redis", "BullMQ"],
+    "jobs",
+    "Redis, the first 20,000 jobs of 4 workers",
+    "Redis, a backlog, 4 workers"
   ),
   row(
     ["one request at a time: a session; a counter; a job; a rate limit; a lock", "Redis", "ioredis, BullMQ"],

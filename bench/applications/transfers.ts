@@ -7,7 +7,7 @@ import { join } from "node:path"
 import type { Workload } from "../lib.ts"
 import { rateOfApplication } from "../support/application.ts"
 import type { System } from "../support/systems.ts"
-import type { Choices } from "./transfersChild.ts"
+import type { Style } from "./banks.ts"
 
 const program = join(import.meta.dirname, "transfersChild.ts")
 const module = join(import.meta.dirname, "transfersWeft.ts")
@@ -19,7 +19,7 @@ const check = (balances: ReadonlyArray<number>, added: ReadonlyArray<ReadonlyArr
     added.reduce((sums, each) => sums.map((sum, account) => sum + each[account]!))
   )
 
-const measuring = (system: System, style: Choices["style"]) =>
+const measuring = (system: System, style: Style) =>
   rateOfApplication(
     { system, delayMillis: 1, module: style === "functions" ? module : undefined },
     { program, processes: 4, settings: { style }, warmUps: style === "SQL" ? 1 : 2, check }
@@ -27,7 +27,7 @@ const measuring = (system: System, style: Choices["style"]) =>
 
 const peer = { name: "READ COMMITTED with FOR UPDATE", run: measuring("PostgreSQL", "SQL") }
 
-const workload = (system: System, style: Choices["style"]): Workload => ({
+const workload = (system: System, style: Style): Workload => ({
   name: `${system}, 1 ms each way, 4 processes, ${style}`,
   unit: "perSecond",
   ours: { name: "Weft", run: measuring(system, style) },

@@ -1,0 +1,55 @@
+/** Accounts with transfers, in Weft and in SQL by hand. All accounts begin at 0, and may be overdrawn. */
+import { type Application, CALLERS, range } from "../support/callers.ts"
+import type { Address } from "../support/systems.ts"
+
+export type Style = "transactions" | "functions" | "SQL"
+
+export interface Transfer {
+  readonly from: number
+  readonly to: number
+  readonly cents: number
+}
+
+interface Bank extends Pick<Application<ReadonlyArray<number>, never>, "load" | "stored" | "counts"> {
+  readonly transfer: (transfer: Transfer) => Promise<unknown>
+}
+
+const weft = async (address: Address, style: Style, count: number): Promise<Bank> => {
+  const { accounts, transfer } = await import("./transfersWeft.ts")
+  const { onWholeStore, openStoreAt, serverUrl } = await import("../support/store.ts")
+  const data = {
+    load: () => onWholeStore(address, accounts.setMany(range(count).map((id) => [id, 0]))),
+    stored: () => onWholeStore(address, accounts.values())
+  }
+  if (style === "transactions") {
+    const { counts, run } = await openStoreAt(address)
+    return { ...data, counts, transfer: (given) => run(transfer(given)) }
+  }
+  const client = (await import("@weft/server/Client")).layer({ transfer }, serverUrl(address.port))
+  const { runPromise } = (await import("effect/ManagedRuntime")).make(client)
+  const remote = (await import("@weft/server/Collections")).remote({ transfer })
+  return { ...data, counts: () => ({}), transfer: (given) => runPromise(remote.transfer(given)) }
+}
+
+const byHand = async ({ port }: Address, count: number): Promise<Bank> => {
+  const { counts, pool, transact } = (await import("../support/pg.ts")).sqlPool(port, CALLERS, "READ COMMITTED")
+  return {
+    counts,
+    load: () =>
+      pool.query(`create table accounts (id int primary key, balance int);
+        insert into accounts select generate_series(0, ${count - 1}), 0`),
+    stored: async () => (await pool.query("select balance from accounts order by id")).rows.map((row) => row.balance),
+    transfer: ({ cents, from, to }) =>
+      transact(async (sql) => {
+        // All callers lock the accounts in the same order, which avoids deadlocks.
+        await sql("select balance from accounts where id in ($1, $2) order by id for update", from, to)
+        const move = "update accounts set balance = balance + case id when $1 then -$3::int else $3 end"
+        await sql(`${move} where id in ($1, $2)`, from, to, cents)
+        return true
+      })
+  }
+}
+
+/** Opens a bank with `count` accounts. */
+export const openBank = (address: Address, style: Style, count: number): Promise<Bank> =>
+  style === "SQL" ? byHand(address, count) : weft(address, style, count)
