@@ -1,7 +1,7 @@
 /**
  * `npm run check`: runs all checks. Each is also a script (`npm run check:types`). Writes only to
  * temporary folders. Continues after a failure, and ends with one line per check. The exit code is 1 if any failed.
- * `--fast` skips the checks that build the packages and the site.
+ * `--fast` skips the checks that build the packages and the site. `--all` adds the slow part of `check:publish`.
  */
 import { spawn } from "node:child_process"
 import { once } from "node:events"
@@ -14,18 +14,18 @@ interface Check {
   readonly hint: string
 }
 
+/** The longest come first, so that the two lanes end together. */
 const checks: ReadonlyArray<Check> = [
-  { name: "types", hint: "tsc over sources and tests" },
+  { name: "types", hint: "tsc over sources and tests, with the diagnostics of Effect" },
+  { name: "publish", hint: "builds the packages as published to npm, lints them, and runs programs with them" },
+  { name: "site", hint: "the documentation site builds, and each of its links finds its page and section" },
   { name: "consumer", hint: "a program that uses the packages and emits declarations" },
   { name: "lint", hint: "oxlint, with the import rules and the purity of core/; npm run fix corrects some" },
   { name: "format", hint: "oxfmt; npm run fix corrects all" },
-  { name: "effect", hint: "Effect diagnostics (effect-tsgo)" },
   { name: "conventions", hint: "paths of one machine, casts without a reason, tests that change globals" },
   { name: "api", hint: "the public names equal the report in api/; npm run api renews it" },
   { name: "mutants", hint: "each mutant of test/mutants still finds its code and its test" },
-  { name: "unused", hint: "knip: unused exports, files and dependencies" },
-  { name: "site", hint: "the documentation site builds, and each of its links finds its page and section" },
-  { name: "publish", hint: "build, publint and attw over the packages as published to npm" }
+  { name: "unused", hint: "knip: unused exports, files and dependencies" }
 ]
 
 const slow = new Set(["site", "publish"])
@@ -33,7 +33,8 @@ const slow = new Set(["site", "publish"])
 /** Prints the output of a check at its end, so that it does not mix with that of another. */
 const run = async (check: Check): Promise<readonly [boolean, number]> => {
   const started = performance.now()
-  const child = spawn("npm", ["run", "--silent", `check:${check.name}`], {
+  const flags = check.name === "publish" && process.argv.includes("--all") ? ["--", "--all"] : []
+  const child = spawn("npm", ["run", "--silent", `check:${check.name}`, ...flags], {
     cwd: root,
     shell: process.platform === "win32"
   })
@@ -42,16 +43,18 @@ const run = async (check: Check): Promise<readonly [boolean, number]> => {
   return [status === 0, (performance.now() - started) / 1000]
 }
 
-const runInTurn = async (some: ReadonlyArray<Check>) => {
+/** Takes the next check of a list, until none is left. */
+const runFrom = async (waiting: Array<Check>) => {
   const results = []
-  for (const check of some) results.push({ check, result: await run(check) })
+  for (let check = waiting.shift(); check !== undefined; check = waiting.shift())
+    results.push({ check, result: await run(check) })
   return results
 }
 
-// The slow checks mostly use one core, so the others run beside them.
-// For the same reason, tsc has one checker: each further one would compute Effect's types again.
-const slowChecks = process.argv.includes("--fast") ? [] : checks.filter(({ name }) => slow.has(name))
-const results = (await Promise.all([checks.filter(({ name }) => !slow.has(name)), slowChecks].map(runInTurn))).flat()
+// Each check mostly uses one core, so two run side by side. For the same reason, tsc has one checker: each further one
+// would compute Effect's types again.
+const waiting = checks.filter(({ name }) => !(slow.has(name) && process.argv.includes("--fast")))
+const results = (await Promise.all([runFrom(waiting), runFrom(waiting)])).flat()
 
 console.log("")
 for (const { check, result } of results) {

@@ -32,6 +32,7 @@ const { defaultSteps, variables } = {
   search: { defaultSteps: ["quick", "slow"], variables: { WEFT_SEED: seed } }
 }[mode]
 const steps = positionals.length > 0 ? positionals : defaultSteps
+const checkFlags = mode === "all" ? ["--", "--all"] : []
 const note =
   mode === "search"
     ? `The seed of this run: WEFT_SEED=${seed}`
@@ -84,7 +85,8 @@ console.log(note)
 const runs: Array<TestRun> = []
 const failures: Array<string> = []
 for (const step of steps) {
-  const run = step === "check" ? checkRun(npm(step, ["run", "check"])) : test(step, commandOf(step), variables)
+  const run =
+    step === "check" ? checkRun(npm(step, ["run", "check", ...checkFlags])) : test(step, commandOf(step), variables)
   for (const each of [run, ...(mode === "all" ? failedSeedsOf(run).map(replay) : [])]) {
     runs.push(each)
     failures.push(...describeFailures(step, each))

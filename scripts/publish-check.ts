@@ -1,8 +1,9 @@
 /**
- * `npm run check:publish`: builds the packages as published to npm and checks them. publint and attw check each
- * package. Then the consumer program (`test/consumer`) is compiled against copies installed in
- * `dist/consumer/node_modules`, where Node does not strip types, and run. Last, programs are bundled and run
- * (`test/bundle`). Writes only to `dist/` and a temporary folder.
+ * `npm run check:publish`: builds the packages as published to npm, and publint checks each. Then the consumer program
+ * (`test/consumer`) is compiled against copies installed in `dist/consumer/node_modules`, where Node does not strip
+ * types, and run. Last, programs are bundled and run (`test/bundle`). Writes only to `dist/` and a temporary folder.
+ *
+ * With `--all`, attw also resolves the declarations of every entry. That takes as long as all the rest.
  */
 import { cpSync, existsSync, mkdirSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
@@ -14,6 +15,8 @@ import { checkBundles } from "../test/bundle/checks.ts"
 
 const consumer = join(root, "dist", "consumer")
 
+const withAttw = process.argv.includes("--all")
+
 const run = (cwd: string, command: string, args: ReadonlyArray<string>): boolean => {
   const { status, stderr, stdout } = runProgram(command, args, { cwd })
   if (status !== 0) console.log(`$ ${command} ${args.join(" ")}\n${stdout}${stderr}`)
@@ -24,7 +27,7 @@ const validate = (name: string): boolean => {
   const folder = join(staged, name)
   const results = [
     run(root, "publint", [folder, "--strict"]),
-    run(root, "attw", ["--pack", folder, "--profile", "esm-only", "--no-emoji", "--format", "ascii"])
+    !withAttw || run(root, "attw", ["--pack", folder, "--profile", "esm-only", "--no-emoji", "--format", "ascii"])
   ]
   const broken = brokenLinks(folder)
   for (const line of broken) console.log(line)
@@ -50,7 +53,7 @@ const report = (ok: boolean, what: string): boolean => {
 
 const built = report(await build(), "build")
 const validated =
-  built && names.map((name) => report(validate(name), `@weft/${name}: publint, attw, links`)).every(Boolean)
+  built && names.map((name) => report(validate(name), `@weft/${name}: exports and links`)).every(Boolean)
 const consumed =
   built && existsSync(join(root, "test", "consumer")) && report(consume(names), "consumer of the built packages")
 const bundled = built && (await checkBundles())

@@ -282,7 +282,11 @@ export const unknownPart = (value: unknown, shape: Shape, above: ReadonlyArray<S
       if (!Predicate.isObject(value) || isPlain(value)) return shape.name === "" ? undefined : ""
       if (!containers.test(shape.name)) return undefined
       const [first, second] = shape.of
-      const elements = Option.isOption(value) ? Option.toArray(value) : Predicate.isIterable(value) ? [...value] : []
+      const elements = Option.isOption(value)
+        ? Option.toArray(value)
+        : Predicate.isIterable(value)
+          ? Array.from(value)
+          : []
       const inEntry = (part: unknown) =>
         Array.isArray(part) ? (below(part[0], first, "[]") ?? below(part[1], second, "[]")) : ""
       return elements
