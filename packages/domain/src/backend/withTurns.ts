@@ -1,6 +1,10 @@
 /**
  * Gives the clients of a store turns on keys, from a queue in this process's memory. A server uses it for all kinds of stores.
  * The store below learns nothing of these turns.
+ *
+ * A client asks for a turn with a read (`ReadRequest.turn`), and the reply waits until the turn has come. The turn ends
+ * with the client's last commit, or after `turnLeaseMillis`. Meanwhile, other clients' commits that obey turns are
+ * rejected if they write one of its keys. docs/internals/TURNS.md has the whole picture.
  */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
@@ -17,6 +21,7 @@ type Fork = (effect: Effect.Effect<void>) => Fiber.Fiber<void>
 
 interface Waiter {
   readonly client: string
+  /** Tells apart the turns that one client has at the same time. */
   readonly slot: number | undefined
   readonly user: string | undefined
   /** Whether the turn has come. */
@@ -50,7 +55,9 @@ class Turns {
     if (use === undefined) return this.#store.commit(requests)
     return Effect.suspend(() => {
       const taken = this.#queue.size === 0 ? [] : requests.map((request) => this.#queue.takenKeyOf(request))
-      // A seal rejects an id, unless an earlier copy has taken effect. Requests that depend on it have no effect either.
+      // A request that writes a key of another client's turn must be rejected. But it may be a copy of a request that
+      // has taken effect already. So it goes to the store as a *seal*, which rejects its id unless an earlier copy has
+      // taken effect. Requests that depend on a rejected one have no effect either.
       const sent = requests.map((request, i): CommitRequest =>
         taken[i] === undefined ? { ...request, turn: undefined } : { ...request, turn: undefined, seal: true }
       )

@@ -37,10 +37,14 @@ export const Lease = Context.Reference<Duration.Input | undefined>("@weft/domain
 /** With a shorter lease, one lost packet would count as silence: TCP sends it again only after 200 ms. */
 const minLeaseMillis = 2_000
 
-/** The lease by which a connection that opens now times its checks. A longer one is no reason to let calls wait longer. */
+/**
+ * The lease from which a new connection derives how soon it must notice a silent store, in milliseconds. A lease below
+ * the default makes these checks faster. A longer lease does not slow them, because calls should not wait longer for
+ * that.
+ */
 export const currentLeaseMillis: Effect.Effect<number> = /* @__PURE__ */ Effect.map(Lease, (lease) => {
   const { leaseMillis } = timeoutsOf()
-  // The first session reports an invalid lease.
+  // An invalid lease counts as the default here. Opening the first session reports the error.
   const given = Option.match(Duration.fromInput(lease ?? leaseMillis), {
     onNone: () => leaseMillis,
     onSome: Duration.toMillis

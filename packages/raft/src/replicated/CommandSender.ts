@@ -139,7 +139,10 @@ export class CommandSender {
     return nextSequence - oldest < this.options.maxOpenEntries
   }
 
-  /** Takes commands for an entry that need the same of the cluster. So one that is too new does no harm to others. */
+  /**
+   * Takes the next commands for one entry. The cluster accepts or refuses an entry as a whole. So an entry has only
+   * commands that need the same of the cluster, and a command that is too new can't make others fail.
+   */
   private takeCalls(): ReadonlyMap<OutgoingCommand, (response: EntryResponse) => void> {
     const taken = new Map<OutgoingCommand, (response: EntryResponse) => void>()
     const [[first] = []] = this.waiting
@@ -191,7 +194,8 @@ export class CommandSender {
     }
     const sequence = session.nextSequence++
     session.openSequences.add(sequence)
-    // After a response was lost, only a response to the same entry is certain.
+    // Once a response was lost, the entry may have taken effect. A later refusal speaks only of its own attempt, so
+    // from then on each error becomes `OutcomeUnknown`.
     let isLost = false
     const attempt = Effect.suspend(() => {
       const [resolved = sequence] = session.openSequences

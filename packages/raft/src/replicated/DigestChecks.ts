@@ -140,7 +140,7 @@ export class DigestChecks {
       isSame(now, winnerOf(round.reports, round.voters))
         ? []
         : Object.keys(now).filter((name) => now[name] !== before[name])
-    // The earlier process could compute its digests, so a state that has none is another one.
+    // The earlier process could compute all digests. If that throws now, the state must have changed.
     return Effect.catchDefect(Effect.map(computeDigests(round), changed), () => Effect.succeed(Object.keys(before)))
   }
 
@@ -152,7 +152,7 @@ export class DigestChecks {
         void Effect.runForkWith(context)(Effect.logError(`raft node "${node.id}": ${text}`))
       this.onReport = () => this.compare(node, warn, false)
       const lead = Effect.suspend(() => {
-        // A node that is down sends no report, so those that have come must do.
+        // A node that is down sends no report. So the last check is now decided by the reports that have come.
         this.compare(node, warn, true)
         const { configuration, role } = node.driver.raft
         if (role !== "leader" || !this.isDue || this.round?.states.length) return Effect.void

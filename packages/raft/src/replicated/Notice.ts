@@ -1,4 +1,8 @@
-/** The entries of the log in which the nodes of replicated objects speak about themselves. They are rare, and JSON. */
+/**
+ * Encodes *notices*: the log entries that manage replicated objects, as opposed to the commands that change them. By
+ * notices, the nodes agree on a declaration (`Agreement.ts`) and compare their states (`DigestChecks.ts`). Notices are
+ * rare, so they are plain JSON.
+ */
 import { MalformedBytes, Reader, Writer } from "../core/encoding/Bytes.ts"
 import type { Index, NodeId } from "../core/Types.ts"
 import type { Declaration } from "./Declaration.ts"

@@ -109,7 +109,10 @@ export class ObjectInstance<State, C extends Definition.Commands> implements Def
     for (const watcher of this.watchers) watcher()
   }
 
-  /** Neither a command nor a reader can change the current state through it. */
+  /**
+   * The state, as commands and readers get it. It is frozen or a copy, so they can't change the current state through
+   * it.
+   */
   get state(): State {
     return this.saved === undefined
       ? this.current
@@ -134,7 +137,10 @@ export class ObjectInstance<State, C extends Definition.Commands> implements Def
     }
   }
 
-  /** The sender could read the payload, so other nodes may apply it. This one must not take it for a failed command. */
+  /**
+   * Decodes a payload, or throws `ProgramTooOld`, which stops the node. The sender could read the payload, so other
+   * nodes may apply the command. If this node treated it as a failed command, its state would differ from theirs.
+   */
   private payloadOf(command: string, bytes: Uint8Array): unknown {
     try {
       return this.commands.get(command)!.payload.decode(bytes)

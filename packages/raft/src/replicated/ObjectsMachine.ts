@@ -138,7 +138,10 @@ export class ObjectsMachine implements StateMachine {
     return path === undefined ? undefined : `payload${path} of ${text}`
   }
 
-  /** The other objects have their initial state, and some members may not have them at all. */
+  /**
+   * Returns the objects that have had a command. Only these are in snapshots and digests. The other objects have their
+   * initial state, and some members may not have them at all.
+   */
   private usedInstances() {
     return Array.from(this.agreement.used, (name) => [name, this.instances.get(name)!] as const)
   }
@@ -206,7 +209,10 @@ export class ObjectsMachine implements StateMachine {
     }
   }
 
-  /** A snapshot of a doubtful state would destroy the log from which other code can compute the right one. */
+  /**
+   * Whether the node may make a snapshot. A snapshot replaces the log. If the state is wrong, that would destroy the
+   * only source from which mended code can compute the right state. So the state must be verified first.
+   */
   wantsSnapshot(occasion: "due" | "stop"): boolean {
     return this.checks.isVerified && (occasion === "due" || this.checks.problem === undefined)
   }
@@ -257,7 +263,11 @@ export class ObjectsMachine implements StateMachine {
     return head
   }
 
-  /** The functions of a newer release may have put something into a state that no command has brought. */
+  /**
+   * Returns the restore of one object. The snapshot may come from a newer release, whose functions have put values into
+   * the state that this process's Schema lacks. Decoding would silently drop these, so the restore stops the node
+   * instead.
+   */
   private restoreOf(name: string, writer: Declaration): ChunkRestore {
     const instance = this.instances.get(name)!
     const restore = instance.restore()

@@ -1,12 +1,14 @@
 /**
- * Keeps what a command can see of a state, and its Schema does not keep:
+ * Makes a restored state equal to the state from which its snapshot was made. A snapshot encodes the state by its
+ * Schema. But a command can see details that the Schema does not keep:
  * - The order of keys. `SchemaBinary` sorts those of a record, and has an order of its own for a struct.
  * - A field that the Schema does not declare, if it is JSON.
  * - That an object has no prototype, as those of `Object.groupBy`. With one, a record would have the key `constructor`.
  * - Half of a surrogate pair in a string, as `slice` leaves it.
  *
- * Otherwise a node that has restored a snapshot could compute other results than the rest. The writer of a snapshot
- * decodes each chunk, and compares the copy with the state. It stores an outline beside the chunk, or refuses the state.
+ * A node that has restored a snapshot could then compute other results than the rest. So the writer of a snapshot
+ * decodes each chunk, and compares the copy with the state. It stores these details beside the chunk, as an *outline*.
+ * If no outline can make the two equal, it refuses the state.
  */
 import * as Chunk from "effect/Chunk"
 import * as Option from "effect/Option"

@@ -69,7 +69,8 @@ export const declare = Effect.fnUntraced(function* (node: RaftNode, agreement: A
   // A log with only the first configuration is that of a new cluster, which may have to wait for its other members.
   let isKnown = isUnchanged || driver.raft.lastIndex <= 1
   const announce = Effect.map(publish(node, announcementOf(node, agreement)), () => (isKnown = true))
-  // The announcement of an earlier process may be committed after that of this one.
+  // The announcement of an earlier process of this node may be committed late, and replace that of this process. So
+  // this process keeps checking, and announces itself again if needed.
   const again = Effect.suspend(() => (agreement.isAnnounced(id) ? Effect.sleep(RECHECK_MILLIS) : announce))
   yield* whileRunning(node, Effect.andThen(announce, Effect.forever(again)))
   const isDone = Effect.map(node.step, () => isKnown || driver.ended)

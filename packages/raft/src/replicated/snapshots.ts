@@ -1,4 +1,9 @@
-/** Encodes the states of replicated objects for snapshots. */
+/**
+ * Encodes the states of replicated objects for snapshots.
+ *
+ * Each chunk is decoded again before it is written, so that a restored node gets exactly the same state (`readBack.ts`,
+ * `Outline.ts`). A small state is one chunk. `inChunks` splits a large one.
+ */
 import * as Schema from "effect/Schema"
 import { Reader, Writer } from "../core/encoding/Bytes.ts"
 import { type ByteCodec, type Codec, type SnapshotCodec, uncheckedCodec } from "./Definition.ts"

@@ -62,7 +62,8 @@ export class ClientSession extends SessionEnd {
 
   constructor(connection: Connection, store: string) {
     const { randomName } = connection
-    // The name is a secret, but others see its beginning as the owner of a lock. The rest must be long enough by itself.
+    // Anyone who knows the name can use the session, but others see its beginning as the owner of a lock. So the name
+    // has two random halves, and the second is long enough by itself.
     super(randomName() + randomName())
     this.connection = connection
     this.requests = new CallIds(randomName)

@@ -105,8 +105,9 @@ export const currentRemote: Effect.Effect<RemoteShape, StoreError, Remote> = Eff
 )
 
 /**
- * The response to a heartbeat waits behind those to earlier reads, whose size the client can't know. So while it has a
- * session, a read takes so many bytes of the send window. On a slow link, 8 reads are then in flight.
+ * What a read takes of the send window while the client has a session, in bytes. The response to a heartbeat waits
+ * behind the responses to earlier reads. Many large ones could delay it until the session is lost, and the client can't
+ * know their size. With this estimate, at most 8 reads are in flight on a slow link.
  */
 const minReadBytes = 8 * 1024
 
@@ -173,7 +174,10 @@ export const make = (
     return { weftVersion, call, session, feed, outages, live, follow }
   })
 
-/** The retries of a new wait or stream. If it waited for `maxCalls`, too, that limit would be void. */
+/**
+ * Whether a new wait or stream retries after an error. It does after each transient error, except if `maxCalls` refuses
+ * its first call. If such callers waited, too, any number of them could pile up despite that limit.
+ */
 export const unlessTooMany = (error: unknown, isFirst: boolean): boolean =>
   isTransient(error) && !(isFirst && isRefusedBy(error, "maxCalls"))
 
@@ -259,7 +263,10 @@ const undoing = (
   return { requeue, undoUnknown }
 }
 
-/** An interrupted write that was sent waits for its outcome. Any other is never sent. */
+/**
+ * Returns what a write does when its caller is interrupted. If it was sent, it may take effect, so the interruption
+ * waits for its outcome during the grace. Otherwise it ends at once, and is never sent.
+ */
 const finishing =
   (grace: Client["grace"], wasSent: () => boolean): Call["afterInterrupt"] =>
   (outcome) => {

@@ -198,7 +198,9 @@ const committer = <E>(
 }
 
 const changesOf = ({ client, listen }: Connection, request: ChangesRequest, after: After) => {
-  // A stream of values resumes from a `Progress`, even if its caller needs none. A gap would cost it data.
+  // After a lost connection, the stream resumes from the last version that it was told. Without any `Progress`, that
+  // version could be too old for the store's log, and the gap would cost a stream of values its data. So such a stream
+  // gets occasional `Progress` even if its caller wants none.
   const progress = request.values ? request.progress || undefined : request.progress
   const send = (from: ChangesRequest["from"], sent: Sent) =>
     Stream.map(client("Store.changes", { request: { ...request, from, progress } }, sent), changeCodec.decode<Change>)

@@ -1,4 +1,10 @@
-/** What a client has seen of one store of its servers. Each call takes that along (`protocol/store/storeIdentity.ts`). */
+/**
+ * What a client remembers of one store: its identity, and the newest version that the client has seen there.
+ *
+ * After a reconnect, a client may reach a server with another store, or with an older copy of the same one. It would
+ * then go on with other data without noticing. So each call carries this state in a header, and the server compares it
+ * with its store (`protocol/store/storeIdentity.ts`).
+ */
 import * as Effect from "effect/Effect"
 import { epochOf, type Version } from "@weft/domain/core/commits/Version"
 import type { Seen } from "@weft/domain/core/StoreIdentity"
@@ -25,7 +31,10 @@ export class SeenStore {
     this.seen = { identity: seen.identity, place: seen.place, version, atMillis: Math.max(seen.atMillis, nowMillis) }
   }
 
-  /** Takes over the response to that question, and logs a loss. Ask only once at a time. */
+  /**
+   * Accepts a server's answer to the question which store it has. Logs a warning if that store has lost commits. The
+   * caller must have only one such question in flight.
+   */
   accept({ seen, verdict }: Identified): Effect.Effect<void> {
     const before = this.seen
     this.seen = seen

@@ -1,4 +1,10 @@
-/** What a typed client has seen of the stores of its record. */
+/**
+ * Keeps a `SeenStore` for each store that the remote handles of a client use. Each call carries what the client has
+ * seen of its store, so a server can refuse the call if it has another store (`protocol/store/storeIdentity.ts`).
+ *
+ * On each new connection, the client asks the server once to identify each store. It asks again when a version of a
+ * later epoch arrives.
+ */
 import * as Effect from "effect/Effect"
 import type * as RpcClient from "effect/rpc/RpcClient"
 import { defaultStoreKey } from "../protocol/calls/sessionHeaders.ts"

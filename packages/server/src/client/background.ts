@@ -1,4 +1,7 @@
-/** Runs the work of a client that has no caller. A `FiberSet` would do, but adds 300 bytes to a page. */
+/**
+ * Runs the background fibers of a client, such as the renewals of a session, and interrupts them when the client
+ * closes. A `FiberSet` would do the same, but adds 300 bytes to the bundle of a web page.
+ */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Scope from "effect/Scope"

@@ -36,7 +36,10 @@ export const withCallTimeouts = (
     const clock = yield* Clock.Clock
     const scope = yield* Effect.scope
 
-    /** Sending waits while the server does not read. The call must end anyway. */
+    /**
+     * Tells the server to interrupt a call. That message is sent in the background, because sending blocks while the
+     * server does not read, and the call must end anyway.
+     */
     const interrupt = (clientId: number, requestId: RequestEncoded["id"]) => {
       open.delete(requestId)
       const sent = Effect.timeout(protocol.send(clientId, { _tag: "Interrupt", requestId }), limitMillis())

@@ -1,4 +1,9 @@
-/** Sends a call with the session that it runs under and the locks that fence it (`protocol/calls/sessionHeaders.ts`). */
+/**
+ * Sends a call with the session that it runs under and the locks that fence it (`protocol/calls/sessionHeaders.ts`).
+ *
+ * A client may lose a lock without noticing, for example during a pause. So each call under a lock names that lock in a
+ * header, and the server commits the call only while the lock is held. A lock in that role is a *fence*.
+ */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"

@@ -1,4 +1,8 @@
-/** Lets the waits of remote handles outlive an outage, as `patiently.ts` of the engine does where the store is. */
+/**
+ * Lets the waits of remote handles, such as a `take`, outlive an outage: their calls are repeated until a server
+ * answers. `transaction/run/patiently.ts` of `@weft/domain` does the same in a process that has opened the store
+ * itself.
+ */
 import * as Effect from "effect/Effect"
 import { asPatient } from "@weft/domain/internal/client"
 import type { StoreError } from "@weft/domain/StoreError"

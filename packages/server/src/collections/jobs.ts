@@ -1,6 +1,10 @@
 /**
  * Job queues (`DJobs`) over RPC. The handlers of a worker run in the client, which holds their jobs under its session.
  * The server decides all else: limits, retries and schedules.
+ *
+ * The first half of this file is the table of operations that the server runs (`jobsTable`). The second half is the
+ * handle with which a client calls them (`jobsHandle`). A client names a run by the id of the `lease` request that took
+ * its job.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -78,6 +82,7 @@ const workerTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, schemas: Collecti
   const { checkpoint, error, result } = optionalSchemas<B>(schemas)
   const id = { id: RequestId }
   const fields = new KnownFields(checkpoint)
+  // Runs a step for a client's run. Returns `false` instead if the job no longer belongs to that run.
   const ifOurs = (...args: Parameters<typeof h.forClients.use<void>>): Effect.Effect<boolean, StoreError, any> =>
     Effect.map(h.forClients.use(...args), Option.isSome)
   const taken = Schema.Struct({
@@ -227,6 +232,7 @@ type Taken<A> = Option.Option.Value<Effect.Success<ReturnType<JobsForClients<A, 
   isPostponed?: boolean
 }
 
+/** Whether the result of a handler counts. It does not if the handler has postponed its job. */
 const isKept = ({ item }: Lease<Taken<unknown>, any>) => item.isPostponed !== true
 
 const runOf = ({ item, session }: Lease<Taken<unknown>, any>) => ({ session, id: item.id, started: item.started })

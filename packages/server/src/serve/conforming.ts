@@ -1,6 +1,9 @@
 /**
- * Checks what the functions and queries of an application return. `effect/rpc` would notice a result that misses its
- * Schema only after the commit, would log nothing, and the client would take it for another version. Here it is a defect.
+ * Checks the results and errors of an application's functions and queries against their Schemas, and makes a mismatch a
+ * defect.
+ *
+ * `effect/rpc` would notice the mismatch only when it encodes the response. By then a function has committed. The
+ * server would log nothing, and the client would conclude that the server is of another release.
  */
 import * as Effect from "effect/Effect"
 import { identity } from "effect/Function"

@@ -1,4 +1,7 @@
-/** Refuses the call of a collection for the state of its store, as `storeHandlers.ts` does for reads and commits. */
+/**
+ * Refuses a typed call before it runs, in two cases: the server has lost its store, or the client has seen another
+ * store than this server has (`store/StoreCheck.ts`). For the raw store, `store/storeHandlers.ts` makes these checks.
+ */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type { Headers } from "effect/http/Headers"
@@ -12,7 +15,10 @@ export const LostStore = Context.Reference<() => StoreError | undefined>("@weft/
   defaultValue: () => () => undefined
 })
 
-/** Runs a call, unless its client means another store. `needsAnswer`: or the store does not answer. */
+/**
+ * Runs a call, unless its client expects another store. With `needsAnswer`, also refuses it while the server has lost
+ * its store.
+ */
 export const atStore = <A, E, R>(
   store: StoreKey<any> | undefined,
   headers: Headers,

@@ -7,6 +7,10 @@
  * A read that waits for incomplete writes returns only safe rows. But many writers can delay it without end. So after a
  * moment the log is also read without waiting. Then the last row may still be undone. It is safe as soon as another row
  * follows it, because guarded writes to one object never overlap.
+ *
+ * The log is in the *head* object (`headCodec.ts`). If the rows there don't continue those that this process knows, it
+ * loads the whole log again. `LocalState.loadCount` counts these loads, so a changed count says that earlier row
+ * numbers may mean something else now.
  */
 import { randomBytes } from "node:crypto"
 import { setTimeout as sleep } from "node:timers/promises"

@@ -1,6 +1,9 @@
 /**
  * Encodes the entries of a shard, which is a Ceph object with the cells (keys with their values) of one key range. The
  * entries are the cells and a mark that says how new they are. Pure.
+ *
+ * A commit first goes to the store's log, as a numbered *row* (`headCodec.ts`). A *flush* later copies the cells of
+ * these rows to the shards.
  */
 import type { Entry } from "@weft/domain/core/commits/Commit"
 import { Value } from "@weft/domain/core/values/Value"
@@ -18,7 +21,10 @@ export interface Mark {
   /** Number of the cells in the object, and their size with their names, in bytes. */
   readonly cells: number
   readonly bytes: number
-  /** Number of the writes to the object. All other fields can stay the same in a write, and the next one checks the mark. */
+  /**
+   * Counts the writes to the object. Each write checks that the mark is unchanged, to notice other writers. A write may
+   * leave all other fields as they are, so this count makes sure that the mark changes.
+   */
   readonly writes: number
 }
 

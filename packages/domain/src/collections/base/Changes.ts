@@ -316,7 +316,7 @@ export const pages = <K, V>(
       base.operation("stream", (tx) => {
         countWork(tx, entries.length)
         const { keyOf, valueOf } = sourceAt(base, entriesOf(base, key), version)
-        // The second test also schedules the removal.
+        // An entry is left out only if it had expired at `startMillis`. `base.isExpired` also schedules its eviction.
         const live = entries.filter(
           ({ cell, key }) => !(isExpired(cell.value, startMillis) && base.isExpired(tx, cell.value, key))
         )

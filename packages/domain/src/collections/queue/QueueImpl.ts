@@ -176,7 +176,11 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     return found
   }
 
-  /** Records that the caller gets these items, so that its transaction can't lose a part of them by a move. */
+  /**
+   * Records that the caller gets these items. A newer release may have written fields that this process does not know.
+   * If the transaction then stored such an item elsewhere, these fields would be lost. `newerReads` uses this record to
+   * refuse that.
+   */
   #track(tx: TxView, found: ReadonlyArray<{ readonly item: Item }>): void {
     if (newerReads.isAny)
       this.base.values.convertAll(found, ({ item }) => this.base.values.track(tx, item.value, item.key))

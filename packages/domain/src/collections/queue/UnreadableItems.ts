@@ -1,8 +1,11 @@
 /**
- * Lets acknowledged takes pass the items that this process can't decode, as during a deploy.
+ * Lets the handlers of a queue pass over items that this process can't decode. During a deploy, for example, a newer
+ * release may offer items that only its own processes can read.
  *
- * A delay would not leave such an item to others: this process could win it again each time. So the item goes among the
- * due ones, which every take reads first. A process that can read it takes it at once, and this one reads on behind it.
+ * Requeuing such an item with a delay would not leave it to the others, because this process could take it again each
+ * time. So the item moves to the delayed list as an item that is due already. Every take reads the due items first, so
+ * a process that can decode the item takes it at once. This process remembers up to which key it can decode no due
+ * item, and begins its next read there.
  */
 import * as Result from "effect/Result"
 import type { Range } from "../../core/commits/Commit.ts"
@@ -49,7 +52,8 @@ export class UnreadableItems {
     const passed = this.#passedIn(tx)
     if (passed === undefined) return { items: cells.nextAvailable(tx, max), isMore: false }
     tx.wakeAt(passed.sinceMillis + rememberMillis)
-    // The operation runs again after each fetch. If it moved on each time, it would read all items in one transaction.
+    // The operation runs again after each fetch. If `passed.end` advanced in each of these runs, one transaction would
+    // read all due items. So it advances only below, after all reads have succeeded.
     let [end, isMore] = [passed.end, false]
     const read = (range: Range) => {
       if (range.start !== cells.delayed) return tx.range(range)

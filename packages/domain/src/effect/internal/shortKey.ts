@@ -1,4 +1,9 @@
-/** Makes keys of a limited length from strings of any length. A key in a store can have 4,096 bytes. */
+/**
+ * Makes keys of a limited length from strings of any length. A key in a store can have 4,096 bytes.
+ *
+ * Effect's interfaces accept strings of any length as keys and names. The layers in `effect/` shorten them with this
+ * function.
+ */
 import * as Digest from "effect/crypto/Digest"
 import * as Effect from "effect/Effect"
 
@@ -6,8 +11,9 @@ import * as Effect from "effect/Effect"
 const maxCharacters = 500
 
 /**
- * Returns a key for any string. No other string has the same one: a digest is padded to a length that no string keeps.
- * A string that is not well-formed stays as it is, so that the store refuses it.
+ * Returns a short string as it is, and a long one as its SHA-256 digest. The digest is padded to more than
+ * `maxCharacters`, so it can't equal a short string. A string that is not well-formed stays as it is, so that the store
+ * refuses it.
  */
 export const shortKey = (text: string): Effect.Effect<string> =>
   text.length <= maxCharacters || !text.isWellFormed()

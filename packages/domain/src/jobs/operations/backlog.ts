@@ -1,4 +1,10 @@
-/** Measures what waits in a job queue. */
+/**
+ * Measures the backlog of a job queue: how many jobs are in each state, and how long the oldest has waited.
+ *
+ * Jobs of a *group* are not all in the waiting list. A group has a limited number of *slots*, and its further jobs wait
+ * in a queue of that group until a slot is free. So the oldest job may be in the waiting list, in the delayed list, or
+ * in a group.
+ */
 import type { Range } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"

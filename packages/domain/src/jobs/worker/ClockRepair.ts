@@ -1,10 +1,12 @@
 /**
- * Corrects the times that a clock has stored while it was ahead. After that clock has come back, a schedule, a backoff or
- * a hold would otherwise last as much longer as the clock was ahead: hours, or years.
+ * Corrects the times that a process has stored while its clock was ahead. After the clock has been set back, a
+ * schedule, a backoff or a *hold* (a pause of the queue until a time) would otherwise last too long by as much as the
+ * clock was ahead: hours, or years.
  *
- * The scheduler does this. It sees the first delayed job and the controls in each round anyway, so a queue whose clocks
- * are right pays nothing. If that job has a wrong time, it goes through the delayed list until it finds a page without
- * one. If it has seen the time go back, it goes through the whole list.
+ * The scheduler makes these repairs. It reads the first delayed job and the queue's controls in each round anyway, so a
+ * queue whose clocks are right pays nothing. If that job has a wrong time, the scheduler goes through the delayed list
+ * until it finds a page without a wrong time. If the scheduler has seen the time go back, it goes through the whole
+ * list.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"

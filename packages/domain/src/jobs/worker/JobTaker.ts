@@ -1,4 +1,11 @@
-/** Takes waiting jobs, and decodes them for their handlers. */
+/**
+ * Takes waiting jobs, and decodes them for their handlers.
+ *
+ * There are two ways to take a job. `take` reads the waiting list and makes the jobs active, for `process` and for the
+ * clients of a server. A worker instead lets the store move the jobs in its round (`Dispatcher.ts`), and then calls
+ * `open` to decode them. In both ways, a job that this process can't decode is left to other processes
+ * (`SetAsideJobs.ts`).
+ */
 import * as Result from "effect/Result"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Prepared, Unreadable } from "../../collections/queue/leases/LeasedHandlers.ts"

@@ -4,7 +4,11 @@ import * as Sessions from "../../sessions/Sessions.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
 import type { JobCells } from "../stored/JobCells.ts"
 
-/** Makes the end of a session return its jobs. A caller has checked its session, so the name costs no further read. */
+/**
+ * Adds the cleanup action that requeues the session's active jobs of this queue when the session ends. The action also
+ * has the name of the process, which is in the session's cell. Each caller has read that cell already, so this costs no
+ * further read.
+ */
 export const addCleanup = (tx: TxView, session: Sessions.Session, { lists, name }: JobCells): void => {
   const exists = tx.get(session.existsKey)
   Sessions.addCleanup(tx, session, lists.active, { kind: "jobs", name, worker: exists && existsOf(exists)?.name })

@@ -11,6 +11,10 @@ import type { OnEnd } from "./observeRun.ts"
 
 type Queue = Pick<Collection<unknown>, "name" | "store">
 
+/**
+ * Returns the callback that counts each ended run: whether it has failed, how long its job waited, and how long it
+ * took.
+ */
 export const countRun =
   ({ name, store }: Queue): OnEnd =>
   (context, run, millis, cause) => {

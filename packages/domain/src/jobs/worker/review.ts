@@ -8,7 +8,10 @@ import type { JobStates } from "../stored/states/JobStates.ts"
 import { missesDeadline } from "../stored/times/deadlines.ts"
 import type { ActiveJob } from "./ActiveJob.ts"
 
-/** A rate limit has counted the job at its take. If it started later than this, it would join the jobs of another period. */
+/**
+ * The longest wait of a job under a rate limit, in milliseconds. The limit has counted the job at its take. If the job
+ * started much later, it would add to the starts of another period, and exceed the rate there.
+ */
 const maxRatedWaitMillis = 100
 
 /** A call is due so long before a deadline, which leaves time for the last review. */
@@ -39,7 +42,8 @@ export const review = (
     cells.move(tx, stored, { ...stored.record, postponed: Math.min(ready, tx.nowMillis()) })
     return null
   }
-  // The jobs for which the call would wait may be waiting for this very job.
+  // A call waits to fill its batch. But further jobs may be blocked by this very job, because they are in its group or
+  // the queue has its most active jobs. Waiting would then gain nothing.
   const holdsUpOthers = (behind !== undefined && tx.peek(behind).length > 0) || limits.isFull(tx)
   return hasRate || holdsUpOthers ? 0 : Math.max(0, startBy - deadlineMarginMillis - tx.nowMillis())
 }

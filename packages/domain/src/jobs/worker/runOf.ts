@@ -1,6 +1,8 @@
 /**
- * Makes the `Run` that the handler of a job gets. Its calls wait for the end of an outage, at most until the lease ends. An
- * error would fail the handler, whose work would then be done again.
+ * Makes the `Run` that the handler of a job gets, with `complete`, `progress`, `postpone` and the like.
+ *
+ * In an outage, an error of such a call would fail the handler, and its work would be done again. So these calls wait
+ * for the end of the outage, at most until the lease ends.
  */
 import * as Effect from "effect/Effect"
 import { millisOf } from "../../backend/input/durations.ts"

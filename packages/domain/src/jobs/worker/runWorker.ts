@@ -56,9 +56,12 @@ export interface Taker {
 interface WorkerSteps {
   /** Name of the job queue in messages. */
   readonly label: string
-  /** Those of the store, or of the connection to it. */
+  /** Returns the object that retries calls during an outage of the store, or of the connection to its server. */
   readonly outages: Effect.Effect<Outages, StoreError, any>
-  /** Whether this process is closing either. A store that has stopped by itself says `Closed`, too. */
+  /**
+   * Whether this process is closing the store or the connection on purpose. The error can't tell, because a store that
+   * has stopped by itself fails with `Closed`, too.
+   */
   readonly isClosing: Effect.Effect<boolean, never, any>
   readonly options: WorkerOptions | undefined
   /** Makes the part that runs jobs. */

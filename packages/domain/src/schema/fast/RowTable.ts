@@ -1,6 +1,10 @@
 /**
- * What the earlier rows of an array of structs contained, so that a later row can refer to it by its number. The table
- * of the array has the rows' sets of fields. The table of each field has that field's strings.
+ * The back-references in an array of structs, as Effect's `SchemaBinary` writes them. The fast codecs of this folder
+ * must produce and read the same bytes.
+ *
+ * Each struct of the array is a *row*. If a row repeats something of an earlier row, the format stores only the number
+ * of that value. So the encoder and the decoder keep tables of what they have seen. The table of the array has the
+ * rows' sets of fields. The table of each field has that field's strings.
  */
 import { decline } from "./decline.ts"
 import type { Reader } from "./Reader.ts"

@@ -1,4 +1,10 @@
-/** Finds the commits that have waited too long for an overloaded server. */
+/**
+ * Finds the commits that have waited too long for an overloaded server.
+ *
+ * A server limits how long work may wait (`Capabilities.maxQueueMillis`). But the commits of a busy client also wait in
+ * the client's own queue, where the server can't see them. So `GroupCommit.ts` asks this class before each batch, and
+ * fails the late commits without sending them.
+ */
 import { BatchThrottle } from "../../backend/BatchThrottle.ts"
 import { isHeartbeat, isUpkeepCommit } from "../../core/sessions/upkeep.ts"
 import type { PendingCommit } from "./PendingCommit.ts"

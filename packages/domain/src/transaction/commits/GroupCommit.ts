@@ -48,7 +48,11 @@ import { UnknownOutcomes } from "./UnknownOutcomes.ts"
 /** Backoff after an overloaded server has refused a batch, in milliseconds. */
 const overloadBackoffMillis = 50
 
-/** Half of the usual company is worth a call of its own from so many commits on. */
+/**
+ * The *company* is the number of commits that are usually open at the same time (`Calls.company`). A batch is *halved*
+ * if it is sent as soon as half of the company is queued (`isComplete`). Such a half must have at least so many
+ * commits.
+ */
 const minHalfLength = 4
 
 /** If a batch has depended on one in flight, the next so many batches are not halved. */
@@ -415,7 +419,8 @@ export class GroupCommit {
       this.recordInOrder(batch, answers)
     }
     const handle = (exit: Exit.Exit<ReadonlyArray<Answer>, StoreError>): void => {
-      // The store has answered synchronously. The caller does not wait yet, so an interruption could lose what it takes.
+      // The store has answered synchronously, before the caller has begun to wait. If the caller were interrupted now,
+      // the items that its commit has taken could be lost. So the answer is handled after a yield.
       if (this.isCallerSending) return this.fork(Effect.map(Effect.yieldNow, () => handle(exit)))
       // The engine has stopped or closes, which gives each commit an outcome.
       if (batch.last.isResolved || (engine.isClosed && Exit.hasInterrupts(exit))) return

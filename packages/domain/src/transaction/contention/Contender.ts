@@ -4,6 +4,10 @@
  *
  * After each real conflict, a retry policy of the caller first decides whether to go on. It replaces the backoff. During its
  * delay, the transaction holds nothing.
+ *
+ * A transaction gets its contender only when it meets others. The run loop then calls `afterLoss` or `lineUp` between
+ * two attempts, and `willRead` before each read. A *loss* is a conflict or a wrong guess. An *external* transaction is
+ * one that commits with the user's SQL.
  */
 import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
@@ -39,7 +43,7 @@ import { slowMillisOf } from "./SharedPriority.ts"
 import { maxBodyMillis, type MemberCommit, type Place, type Turn, type TurnEngine } from "./Turn.ts"
 import { priorityUsedUp } from "./TxError.ts"
 
-/** What the reader knows of an attempt. */
+/** What an attempt has shown about the reads of its transaction. A turn fetches these reads ahead for its members. */
 export interface TrialRun {
   /** What another attempt would probably read, and what this one did not find in memory. */
   readonly reads: Reads
@@ -62,12 +66,15 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   private readonly engine: ContendedEngine
   private readonly transaction: RunningTransaction
   standing: Standing = "new"
-  /** What it holds in the queues, in the line, and as priority. */
+  /**
+   * The keys that the transaction holds in `KeyQueues`. `place` is its entry in the line, and `priority` its priority.
+   */
   readonly heldKeys: Array<Key> = []
   private place: Place | undefined = undefined
   priority: HeldPriority | undefined = undefined
-  /** Set while it waits in line. */
+  /** Set while the transaction waits in line. The effect ends when the transaction may go on. */
   wait: Effect.Effect<void> | undefined = undefined
+  /** `History` in `nextMove.ts` explains these counts. */
   private local = 0
   private foreign = 0
   private lostTurns = 0
@@ -113,7 +120,11 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     return place?.turn?.members.has(place) === true ? place.turn : undefined
   }
 
-  /** The body of an external transaction may wait for locks of its own. A turn's lease bounds what that costs others. */
+  /**
+   * The costliest mechanism that the transaction may use. The body of an external transaction may wait for SQL locks,
+   * and with priority all other writers would wait with it. So by default it may only line up, because a turn ends with
+   * its lease.
+   */
   private get limit(): History["limit"] {
     const { context, options } = this.transaction
     if (Context.get(context, IsYielding)) return "optimistic"
@@ -153,7 +164,10 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     this.bodyStartMillis = undefined
   }
 
-  /** The first read has these hot spots, or else `key` has a queue. */
+  /**
+   * Called if the first read includes hot `spots`, or if its `key` has a queue. Returns what the read must wait for, or
+   * `undefined` if the attempt goes on at once.
+   */
   beforeFirstRead(key: Key, spots: ReadonlyArray<Spot>, reads: Reads): Effect.Effect<void> | undefined {
     const { label, number, options } = this.transaction
     this.standing = spots.length === 0 ? "queued" : "optimistic"
@@ -163,6 +177,10 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     return isTrial || !spots.some(({ isWorthTurns }) => isWorthTurns) ? undefined : this.waitInLine(spots, reads)
   }
 
+  /**
+   * Called before each read. Suspends a member of a turn until the member holds its spots, and adds the read to what
+   * the transaction's priority protects.
+   */
   willRead(read: Key | Range): void {
     const { place, priority, turn } = this
     const name = typeof read === "string" ? read : read.start
@@ -199,8 +217,9 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   }
 
   /**
-   * Fails a transaction that has lost although it has used up its priority. It would otherwise delay other writers again and
-   * again. Weft's own bodies are short, so only a pause or an outage can have used up theirs, and they get it anew.
+   * Returns the error for a transaction that has used up `maxPriorityMillis`, and has lost again. Further retries would
+   * delay other writers again and again. A single operation, or a transaction of Weft itself, is short. Only a pause or
+   * an outage can have used up its time, so it gets that time anew instead of an error.
    */
   private refusalOfRetry(): Effect.Effect<never, StoreError> | undefined {
     const { priority, transaction } = this
@@ -224,6 +243,10 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     return { ...changed, attempt: this.local + this.foreign, elapsedMillis: now - this.startMillis }
   }
 
+  /**
+   * Asks `nextMove` how the next attempt competes, and takes that step. `lost` are the spots on which this attempt has
+   * lost to another process. `repeated` are those among them on which an earlier attempt has lost, too.
+   */
   private move(
     attempt: Attempt,
     loss: Loss,
@@ -309,6 +332,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     return line.spotsAmong(concat({ keys: [], ranges: first }, this.engine.trialRunOf(attempt).reads))
   }
 
+  /** Waits in line after an attempt that was not allowed to commit, because it needs a turn on hot spots. */
   lineUp(attempt: Attempt, { spots }: LineUp): Effect.Effect<void> {
     const { engine, place, transaction } = this
     // A trial run would have shown that the transaction needs more than its first read.
@@ -360,7 +384,10 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     return millis < leadMillis ? millis : Infinity
   }
 
-  /** Later members fail with the oldest one. If they all counted that, a whole backlog would get priority together. */
+  /**
+   * Leaves the line without a commit. If the oldest member of a turn fails, the later members often fail with it. If
+   * each of them counted a lost turn, a whole backlog would get priority together. So only the oldest counts it.
+   */
   private loseTurn(): void {
     if (this.place?.wasOldest === true) this.lostTurns++
     this.leaveLine()
@@ -443,6 +470,7 @@ const addAttempt = (reads: Footprint, contested: Footprint, { journal }: Attempt
   contested.addWrites(journal.writes())
 }
 
+/** Whether an attempt writes a key of this range. */
 export const changes = ({ journal }: Attempt, { end, start }: Range): boolean =>
   end === successor(start)
     ? (journal.find(start)?.kind ?? WriteKind.none) !== WriteKind.none

@@ -3,6 +3,9 @@
  *
  * Other writers wait meanwhile, so a timer releases the priority when the transaction has used up `maxPriorityMillis`.
  * The time that it waits for an earlier priority does not count.
+ *
+ * `Contender.ts` owns this object. `LocalPriority.ts` delays the writers of this process. `SharedPriority.ts` delays
+ * those of other processes, by a *priority cell* in the store.
  */
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
@@ -21,7 +24,9 @@ export interface PrioritizingEngine extends StoreClient {
 
 export class HeldPriority implements Priority {
   private readonly engine: PrioritizingEngine
+  /** What the priority protects: commits that write any of this must wait. */
   reads: Footprint = new Footprint()
+  /** The key of the priority cell, while the transaction has one. */
   sharedKey: Key | undefined = undefined
   isHeld = false
   private hadCell = false
@@ -41,9 +46,10 @@ export class HeldPriority implements Priority {
   /**
    * Waits for priority in all processes. `bodyMillis` is how long the last body took.
    *
-   * Another process learns of a new cell only with the response to its next commit, which may defeat the attempt. If that
-   * attempt is slow, or this has happened before, the transaction first waits for these commits. They have come within the
-   * time of an attempt so far.
+   * Another process learns of a new priority cell only from the response to its next commit, and that commit may still
+   * cause a conflict. This is costly for a slow attempt, and likely for a transaction that has had a turn or a cell
+   * before. Such a transaction therefore sleeps before its attempt, so that these commits come first. It sleeps about
+   * as long as its last body took, because the other writers have committed within that time so far.
    */
   acquireShared(
     reads: Footprint,

@@ -2,6 +2,9 @@
  * The keys and ranges for which the writers of this process line up. Pure.
  *
  * A *spot* is a range, or a key as a range of one. Its start is its name, which stays while its entries come and go.
+ *
+ * A spot becomes *hot* when a transaction keeps losing on it to other processes (`Contender.ts`). Each turn that was
+ * needed keeps it hot for longer. Once it has cooled, writers commit without waiting again.
  */
 import type { Range } from "../../core/commits/Commit.ts"
 import type { Reads } from "../../core/commits/Reads.ts"
@@ -26,10 +29,14 @@ const minWriteShare = 0.25
 export class Spot {
   readonly start: Key
   end: Key
-  /** The transactions in line for it. It stays hot for them, or later ones of their own process would beat them. */
+  /**
+   * How many transactions are in line for this spot. The spot stays hot while there are any. Otherwise later
+   * transactions of this process would skip the line, and defeat those that wait.
+   */
   users = 0
+  /** Without users, the spot is hot until this monotonic time. */
   untilMillis = 0
-  /** Until then it shares no turn with unrelated spots, because a turn on it was slow. */
+  /** After a slow turn, the spot shares no turn with unrelated spots until this monotonic time. */
   slowUntilMillis = 0
   /** The store's version after its last turn in this process. */
   version: Version = -1
@@ -46,7 +53,9 @@ export class Spot {
     return this.users > 0 || nowMillis < this.untilMillis
   }
 
-  /** Whether writers line up for it without a try. */
+  /**
+   * Whether so many of its writers change the spot that they should line up at once, instead of trying to commit first.
+   */
   get isWorthTurns(): boolean {
     return this.writeShare >= minWriteShare
   }
@@ -83,7 +92,8 @@ export class HotSpots {
   heat(range: Range, nowMillis: number): Spot {
     const spot = this.spots.get(range.start) ?? new Spot(range)
     if (range.end > spot.end) spot.end = range.end
-    // No store enforces a turn on a range, so a process that forgets one too early beats the members of others.
+    // A store enforces turns only on keys. If a process let a range cool too early, it would commit without a turn, and
+    // defeat the members of other processes. So a range stays hot for a whole lease.
     const millis = spot.end === successor(spot.start) ? firstHeatMillis : turnLeaseMillis
     spot.untilMillis = Math.max(spot.untilMillis, nowMillis + millis)
     this.spots.set(spot.start, spot)

@@ -13,9 +13,13 @@ import type { Key } from "../../core/keys/Key.ts"
 import { averageWindow, groupsOf, HotSpots, Spot } from "./HotSpots.ts"
 import { maxMembers, type MemberCommit, type Place, Turn, type TurnEngine } from "./Turn.ts"
 
+/** The most labels of transactions whose costs the line remembers. With more, it forgets all. */
 const maxLabels = 1024
 
-/** Links all waiters for spots that are not slow. With a turn for each warehouse, orders took twice the CPU time. */
+/**
+ * A made-up spot that `plan` adds to each waiter whose spots are not slow. Waiters with a common spot share a turn, so
+ * all of these share one. In a benchmark of orders, a separate turn for each warehouse took twice the CPU time.
+ */
 const allFast = /* @__PURE__ */ new Spot({ start: "", end: "" })
 
 export class Line {
@@ -51,6 +55,10 @@ export class Line {
       : Math.min(this.spotsAmong({ keys: [name], ranges: [] })[0]?.users ?? 0, maxMembers)
   }
 
+  /**
+   * Whether a transaction should run once before it lines up, so that its turn can fetch its reads ahead. The answer is
+   * no only if earlier transactions with this label would not have delayed a turn.
+   */
   needsTrialRun(label: string | undefined): boolean {
     return label === undefined || Math.round(this.costs.get(label) ?? 1) > 0
   }
@@ -77,7 +85,10 @@ export class Line {
     this.planSoon()
   }
 
-  /** The callers that one response has woken should share a turn. So this waits for two tasks, and then while more come. */
+  /**
+   * Plans the next turns after a moment. One response often wakes many callers, and they should share a turn. So this
+   * yields twice, and then again as long as further waiters arrive.
+   */
   private planSoon(): void {
     if (this.isPlanning) return
     this.isPlanning = true
@@ -89,6 +100,9 @@ export class Line {
     this.engine.fork(whileGrowing(0), true)
   }
 
+  /**
+   * Groups the waiters by their spots, oldest first, and asks for a turn for each group that no current turn overlaps.
+   */
   private plan(): void {
     const { engine, turns, waiters } = this
     this.isPlanning = false

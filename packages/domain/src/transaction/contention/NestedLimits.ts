@@ -1,13 +1,15 @@
 /**
- * Makes the options `retry` and `timeout` of nested transactions hold.
+ * Applies the options `retry` and `timeout` of nested transactions.
  *
- * Only the outermost transaction has conflicts and waits, and each makes the nested bodies run again. So it asks their
- * schedules, too, and waits no longer than their time limits. But the error of a limit is in the type of the nested
- * call, where the caller may handle it. So the outermost transaction begins another attempt, in which that call fails
- * without running its body.
+ * Only the outermost transaction has conflicts and waits, and each of these runs the nested bodies again. So the
+ * outermost transaction also asks the Schedules of the nested calls, and waits no longer than their time limits.
  *
- * Each attempt makes its calls anew. The nth call with a label counts as the nth call with that label of the attempt
- * before.
+ * When a nested call reaches a limit, the error must come from that call, because it is in the call's type and the
+ * caller may handle it there. So the outermost transaction begins another attempt, in which that call fails without
+ * running its body.
+ *
+ * Each attempt makes its nested calls anew. The nth call with a label continues the nth call with that label of the
+ * attempt before.
  */
 import type * as Clock from "effect/Clock"
 import type * as Duration from "effect/Duration"
@@ -135,7 +137,10 @@ export class NestedLimits implements Participant {
   }
 }
 
-/** Contains which options a call has, so that it never gets an error that is not in its type. */
+/**
+ * Returns what identifies a call across attempts, besides its number. That includes which options the call has.
+ * Otherwise a call without `timeout` could inherit a `TransactionTimeout`, which is not in its type.
+ */
 const kindOf = ({ label, retry, timeout }: Options): string =>
   `${retry !== undefined} ${timeout !== undefined} ${label}`
 

@@ -99,8 +99,11 @@ export class SharedPriority {
   }
 
   /**
-   * The commit of a slow attempt may be the first one of its process for long, and defeat a priority that it does not know.
-   * So this returns a read of the cells, if an attempt has made its first read long ago.
+   * Returns a read of the priority cells that a slow attempt must make before it commits, or `undefined` if none is
+   * needed.
+   *
+   * A process learns of new cells from the responses to its commits. While a slow attempt runs, the process may commit
+   * nothing else. The attempt's commit could then defeat a priority that the process has not heard of.
    */
   refreshAfter(firstReadMillis: number | undefined): Effect.Effect<void, StoreError> | undefined {
     const { engine } = this
@@ -127,7 +130,10 @@ export class SharedPriority {
     })
   )
 
-  /** The same call brings further reads into the cache. */
+  /**
+   * Reads the priority cells, and removes those that are overdue. The same request brings the given reads into the read
+   * cache.
+   */
   private readCells({ keys, ranges }: Reads = noReads): Effect.Effect<void, StoreError> {
     const before = this.lastReadVersion
     return Effect.flatMap(this.engine.backend.read({ keys, ranges: [this.cells, ...ranges] }), (reply) => {
@@ -143,7 +149,10 @@ export class SharedPriority {
     })
   }
 
-  /** Each renewal takes a commit. Without time for that, a process on a slow link would lose each priority, and starve. */
+  /**
+   * Returns how long a cell may stay unchanged before others remove it. Each renewal takes a commit of the owner. If
+   * the lease did not allow for that time, a process on a slow link would lose each priority, and starve.
+   */
   private leaseOf({ commitMillis }: SeenCell): number {
     const { maxPriorityMillis, priorityLeaseMillis } = this.engine.options
     return priorityLeaseMillis + Math.min(2 * commitMillis, maxPriorityMillis)
@@ -234,7 +243,11 @@ export class SharedPriority {
     })
   }
 
-  /** All others wait until the next in line notices that it is first. So that one begins to look without a pause. */
+  /**
+   * Polls until no earlier cell overlaps `contested`. After the holder has released its cell, no process makes progress
+   * until the next owner notices that it is first. So an owner near the front polls without a pause at first, and an
+   * owner further back only follows `watch`.
+   */
   private waitForEarlier(key: Key, contested: Footprint, reads: Reads): Effect.Effect<Key, StoreError> {
     const countEarlier = () =>
       [...this.seen.values()].filter((other) => other.key < key && contested.overlapsFootprint(other.footprint)).length

@@ -4,6 +4,9 @@
  *
  * A member *holds* all its spots from its first read of one until its commit is queued, and shares those that it only reads. So
  * members that would conflict run one after the other, each on the writes of the one before, and all others side by side.
+ *
+ * `Line.ts` creates a turn and calls `run`. The turn is acquired, starts its members, and ends when their commits have
+ * an outcome. docs/internals/TURNS.md has the whole picture.
  */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
@@ -37,15 +40,19 @@ const maxReads = 4096
 export interface Place {
   readonly transaction: RunningTransaction
   readonly spots: ReadonlyArray<Spot>
-  /** Those that its trial run has changed. `undefined` if it has made none. */
+  /** The spots that the transaction's trial run has changed. `undefined` if the transaction has made no trial run. */
   readonly changed: ReadonlyArray<Spot> | undefined
   /** What it will probably read. */
   readonly reads: Reads
-  /** Whether a writer that the store's turns don't stop has beaten it. */
+  /**
+   * Whether the transaction has lost in an earlier turn, to a writer that the store's turns don't stop. Its next turn
+   * then also writes a priority cell.
+   */
   readonly needsCell: boolean
   /**
-   * Only for an external transaction, which must not wait for its spots while its SQL transaction is open. It holds them from
-   * its start, but at most so long. So bodies that use them only at their end still overlap.
+   * Set only for a transaction that commits with the user's SQL. It must not wait for its spots while its SQL
+   * transaction is open. So it holds them from its start, but at most for this many milliseconds. Bodies that use their
+   * spots only at their end can then still overlap.
    */
   readonly holdMillis: number | undefined
   readonly resume: () => void
@@ -56,6 +63,7 @@ export interface Place {
   wasOldest?: true
 }
 
+/** A member's `PendingCommit`, as the turn uses it. The turn sets `turn` to `"ends"` on its last commit. */
 export interface MemberCommit {
   readonly status: "queued" | "sent" | "committed" | "failed"
   readonly writes: ReadonlyArray<Write>
@@ -72,6 +80,7 @@ export interface TurnEngine extends PrioritizingEngine {
 
 export class Turn {
   readonly spots: ReadonlySet<Spot>
+  /** Tells this turn from the other turns that this process has at the same time. */
   readonly slot: number
   /** The waiters that it may still start, and the members whose bodies run. */
   private admitted: ReadonlyArray<Place> = []
@@ -103,6 +112,9 @@ export class Turn {
     return this.admitted.length > 0 && this.now < this.startMillis + sliceMillis
   }
 
+  /**
+   * Acquires the turn, runs its members, and ends it. `dismissWaiters` lets the remaining waiters go on without a turn.
+   */
   run(dismissWaiters: () => void): Effect.Effect<void> {
     return Effect.gen({ self: this }, function* () {
       const { engine } = this
@@ -150,6 +162,7 @@ export class Turn {
     return Effect.timeout(this.engine.backend.read({ ...reads, turn }), maxTurnWaitMillis + turnLeaseMillis)
   }
 
+  /** Returns the oldest waiters whose spots all belong to this turn. */
   private coveredWaiters(): ReadonlyArray<Place> {
     const covered: Array<Place> = []
     for (const place of this.waiters)
@@ -164,7 +177,8 @@ export class Turn {
     this.admitted = this.coveredWaiters()
     this.startMillis = this.now
     this.startMembers()
-    // The attempt of a member that is slower than its label has promised becomes its trial run.
+    // Some members have skipped their trial run, because earlier transactions with their label were fast. If such a
+    // member is slow after all, it leaves the turn early, and its attempt counts as the trial run.
     const first = this.expireAfter(sliceMillis, ({ changed }) => changed === undefined)
     return Effect.map(
       Effect.andThen(first, () => this.expireAfter(maxBodyMillis, () => true)),
@@ -175,6 +189,10 @@ export class Turn {
     )
   }
 
+  /**
+   * Waits until all members have left, but at most `millis`. Then admits no more, and removes the members that `isDue`
+   * selects.
+   */
   private expireAfter(millis: number, isDue: (place: Place) => boolean): Effect.Effect<void> {
     if (this.members.size === 0) return Effect.void
     return Effect.map(Effect.timeoutOption(Deferred.await(this.served), millis), () => {
@@ -251,6 +269,10 @@ export class Turn {
     return this.isOpen ? this.admitted.find((place) => this.waiters.has(place) && this.mayHold(place)) : undefined
   }
 
+  /**
+   * Lets the last commit end the turn in the store if it is not sent yet, which saves a call. Otherwise `run` ends the
+   * turn.
+   */
   private endWithLastBatch(): void {
     const last = this.commits.findLast(({ writes }) => writes.length > 0)
     if (this.isInStore && last?.status === "queued") {

@@ -1,4 +1,9 @@
-/** What readers and committers ask about each transaction. One that meets no other gets no contender. */
+/**
+ * The checks for contention that each transaction passes before its first read and before its commit: must it queue for
+ * a key, line up for a turn, or wait for another transaction's priority?
+ *
+ * Most transactions meet no other. So these functions return early in that case, and create no `Contender`.
+ */
 import type * as Effect from "effect/Effect"
 import type { Write } from "../../core/commits/Commit.ts"
 import { WriteKind } from "../../core/commits/JournalEntry.ts"
@@ -59,7 +64,11 @@ export const beforeCommit = (
   return mustWait ? { _tag: "LineUp", spots } : undefined
 }
 
-/** Returns `CommitRequest.turn`. A blind write can't lose, and a member whose turn is only a cell has waited already. */
+/**
+ * Returns `"obeys"` if the store should reject this commit while another process has a turn on its keys
+ * (`CommitRequest.turn`). Two kinds of commit need not obey. A write without a read can't have a conflict. And a member
+ * whose turn is only a priority cell has waited already.
+ */
 export const turnRuleOf = (engine: ContendedEngine, { journal, transaction }: Attempt): "obeys" | undefined => {
   if (engine.backend.capabilities.hasKeyTurns !== true || contenderIn(transaction)?.turn?.isInStore === false)
     return undefined

@@ -1,4 +1,10 @@
-/** Decides what a transaction does after a loss. Pure. Only losses move it to a costlier mechanism, and never a wait. */
+/**
+ * Decides how the next attempt of a transaction competes after a *loss*: a conflict or a wrong guess. `Contender.ts`
+ * gathers the facts, and takes the step. Pure.
+ *
+ * The mechanisms in `Standing` go from cheap to costly for other writers. Only losses move a transaction to a costlier
+ * mechanism. The time that it has waited never does.
+ */
 import { maxTurnKeys } from "../../core/commits/Turns.ts"
 
 /** How the current attempt of a transaction competes. */
@@ -28,7 +34,10 @@ export interface History {
   readonly lostTurns: number
   /** Whether its body has outlasted a turn. */
   readonly fitsNoTurn: boolean
-  /** Whether it can't count on luck: it is large or slow, its Schedule may end, or its caller asks for priority. */
+  /**
+   * Whether the transaction should escalate early: it is large or slow, its Schedule may end, or its caller asks for
+   * priority.
+   */
   readonly isUrgent: boolean
 }
 
@@ -46,7 +55,10 @@ export interface Facts extends History {
   readonly lostKeys: number
 }
 
-/** So many losses are no longer bad luck. The second value applies to a transaction that can't count on luck. */
+/**
+ * After so many losses, plain retries are unlikely to help. `urgentLosses` applies instead if `History.isUrgent` is
+ * set.
+ */
 export const fewLosses = 3
 const urgentLosses = 2
 
@@ -55,7 +67,10 @@ const manyLosses = 12
 
 const maxBackoffMillis = 32
 
-/** Whether the line serves a transaction. One that may get no priority has nothing better to leave it for. */
+/**
+ * Whether a transaction may wait in line. After too many lost turns it leaves the line to get priority. If its limit
+ * allows no priority, it stays in line.
+ */
 export const mayLineUp = (standing: Standing, { fitsNoTurn, isUrgent, limit, lostTurns }: History): boolean => {
   if (limit === "optimistic" || standing === "sharedPriority" || fitsNoTurn) return false
   return limit === "inLine" || lostTurns < (isUrgent ? 1 : fewLosses)

@@ -1,4 +1,9 @@
-/** Asks the caller's Schedules what to do after a conflict. */
+/**
+ * Asks the caller's Schedules what to do after a conflict.
+ *
+ * A *policy* is such a Schedule. It comes from the option `retry` of a transaction or of a nested one, or else from the
+ * default of the program. `Contender.ts` asks the policies before it does anything else about a conflict.
+ */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Duration from "effect/Duration"

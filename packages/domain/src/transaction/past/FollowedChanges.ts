@@ -1,6 +1,9 @@
 /**
- * What one stream of changes covers, and its latest commits. The version of a new snapshot comes from a read, and the stream
- * is often ahead by then. With these commits, that snapshot needs no new stream.
+ * The state of the stream of changes that fills the undo log (`Past.ts`): which ranges it covers, how far it has come,
+ * and its latest commits.
+ *
+ * A new snapshot gets its version from a read, and the stream has often passed that version by then. With the latest
+ * commits at hand, the snapshot can catch up and join this stream, instead of starting another.
  */
 import type { Change, CommitRecord, Range } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"

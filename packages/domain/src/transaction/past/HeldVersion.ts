@@ -1,4 +1,10 @@
-/** One version of a store that stays readable until it is closed, whatever others commit. `Past.ts` opens it. */
+/**
+ * One version of a store that stays readable until it is closed, whatever others commit. `Past.ts` opens it.
+ *
+ * A read gets the present cells from the store. It waits until the undo log has all commits between the held version
+ * and that reply, and then undoes them. `Parts.ts` records how far the log has come for each range. The snapshot is
+ * *lost* if the log can't get or keep these commits.
+ */
 import * as Effect from "effect/Effect"
 import { constVoid } from "effect/Function"
 import * as Schedule from "effect/Schedule"
@@ -14,7 +20,10 @@ import { isOfVersion, keysOfCollection, type OpenSnapshot, type UndoLog } from "
 import { type Part, Parts } from "./Parts.ts"
 import { lostInEpoch, type SnapshotLoss } from "./snapshotErrors.ts"
 
-/** The stream of changes waits out an outage, but a read must not. So a read that waits for it asks the store so often. */
+/**
+ * A read may wait for the stream of changes. In an outage the stream waits without end, but the read should fail. So
+ * the read also sends an empty request to the store at this interval, in milliseconds.
+ */
 const probeMillis = 1000
 
 /** The backoff before a read is sent again to a member of the store that lags. */
@@ -129,7 +138,11 @@ export class HeldVersion implements OpenSnapshot {
     return Effect.flatMap(source.read(reads), (reply) => this.unlessOlder(source, reads, reply))
   }
 
-  /** An older reply may be that of an earlier request, or of a member that lags. Or else the store has gone back. */
+  /**
+   * Returns a reply at the held version or a later one. An older reply may answer an earlier request, or come from a
+   * member of the store that lags, so this reads again. If the store has really gone back, or has begun a new epoch,
+   * the snapshot is lost.
+   */
   private unlessOlder(source: Source, reads: Reads, reply: ReadReply): Effect.Effect<ReadReply, StoreError> {
     const isOlder = ({ version }: ReadReply) => version < this.version && epochOf(version) === epochOf(this.version)
     const again = Effect.suspend(() => source.read(reads))
@@ -172,7 +185,10 @@ export class HeldVersion implements OpenSnapshot {
     })
   }
 
-  /** Calls `next` in the very step in which the log can undo some reads. At a later one, the snapshot might be lost. */
+  /**
+   * Waits until the undo log has all commits up to `version` for these reads, and then calls `next`. The last check and
+   * the call are one synchronous step, because the snapshot could be lost between two steps.
+   */
   private whenKnown<A>(
     source: Source,
     reads: Reads,

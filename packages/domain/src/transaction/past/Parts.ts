@@ -1,9 +1,13 @@
 /**
- * Which keys of a snapshot the undo log serves, and how far. A scan has a *part* for each of its ranges. A transaction gets
- * one for each collection when it first reads there. It also has a *reserve*, a part of all keys, because its body may read
- * any collection later. A new part begins where the reserve is.
+ * Records for which keys of a snapshot the undo log is complete, and up to which version. Each `HeldVersion` has one
+ * `Parts`.
  *
- * Parts are lost one by one. So a gap in a collection ends only the reads of that collection.
+ * A *part* is a range of keys with that version. A scan has a part for each of its ranges. A transaction gets a part
+ * for each collection when it first reads there. Its body may read any other collection later, so it also has a
+ * *reserve*: a part of all keys. A new part begins at the version that the reserve has reached.
+ *
+ * A part is *lost* if the log will never get a commit that the part needs. Parts are lost one by one, so a gap in one
+ * collection ends only the reads of that collection.
  */
 import type { Range } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"

@@ -1,4 +1,7 @@
-/** What a transaction does when it has lost the version that it held. */
+/**
+ * Decides what an attempt does when the version that it holds is no longer readable (`snapshotErrors.ts` has the
+ * reasons). The attempt can check its reads at a newer version, start over, or fail.
+ */
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { StoreClient } from "../client/StoreClient.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
@@ -21,12 +24,15 @@ export const mayCheckReads = ({ transaction }: Attempt, loss: SnapshotLoss): boo
   transaction.options.readOnly !== true && loss.cause !== "other store"
 
 /**
- * For an attempt that can't go on. Aborts it if the next one has a better chance, and returns what its operation must throw.
- * That is so if the attempt has begun to hold its version only after a while, when the store may have forgotten it already.
- * A writer always starts over, because it needs no snapshot.
+ * Ends an attempt that has lost its snapshot, and returns what its operation must throw. The transaction starts over if
+ * the next attempt has a better chance:
+ * - The transaction writes, so it needs no snapshot.
+ * - The attempt began to hold its version only after a while, when the store may have forgotten that version already.
+ * - The store has moved or begun a new epoch. Or the stream of changes had a gap, and that of the attempt before had
+ *   none: a very busy store may forget a version before the stream has begun. Neither applies if the caller has asked
+ *   for one snapshot by `readOnly`.
  *
- * A transaction also outlives a move or a new epoch, and one gap, because a very busy store may forget a version before the
- * stream of changes has begun. That is not so if its caller has asked for one snapshot by `readOnly`.
+ * In any other case the operation fails with the error of the loss.
  */
 export const endAfterLoss = (attempt: Attempt, loss: SnapshotLoss): StoreError | TransactionSignal => {
   const { transaction } = attempt

@@ -1,4 +1,9 @@
-/** Compares a read set of any size with one version of the store. */
+/**
+ * Compares a read set of any size with one version of the store.
+ *
+ * An attempt that has lost its snapshot uses this to go on at a newer version (`reads/PastReader.ts`). Its read set may
+ * be too large for one request, so the comparison splits it.
+ */
 import * as Effect from "effect/Effect"
 import { isTooLarge } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -42,7 +47,7 @@ export const areUnchanged = (
         ),
       onFailure: (error) => {
         if (!isTooLarge(error)) return Effect.fail(error)
-        // The store has answered each read by itself before. So one that is too large now has changed.
+        // The store has answered each of these reads before. If a single read is too large now, its data has changed.
         return reads.length > 1 ? inHalves(reads) : Effect.succeed(false)
       }
     })

@@ -1,4 +1,8 @@
-/** One request of an attempt to the store, and the fibers that wait for it. */
+/**
+ * One request of an attempt to the store, and the fibers that wait for it.
+ *
+ * An attempt has at most one such request at a time. `Fetcher.ts` fills and sends it.
+ */
 import * as Effect from "effect/Effect"
 import type * as Exit from "effect/Exit"
 import type { StoreError } from "../../backend/StoreError.ts"

@@ -1,4 +1,9 @@
-/** What an attempt has fetched from the store, and what it expects to read but doesn't have. */
+/**
+ * What an attempt has fetched from the store, and what it expects to read but doesn't have.
+ *
+ * Each `AsyncSnapshot` has one `Fetched`. `Fetcher.ts` puts the replies here, and `AsyncReader.ts` finds them when the
+ * suspended operation runs again. Fetched data joins the read set only when an operation reads it.
+ */
 import type { Cell, Entry, Range, ReadReply } from "../../core/commits/Commit.ts"
 import { concat, noReads, rangeName, readPartOf, type Reads } from "../../core/commits/Reads.ts"
 import { type Channel, channelsOfReads } from "../../core/keys/Channels.ts"

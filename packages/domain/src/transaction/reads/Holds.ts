@@ -1,6 +1,10 @@
 /**
  * Decides when an attempt on an asynchronous store stops following the present, and holds its version.
  * `contention/readers.ts` says which transactions may.
+ *
+ * Usually an attempt moves its snapshot forward, and runs again if a commit has changed one of its reads. Beside busy
+ * writers, a long reader might never finish that way. So `AsyncReader.ts` and `Fetcher.ts` ask this class before they
+ * abort an attempt or check its reads. Once an attempt holds its version, a `PastReader` answers all its reads.
  */
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { GroupCommit } from "../commits/GroupCommit.ts"
@@ -9,7 +13,10 @@ import type { EngineWithPast } from "../past/afterLoss.ts"
 import type { AsyncAttempt, HeldReads } from "./AsyncSnapshot.ts"
 import { PastReader } from "./PastReader.ts"
 
-/** A younger attempt rather runs again. Its retry fetches all its reads at once, and so mostly needs no stream of changes. */
+/**
+ * A long reader holds its version only if it has run for so many milliseconds. A younger attempt runs again instead.
+ * Its retry fetches all its reads at once, and so mostly needs no stream of changes.
+ */
 const maxLostMillis = 50
 
 /** A reader's read set of more keys and entries than this is never sent to the store, which could refuse it as too large. */
@@ -64,10 +71,11 @@ export class Holds {
 
   private tryToHold(attempt: AsyncAttempt): boolean {
     const { snapshot, transaction } = attempt
-    // Any other state may never have been the store's newest while the transaction ran.
+    // Only a version that the store has confirmed can be held. A cached, speculative or guessed state may never have
+    // been the store's newest while the transaction ran.
     const isStored = snapshot.state === "stored" && !snapshot.hasAssumptions
     if (!isStored || !attempt.active || attempt.hasBodyEnded || attempt.ending !== undefined) return false
-    // A transaction sees the commits that its process has queued before it.
+    // A transaction must see the commits that its process has queued before it began. This version may lack some.
     if (!this.groupCommit.speculativeReads.hasAllUpTo(snapshot.queuedBefore, snapshot.version)) return false
     snapshot.past = new PastReader(this.engine, this.groupCommit, attempt)
     transaction.contender?.releaseKeys()

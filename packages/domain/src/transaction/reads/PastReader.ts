@@ -113,7 +113,10 @@ export class PastReader implements HeldReads {
     if (sizeOf(missing) > 0) attempt.suspend(Effect.suspend(() => this.fetch(missing)))
   }
 
-  /** Called between operations. While one runs again and again, it needs all that it has fetched. */
+  /**
+   * Forgets the fetched data if there is too much. Called only between operations, because a suspended operation needs
+   * all that it has fetched when it runs again.
+   */
   trim(): void {
     if (this.keptBytes > maxKeptBytes) this.forget()
   }
@@ -270,9 +273,11 @@ export class PastReader implements HeldReads {
   }
 
   /**
-   * A small reader, such as a page of a feed, is fast if the read cache has all its reads. After an attempt with a round trip
-   * for each, writers have changed the first ones again, and the next call would be as slow. So each request refreshes
-   * these. Measured in simulated time, for 21 reads beside 400 transfers a second: 5 ms for a call, and 38 ms without.
+   * Returns earlier reads of this attempt that the read cache has dropped, so that the next request fetches them again.
+   *
+   * A small reader, such as a page of a feed, is fast if the cache has all its reads. If it needs a round trip for each
+   * read, writers change its first reads before it ends. The next call of that reader would then be just as slow.
+   * Measured in simulated time, for 21 reads beside 400 transfers a second: 5 ms for a call, and 38 ms without this.
    */
   private droppedFromCache(): Reads {
     const { capabilities, readCache } = this.engine.backend

@@ -12,7 +12,10 @@ import type { TxView } from "../kernel/TxView.ts"
 import type { AsyncAttempt } from "./AsyncSnapshot.ts"
 import { assume, mayGuess, readerOf } from "./guesses.ts"
 
-/** A call whose keys were all free earns 1, and any other pays `takenCost`. So guesses last while 4 of 5 would be right. */
+/**
+ * A call adds 1 to the credit if all its keys were free, and else subtracts `takenCost`. Calls guess while the credit
+ * is at least `creditToGuess`. So they go on guessing as long as 4 of 5 guesses would be right.
+ */
 const takenCost = 4
 const creditToGuess = 4
 const maxCredit = 12

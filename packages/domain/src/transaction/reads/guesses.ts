@@ -34,8 +34,9 @@ export const readerOf = ({ engine }: AsyncAttempt) => engine.reader as AsyncRead
 const unchecked: Restart = { _tag: "Restart", reason: "its outcome had rested on a guess" }
 
 /**
- * Only a commit with writes validates a guess, and its limits and the right to write are checked before that. So any other
- * outcome might be the result of a wrong guess.
+ * Restarts an attempt that has guessed, unless the store validates the guess. The store does that only for a commit
+ * with writes, and only after it has checked the limits and the right to write. So a result without writes, or such a
+ * refusal, might be the effect of a wrong guess.
  */
 class GuessCheck implements Participant {
   private readonly guessing: Attempt

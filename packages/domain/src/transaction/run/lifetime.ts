@@ -1,6 +1,10 @@
 /**
- * No commit outdates a result that depends on the time. So such a result has a lifetime, and ends as if an entry that it
- * has read had expired. The same holds for the decision of a body to wait, as in a `Tx.check` on the clock.
+ * Limits how long a result stays valid if it depends on the time.
+ *
+ * A live query runs again when a commit changes what it has read, and `Tx.retry` waits for such a commit. But no commit
+ * announces that time has passed. A query for "the orders of the last hour", or a `Tx.check` on the clock, would never
+ * run again. So a body that reads Effect's clock gets a *lifetime*. When that is over, the body runs again, as if an
+ * entry that it has read had expired.
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
@@ -16,7 +20,7 @@ import { attemptOf } from "./currentAttempt.ts"
 /** How long a result or a wait lasts that has read the clock, in milliseconds. */
 export const defaultLifetimeMillis = 10_000
 
-/** With a shorter lifetime, a query would do nothing but run. */
+/** The shortest lifetime, in milliseconds. With a shorter one, a query would run again almost without a pause. */
 const minLifetimeMillis = 100
 
 /** Returns the milliseconds of the option `lifetime`, if it is given. Throws `RangeError` if it is no duration. */
@@ -30,6 +34,7 @@ const endAfter = (millis: number, fiber: Fiber<unknown, unknown>, clock: Clock.C
 
 const observedClocks = sharedByCopies("observedClocks", () => new WeakMap<Clock.Clock, Clock.Clock>())
 
+/** Returns a clock that gives the default lifetime to each attempt that reads it. A clock is wrapped only once. */
 const observed = (clock: Clock.Clock): Clock.Clock => {
   const known = observedClocks.get(clock)
   if (known !== undefined) return known

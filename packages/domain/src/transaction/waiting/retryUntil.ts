@@ -1,4 +1,8 @@
-/** Lets an operation follow the changes of what it has read, so that it needs no read after each. */
+/**
+ * Lets a waiting operation decide from a commit's changes whether to wake. After a plain `retry`, each commit that
+ * changes the read set runs the operation again, which may cost a read from the store only to find that it must wait
+ * on.
+ */
 import { asAttempt, type WakeFilter } from "../kernel/Attempt.ts"
 import { retry, type TxView } from "../kernel/TxView.ts"
 

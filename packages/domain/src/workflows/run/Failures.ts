@@ -4,6 +4,9 @@
  * A failure that the workflow has acted on must stay. If it has refunded a withdrawal after the deposit failed, a resume must
  * not try the deposit again. So a resume repeats a failure only if no other work has begun since. In any other case the
  * operator names the step.
+ *
+ * A *resume* is an operator's request to go on with an execution that has failed. A `Repair` tells it which stored
+ * failures to `forget`, so that their steps run again, and which other `choices` the operator has.
  */
 import type * as Cause from "effect/Cause"
 import * as Predicate from "effect/Predicate"
@@ -41,7 +44,7 @@ const mayReactTo = (failed: Failed, step: OuterStep | undefined): boolean =>
   failed.branch.step === step || (step?.interruption !== undefined && mayReactTo(failed, step.branch.step))
 
 export class Failures {
-  /** By the names that operators use, the latest last. */
+  /** The failures, by the names that operators use for them. The latest comes last. */
   readonly #all = new Map<string, Failed>()
 
   /** `inner` is the repair of what has failed inside a step or a race. */
@@ -83,7 +86,7 @@ export class Failures {
     const inside = [...this.#all].filter(([, { branch }]) => outer.every((part, i) => branch.path[i] === part))
     for (const [name] of inside) this.#all.delete(name)
     const [all, contents] = [inside.map(([, failed]) => failed), cause && contentsOf(cause)]
-    // Equal strings may come from different steps.
+    // An error identifies a failure only if no other step has failed with the same value, such as an equal string.
     const isOnlyOne = (error: unknown) => all.filter(({ errors }) => errors.includes(error)).length === 1
     const named = all.filter(({ errors }) => errors.some((error) => contents?.has(error) && isOnlyOne(error)))
     const isLast = ({ isFollowed }: Failed) => !isFollowed

@@ -17,7 +17,13 @@ export class OwnedWork {
     this.#run = run
   }
 
-  /** Returns the state of work that has no outcome. */
+  /**
+   * Returns the state of a child workflow or a queued item that this execution has started, unless it has an outcome:
+   * - `running`: the work has been started.
+   * - `released`: nothing needs the work any more. The run's next commit stops it (`RunStorage.ts`).
+   * - `stopping`: the work has been told to stop, and the run waits for its end.
+   * - `stopped`: the work has ended without an outcome, and can be started anew.
+   */
   stateOf(name: string): Owned["state"] | undefined {
     const { journal } = this.#run
     return journal.has("signal", name) ? undefined : journal.get("owned", name)?.value.state
@@ -46,6 +52,7 @@ export class OwnedWork {
     return branch.children.splice(0)
   }
 
+  /** Called with the children that an interrupted fiber had started. Releases those that nothing else needs. */
   orphan(names: ReadonlyArray<string>): void {
     const { branches, history, state } = this.#run
     for (const name of names) {
@@ -71,7 +78,10 @@ export class OwnedWork {
     for (const name of this.namesIn("running")) this.#set(name, "released")
   }
 
-  /** A failure that waits for a resume undoes nothing. */
+  /**
+   * Takes back the releases that a failure has caused. Called if the execution waits for a resume, which needs that
+   * work.
+   */
   keepDespiteFailure(): void {
     for (const name of this.#releasedByFailure) if (this.stateOf(name) === "released") this.#set(name, "running")
   }

@@ -8,7 +8,9 @@ export class ReceivedSignals {
   readonly #outer: ReceivedSignals | undefined
   /** How many the outer branch had when this one began. Later ones have come side by side with this branch. */
   readonly #inherited: number
-  /** For each attempt and label, how many came before it. */
+  /**
+   * The order in which the signals were received. The key is the attempt of `Activity.retry`, and the signal's label.
+   */
   readonly #positions = new Map<string, number>()
 
   constructor(outer: ReceivedSignals | undefined) {
@@ -21,7 +23,10 @@ export class ReceivedSignals {
     return position < before || this.#outer?.has(label, attempt, this.#inherited) === true
   }
 
-  /** Counts for the earlier attempts, too. The retry in the next round of a loop begins with these. */
+  /**
+   * Records a signal for this attempt and all earlier ones. If a loop contains a retry, its next round begins with
+   * attempt 1 again, and must not receive the signal a second time.
+   */
   add(label: string, attempt: number): void {
     for (let each = attempt; each > 0 && !this.#positions.has(`${each} ${label}`); each--)
       this.#positions.set(`${each} ${label}`, this.#positions.size)

@@ -2,6 +2,9 @@
  * The reads and the commits of a run. Each commit checks that the run still has its job.
  *
  * The generators are methods. V8 makes a new prototype for each generator function, so one for each run would be slow.
+ *
+ * `drive.ts` calls `save` to store the changes of the journal. The *inbox* of an execution has the signals and
+ * interrupts that have arrived from outside. `receive` moves them into the journal.
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
@@ -31,16 +34,28 @@ export class RunStorage {
   readonly #run: Run
   readonly #limit = new StepLimit(maxChanges)
   #hasAdvanced = false
-  /** `read`: the run has not waited since it has read its inbox. `watched`: a fiber will report the next entry. */
+  /**
+   * What the run knows of its inbox:
+   * - `read`: the run has read the inbox, and has not waited or committed since.
+   * - `unknown`: an entry may have arrived since.
+   * - `watched`: a fiber waits for the next entry (`watchInbox`).
+   * - `hasNews`: an entry has arrived, and the run must read the inbox before its next move.
+   */
   inbox: "read" | "unknown" | "watched" | "hasNews" = "read"
-  /** The store's time just before the inbox was read. A clock that is due later might pass an unread signal. */
+  /**
+   * The store's time just before the inbox was last read. The run knows all signals up to this time. A sleep that is
+   * due later must not end yet, because it might overtake a signal that the run has not read.
+   */
   knownMillis = 0
 
   constructor(run: Run) {
     this.#run = run
   }
 
-  /** The store would refuse a write again, and each retry would repeat the step before it. So that waits for a person. */
+  /**
+   * Turns a permanent refusal of the store into `WorkflowFailed`, which waits for an operator. Otherwise the job would
+   * be retried, and each retry would repeat the step and be refused again. Returns other errors unchanged.
+   */
   explain<E>(error: E): E | WorkflowFailed {
     if (!StoreError.is(error) || stalls(Cause.fail(error))) return error
     const message = `${this.#run.label} can't store what it has done. Mend that step, and resume it. ${error.message}`
@@ -97,7 +112,11 @@ export class RunStorage {
     return Effect.andThen(shared.executions.journal.set([...ref, kind, name], entry), Tx.onCommit(learn))
   }
 
-  /** A job with many crashes backs off for hours, and is dead in the end. A checkpoint with a new step resets that count. */
+  /**
+   * Saves a checkpoint of the job, once in each run after the first. A job that crashes often backs off for hours, and
+   * is dead in the end. A long execution that still completes steps should not die that way, and a checkpoint resets
+   * the count.
+   */
   readonly noteProgress = Effect.gen(() => this.#noteProgress());
 
   *#noteProgress() {

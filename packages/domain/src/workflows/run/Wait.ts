@@ -8,10 +8,13 @@ import type { Entry } from "../stored/entries.ts"
 import type { Compensation, OuterStep } from "./Branch.ts"
 import type { Probe } from "./DataWaits.ts"
 
-/** A part of a run's commit. */
+/** An effect that runs inside the next commit of the run, such as the start of a child. */
 export type Command = Effect.Effect<void, StoreError, Store | Transaction>
 
-/** What the run must start so that an outcome comes. */
+/**
+ * What the run must start so that a wait gets its outcome: the code of a step (`plain`), a step that commits together
+ * with its result (`transactional`), or a child or an item that runs elsewhere (`outside`). `nextMove.ts` decides when.
+ */
 export type Work =
   | {
       readonly _tag: "plain" | "transactional"
@@ -46,8 +49,11 @@ export type StepState =
   | { readonly _tag: "paused"; readonly fault?: string }
 
 /**
- * A step may follow a signal that came in time, but that the run could give only after the time limit. The step then gets
- * the time that it would have had.
+ * The time that a step has lost because no run was there to start it.
+ *
+ * For example, a workflow waits for a signal and then runs a step, both under one time limit. The signal arrives in
+ * time (`cameMillis`), but a run passes it on only after the limit (`givenMillis`). The limit would then win at once.
+ * So the run holds it back, and the step gets the time that it would have had (`headStartEnd` in `nextMove.ts`).
  */
 export interface HeadStart {
   readonly cameMillis: number

@@ -119,7 +119,7 @@ export class WorkflowRun implements RunState {
     return `Execution ${this.ref[1]} of workflow ${JSON.stringify(this.ref[0])}`
   }
 
-  /** Whether anything can happen beside one wait. */
+  /** Whether the order of events is open: there are several waits, or an absent fiber may come back at any time. */
   get hasRivals(): boolean {
     return this.waits.size > 1 || this.branches.absent().length > 0
   }
@@ -142,7 +142,12 @@ export class WorkflowRun implements RunState {
     return millis === Infinity ? change : Effect.map(Effect.timeoutOption(change, Math.max(1, millis)), Option.isSome)
   }
 
-  /** Ends the run, so that its job fails with this cause. Nothing that the workflow does from then on is its outcome. */
+  /**
+   * Ends the run, so that its job fails with this cause. Nothing that the workflow does from then on is its outcome.
+   *
+   * Unless the cause is `WorkflowFailed`, the execution *stalls*: its job is retried, so a deploy can mend it. With
+   * `WorkflowFailed`, the execution waits until an operator resumes or interrupts it.
+   */
   abandon(cause: Cause.Cause<unknown>): Effect.Effect<never> {
     return Effect.suspend(() => {
       this.#break(cause)
@@ -309,7 +314,10 @@ export class WorkflowRun implements RunState {
     return exit
   }
 
-  /** Effect would turn an entry that new code can't read into a defect, and compensate. */
+  /**
+   * Decodes a stored outcome. If new code can't read the entry, the run stalls. Passing the error on would make it a
+   * defect of the workflow, and Effect would run the compensations.
+   */
   decode(label: string, schemas: Schemas, { value }: Entry): Effect.Effect<Exit.Exit<any, any>> {
     return Effect.catch(decodeExit(schemas, value), (error) =>
       this.abandon(Cause.fail(this.unreadable(describe(label), error)))
@@ -345,7 +353,9 @@ export class WorkflowRun implements RunState {
     const isNewSignal = kind === "signal" && !isTimer(name) && this.history.turnOf(wait.id) === undefined
     const headStart = isNewSignal ? { cameMillis: entry.at, givenMillis: this.nowMillis } : wait.headStart
     const isLate = isCancelled(wait)
-    // A lone step can't come in another order. A lone signal can: after an interrupt. A child may start twice.
+    // The history needs an event only where a replay could take another order. With rivals, the event must be stored
+    // before further work. A step without rivals needs none. A signal needs one, because it may come before or after an
+    // interrupt. So does the start of a child, because a child may be started twice.
     const urgency = isLate || this.hasRivals ? "beforeWork" : kind === "signal" || kind === "owned" ? "later" : "never"
     this.noteTurn(isLate ? "late" : "given", path, isLogged ? urgency : "never")
     this.history.noteGiven(label)

@@ -1,4 +1,12 @@
-/** Makes the moves of a run (`nextMove.ts`), and stores its journal before anything can depend on a change. */
+/**
+ * The main loop of a run. Whenever all fibers of the workflow are blocked, it asks `nextMove.ts` for a *move*, such as
+ * starting a step or passing on a result, and makes that move. `phases.ts` calls it for the workflow's function, and
+ * for each compensation.
+ *
+ * The loop also decides when to store the journal. Each change of the journal has an urgency: `now` is stored before
+ * the next move, `beforeWork` before any work starts or the run waits, and `later` with some later commit. So nothing
+ * outside the process can depend on a change that a crash would lose.
+ */
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import type { AnyFiber } from "../../interop/fibers.ts"
@@ -12,7 +20,10 @@ import type { WorkflowRun } from "./WorkflowRun.ts"
 
 type Action = Effect.Effect<unknown, unknown, Store | Scope.Scope>
 
-/** A run that only waits for steps listens for an interrupt after so many milliseconds. Shorter steps end before. */
+/**
+ * A run that only waits for steps begins to watch its inbox for an interrupt after so many milliseconds. Most steps end
+ * sooner, and so save the cost of that watch.
+ */
 const listenAfterMillis = 1_000
 
 /** The error of a run whose code lacks compensations. Its job is retried, so a rollback mends it. */
@@ -22,7 +33,10 @@ export const lacksCompensations = (run: WorkflowRun, instead: string, cause?: un
     cause === undefined ? undefined : { cause }
   )
 
-/** Handlers and compensations have no limit, so that `interrupt` can still end the execution. */
+/**
+ * Returns a failure if the journal would exceed its limits with `added` more entries. The limits apply only in the
+ * state `running`, so that an `interrupt` can still run handlers and compensations, and end the execution.
+ */
 const checkRoom = ({ journal, label, shared, state }: WorkflowRun, added: number): Action | undefined => {
   const hasTooMany = journal.size + added > shared.maxJournalEntries
   if (state._tag !== "running" || (!hasTooMany && journal.bytes <= shared.maxJournalBytes)) return undefined
@@ -33,7 +47,11 @@ const checkRoom = ({ journal, label, shared, state }: WorkflowRun, added: number
   return Effect.fail(new WorkflowFailed({ message }))
 }
 
-/** Beside other waits, even a new clock is urgent: a crash during a long step would start it again. */
+/**
+ * Whether the journal must be stored before the run starts work or waits. Beside other waits, that includes the changes
+ * that are not urgent. One of them may be the start of a sleep, and a crash during a long step would begin that sleep
+ * again.
+ */
 const mustSave = ({ hasRivals, journal, owned }: WorkflowRun): boolean =>
   journal.hasUnsaved(hasRivals ? "later" : "beforeWork") || owned.namesIn("released").length > 0
 

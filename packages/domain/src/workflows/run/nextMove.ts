@@ -12,6 +12,17 @@ import { idOf, type StoredTurn } from "./History.ts"
 import { type HeadStart, isCancelled, type Wait } from "./Wait.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
 
+/**
+ * What the run does next. `isLogged` says that the history may need an event for the move.
+ * - `give`: ends a wait with its outcome. `drop`: ends a cancelled wait without one.
+ * - `skip`: lets the function pass a step that does not run, on the way to its compensations.
+ * - `start`: starts the work of some waits. `abort`: interrupts a step that runs.
+ * - `release`, `releaseAll`: stop children and queued items (`OwnedWork.ts`).
+ * - `revive`: discards the stored event of a wait, because that event no longer fits.
+ * - `passHistory`: gives up on the stored events before a position, because today's code does not ask for them.
+ * - `wait`: stays in this process until something changes. `suspend`: ends the run, and a later run goes on.
+ * - `stall`: fails the job, because the code lacks a compensation that must run.
+ */
 export type Move =
   | { readonly _tag: "give"; readonly wait: Wait; readonly entry: Entry; readonly isLogged: boolean }
   | { readonly _tag: "drop"; readonly wait: Wait; readonly isLogged: boolean }
@@ -33,8 +44,9 @@ const patienceMillis = 1_000
 const maxSleepInRunMillis = 1_000
 
 /**
- * A parent with more children than this stays for the next one, the longer the more it has. If each child caused a replay,
- * the cost would grow with the square of their number.
+ * A parent with more than `minChildren` children does not suspend at once, but waits for the next child to end:
+ * `millisEach` for each child that it has, up to `maxMillis`. If the end of each child caused a replay, the cost would
+ * grow with the square of their number.
  */
 const linger = { minChildren: 16, millisEach: 25, maxMillis: 60_000 }
 
@@ -105,7 +117,10 @@ const isUnstarted = (run: WorkflowRun, wait: Wait): boolean =>
 const canStart = (run: WorkflowRun, wait: Wait): boolean =>
   isUnstarted(run, wait) && (allowsWork(run, wait) || mustSettle(run, wait))
 
-/** Waits with one name share their work. */
+/**
+ * Returns the move that starts the work of those waits that may start. Waits with one name share their work, so only
+ * the first starts it.
+ */
 const start = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undefined => {
   const wanted = waits.filter((wait) => canStart(run, wait))
   if (wanted.length === 0) return undefined
@@ -237,6 +252,10 @@ const settleOne = (run: WorkflowRun, wait: Wait, isLogged: boolean): Move | unde
   return owned === "released" || owned === "stopping" ? undefined : drop
 }
 
+/**
+ * Returns the next move that brings any cancelled wait closer to its end. Such a wait has *settled* once its work no
+ * longer runs.
+ */
 const settle = (run: WorkflowRun, waits: ReadonlyArray<Wait>, isLogged: boolean): Move | undefined => {
   for (const wait of waits) {
     const move = isCancelled(wait) ? settleOne(run, wait, isLogged) : undefined
@@ -331,6 +350,10 @@ const comesBack = ({ blockedOn }: Branch): boolean => blockedOn === undefined ||
 /** A suspension would wait for an uninterruptible branch, after it has ended the branch that could wake that one. */
 const keepsRun = (branch: Branch): boolean => branch.isAwaited && (comesBack(branch) || !isInterruptible(branch.fiber))
 
+/**
+ * Nothing can be given or started. Decides whether the run waits in this process, or suspends. `dueMillis` is the end
+ * of the next sleep.
+ */
 const rest = (run: WorkflowRun, waits: ReadonlyArray<Wait>, dueMillis: number): Move => {
   const absent = run.branches.absent()
   const isBusy = waits.some((wait) => isInFlight(run, wait)) || absent.some(keepsRun)
@@ -352,6 +375,7 @@ const rest = (run: WorkflowRun, waits: ReadonlyArray<Wait>, dueMillis: number): 
   return stay ?? { _tag: "suspend" }
 }
 
+/** Returns when the first sleep ends that is due after `afterMillis`, or `Infinity`. */
 const firstDue = (run: WorkflowRun, waits: ReadonlyArray<Wait>, afterMillis: number): number =>
   waits.reduce((first, wait) => {
     const due = dueOf(run, wait) ?? Infinity

@@ -1,4 +1,14 @@
-/** Takes a run through its phases: the function, the end of all that it owns, and its compensations. */
+/**
+ * Takes a run from its start to its `Result`. `runPhases` goes through these phases, and `drive.ts` makes the moves in
+ * each:
+ * - The workflow's function runs, or is replayed, until it ends.
+ * - After a failure, the journal records that the undoing begins, and the run waits until its children have stopped.
+ * - The finalizers run, the last one first. After a failure, these include the compensations.
+ * - The run stops the children and items that the execution still owns.
+ *
+ * The run can pause in any phase. It is then `Suspended` until a signal or a time, or `Halted` until an operator
+ * resumes it.
+ */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -125,8 +135,9 @@ const endingOf = Effect.fnUntraced(function* (run: WorkflowRun, exit: AnyExit) {
 })
 
 /**
- * Stores that the undoing begins. A compensation may wait or fail, and mended code may then replay the function. If that
- * went on, the order would be shipped after its refund.
+ * Records in the journal that the undoing begins, so that no later run continues the function. A compensation may wait
+ * or fail, and a later run may replay the function with mended code. If the function then went past its old failure, it
+ * could ship an order that was already refunded.
  */
 const beginUndo = Effect.fnUntraced(function* (run: WorkflowRun, ending: AnyExit) {
   const { instance, journal, owned } = run

@@ -1,9 +1,13 @@
 /**
- * The two questions that are asked of everything that has a name: does it fail, and is it overdue? The other files of this
- * folder only gather the facts, each for its subject. Pure.
+ * The rules by which `weft problems` judges a transaction, a queue, a lock or anything else that has a name. There are
+ * two questions: does it fail, and is it overdue? The other files of this folder gather the facts, each for its
+ * subject. Pure.
  *
- * No answer depends on how often something runs. It fails until later calls have worked, and it is overdue by what is usual
- * for itself.
+ * The facts are mostly a `Track`: what the reports of all processes say about the calls with that name. A *fault* is a
+ * call that has failed.
+ *
+ * The same rules must fit what runs each millisecond and what runs once a day. So a subject counts as failing until
+ * later calls have worked, however long that takes. And it is overdue only by comparison with its own usual times.
  */
 import { minOverdueMillis } from "@weft/domain/core/reports/Course"
 import * as Histogram from "@weft/domain/core/reports/Histogram"
@@ -25,7 +29,10 @@ export const about = (
 
 // Does it fail? --------------------------------------------------------------------------------------------------------
 
-/** Weft stores less, but a user who may write a queue can store anything. */
+/**
+ * The most characters of a stored error that are shown. Weft stores fewer, but a user who may write a queue can store
+ * anything.
+ */
 const maxFailureCharacters = 1_000
 
 /** Splits a stored error, as `messageOf` has written it, into its innermost cause and the rest. */
@@ -85,7 +92,10 @@ export const fails = (track: Track | undefined, tolerance: Tolerance, nowMillis:
   return { ...why, level: "warning", message: `${faults.toLocaleString("en")} of ${some(calls, noun)} have failed` }
 }
 
-/** For what has no success that could end it, such as a crash. It fails while it happens `least` times in `recentMillis`. */
+/**
+ * Judges an event that no success follows, such as a crash. It is a problem while it happens `least` times in
+ * `recentMillis`.
+ */
 export const recurs = (
   track: Track | undefined,
   least: number,
@@ -167,7 +177,7 @@ const regular = { days: 3, deviation: 0.05 }
 
 const weekendMillis = 3 * dayMillis + 2 * hourMillis
 
-/** Something that ran regularly, and has stopped, as when a cron job outside of Weft is lost. */
+/** Reports a subject that used to run regularly and has stopped, as when a cron job outside of Weft is lost. */
 export const isSilent = (track: Track | undefined, nowMillis: number): Answer | undefined => {
   if (track?.total.course === undefined) return undefined
   const { firstMillis, gapMillis, lastMillis } = track.total.course

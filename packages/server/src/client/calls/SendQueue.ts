@@ -15,9 +15,12 @@ import { SendWindow } from "./SendWindow.ts"
 interface Pipeline {
   readonly name: string
   last: QueuedCall | undefined
-  /** Whether a call has ended without an outcome. This stays set, because a later success may be a stored result. */
+  /**
+   * Whether a call of this pipeline has ended without a known outcome, so that it may still arrive. The flag is never
+   * cleared. A later success would prove nothing, because the server may have answered with a stored result.
+   */
   followsUnknown: boolean
-  /** Only for the queue of a page: the calls that have a copy on its way. */
+  /** Set only if this is the pipeline of a page's mutations: those that have a copy in flight. */
   readonly mutations: Set<QueuedCall> | undefined
 }
 
@@ -43,8 +46,9 @@ const previousOf = (call: QueuedCall): QueuedCall | undefined => {
 }
 
 /**
- * A server answers a call only when the earlier calls that it had then have ended, or wait. So a call that is still
- * open after that success waits, and has left the pipeline. This says nothing of a copy that was sent later.
+ * Whether the success of `call` shows that an `earlier` call no longer holds up the pipeline. A server answers a call
+ * only when the earlier calls that it had by then have ended, or have begun to wait. So if the earlier call is still
+ * open, it waits, and later calls need not follow it. That holds only if its last copy was sent before that of `call`.
  */
 const hasPassed = (call: QueuedCall, earlier: QueuedCall | undefined): boolean =>
   earlier?.state === "sent" && earlier.sentUpTo < call.sentUpTo

@@ -1,6 +1,9 @@
 /**
- * Finds out for each connection whether the server accepts the client's declarations (`protocol/calls/signatures.ts`). No call
- * waits for that: until the answer has come, each takes its signature along.
+ * Finds out whether this client and its server fit together, as they may not during a deploy.
+ *
+ * A *signature* describes the Schemas with which the client has declared something that the server offers
+ * (`protocol/calls/signatures.ts`). On each new connection, the client asks the server to compare them. No call waits
+ * for that answer. Until it has come, each call carries its signature, and the server checks it there.
  */
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
@@ -18,7 +21,10 @@ interface Client {
 const concurrency = 4
 
 export class Signatures {
-  /** It stays as it is after a reconnect, until the new server has answered. So a page's warning does not flicker. */
+  /**
+   * Whether the client has found that it does not fit its server. After a reconnect this keeps its value until the new
+   * server has answered, so that a page's warning does not flicker.
+   */
   isOutdated = false
   onChange = (): void => {}
   /** By the tags of their members. */
@@ -55,7 +61,7 @@ export class Signatures {
       this.#hasMisfit = false
       if (isConnected()) comparing = client.fork(Effect.map(this.#compareAll(client), () => this.#publish()))
     }
-    // Any call may then reach another server.
+    // Without reports of connections, any call may reach another server. So all calls keep their signatures.
     if (!reportsConnections) return Effect.void
     for (const listeners of [onConnect, onDisconnect]) listeners.add(restart)
     restart()

@@ -1,4 +1,8 @@
-/** Sends the calls of remote handles over a connection (`connection.ts`). It knows their stores and their Schemas. */
+/**
+ * Sends the calls of remote handles over a connection (`connection.ts`), for `Remote.ts`. The connection knows only
+ * tags. This layer adds what depends on the operation: its pipeline, its share of the send window, and the headers by
+ * which a server notices another store or other Schemas than the client expects.
+ */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"

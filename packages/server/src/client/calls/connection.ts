@@ -80,7 +80,10 @@ export interface Sent {
 
 type Send<A> = (sent: Sent) => A
 
-/** No server has this call, so each refuses it at once. That shows that all before it has arrived (`SendWindow.ts`). */
+/**
+ * A call that no server has, so that each refuses it at once. The refusal shows that everything sent before the probe
+ * has arrived (`SendWindow.ts`).
+ */
 const Probe = Rpc.make("probe")
 
 type Protocol = RpcClient.Protocol["Service"]
@@ -208,7 +211,10 @@ export type Connected<R extends Rpc.Any> = Effect.Success<ReturnType<typeof conn
  */
 const withoutYields = <A, E>(copy: Effect.Effect<A, E>): Effect.Effect<A, E> => Effect.updateContext(copy, unyielding)
 
-/** A fiber looks up all its settings again in each new context, which would cost a tenth of a call. */
+/**
+ * Caches the changed context. A fiber looks up all its settings again in each new context, which would cost a tenth of
+ * a call.
+ */
 const unyielding = memoize((context: Context.Context<never>) =>
   Context.add(context, Scheduler.PreventSchedulerYield, true)
 )
@@ -240,7 +246,10 @@ const behindBurst = (tag: string, max: number): StoreError =>
 /** Retries a call until there is a result or its time is over. A call that was never sent fails with `Unavailable`. */
 const asking = (opened: Opened) => {
   const { clock, hurry, leave, onRetry, orClosed, sendQueue, protocol, retry, start, timeoutMillis, waits } = opened
-  /** The way of a call that has to wait, or whose `first` copy has failed after `spentMillis`. */
+  /**
+   * The slow path, with a timer and retries. It is for a call that can't be sent at once, or whose `first` copy has
+   * failed after `spentMillis`.
+   */
   const retried = <A, E>(
     call: Call,
     send: Send<Effect.Effect<A, E>>,
@@ -280,7 +289,8 @@ const asking = (opened: Opened) => {
   return <A, E>(call: Call, send: Send<Effect.Effect<A, E>>): Effect.Effect<A, StoreError> =>
     Effect.uninterruptibleMask((restore) => {
       const { afterInterrupt, isMutation } = call
-      // The requests of HTTP, which has no acknowledgements, arrive in any order. Mutations may do that.
+      // Over HTTP (no `supportsAck`), requests arrive in any order, so calls get no pipeline. Mutations keep theirs,
+      // because the server restores their order.
       const queued = sendQueue.add(
         call.bytes,
         protocol.supportsAck || isMutation ? call.pipeline : undefined,

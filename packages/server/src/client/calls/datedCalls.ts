@@ -1,9 +1,13 @@
 /**
- * Gives each call that writes the time at which it began, by the server's clock (`protocol/calls/callId.ts`). A client takes
- * its own clock for that, until a server refuses a call and tells its time. The call is then retried like any other, so
- * it keeps its place in its pipeline.
+ * Gives each call that writes the time at which it began, by the server's clock (`protocol/calls/callId.ts`). A server
+ * forgets old outcomes. It needs this time to refuse a late copy of a call, which it would otherwise run a second time.
  *
- * A mutation may wait for days before it is sent. So it has the time of its first copy that may have taken effect.
+ * The client uses its own clock at first. If that clock is too far off, a server refuses the call and tells its own
+ * time. The client remembers the difference, and retries the call like any other, so the call keeps its place in its
+ * pipeline.
+ *
+ * The time of a call is *frozen* once a copy may have taken effect. A mutation may wait for days before it is sent, so
+ * it gets a new time for each copy until then.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -35,7 +39,8 @@ export const datedCalls = Effect.map(Clock.Clock, (clock) => {
       headers: () => {
         if (!isFrozen && isMutation) sinceMillis = clock.currentTimeMillisUnsafe()
         if (!isFrozen) atMillis = Math.round(sinceMillis + offsetMillis)
-        // The page no longer shows an expired mutation. If its clock is ahead, the server would still run it.
+        // The page has given up on an expired mutation, and no longer shows it. If the page's clock is ahead, the
+        // server would still accept the mutation. So this copy gets a time that every server finds too old.
         else if (isMutation && isExpired()) atMillis = longAgoMillis
         return toHeaders({ series, sequence, atMillis })
       },
@@ -46,7 +51,8 @@ export const datedCalls = Effect.map(Clock.Clock, (clock) => {
         // No copy has run whose time is still in the future, and the queue would refuse a late one.
         if (isMutation && atMillis > error.serverMillis) isFrozen = false
         const now = clock.currentTimeMillisUnsafe()
-        // The time of a call that is really old must not be renewed.
+        // A call may be refused because it really is old, and not because the clock is wrong. It must not get a new
+        // time then.
         const isOld = Math.abs(now - sinceMillis) > maxLeadMillis
         if (isFrozen || (!isMutation && (wasCorrected || isOld))) return false
         offsetMillis = error.serverMillis - now

@@ -1,6 +1,9 @@
 /**
- * `effect/rpc` encodes a payload for each copy of a call. A call may wait or be sent again, and its caller may have
- * changed the object by then. Only its Schema can read an instance of a class, so a call encodes its payload when it begins.
+ * Protects the payload of a call from later changes by its caller.
+ *
+ * `effect/rpc` encodes a payload anew for each copy of a call. A call may wait or be sent again, and the caller may
+ * have changed the object by then. `copyOf` can't copy an instance of a class, which only its Schema can read. So a
+ * call encodes its payload once, when it begins.
  */
 import * as Exit from "effect/Exit"
 import type * as RpcGroup from "effect/rpc/RpcGroup"

@@ -53,7 +53,8 @@ export const resuming = <P, A, E>(
     )
     const goesOn = ({ input: cause }: { readonly input: Cause.Cause<E> }) => {
       const now = steadyMillis(clock)
-      // A stream of the engine may have no element for hours. A lost connection then begins a new outage.
+      // Usually an element ends an outage. But a stream that is not patient may have no element for hours. So for such
+      // a stream, each broken connection begins a new outage.
       if (outageMillis === undefined || !(isPatient || isAnswer(cause) || wasNotSent(cause))) outageMillis = now
       if (!(isPatient && hasBegun) && now - outageMillis > timeoutMillis()) return false
       if (!isAnswer(cause)) return denialOf(cause) === undefined

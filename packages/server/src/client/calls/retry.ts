@@ -1,5 +1,10 @@
 /**
- * Retries a call to a server whose response was lost, and tells lost responses from errors that the server has sent.
+ * Retries a call until a server answers it or its time is over, and chooses the error with which it ends.
+ *
+ * A copy of a call can fail in two ways. The server may *answer* with an error, which is final or a refusal for now. Or
+ * the copy is *lost*: no response arrives, and the copy may have taken effect. After a lost copy of a write, no later
+ * refusal proves that nothing was changed. So such a call ends with `CommitUnknown` unless a server reports its
+ * outcome.
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
@@ -133,14 +138,16 @@ export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<
     const wasSent = endCopy()
     if (isAnswer(cause)) {
       refusal = refusalForNow(cause)
-      // A test's clock is wrong, too, and would never end a backoff.
+      // The call has learned the server's time, and is sent again without a backoff. A `TestClock` also causes this
+      // refusal, and would never end a backoff.
       if (dated?.corrects(Cause.squash(cause))) return next
       // A server without this call can't look up what a lost copy has done.
       if (isLost && !retries.waits && unknown !== undefined && isUnknownCall(defectOf(cause)?.defect))
         return Effect.succeed(Effect.fail(unknown("the next server has no such call")))
       if (isTooEarly(Cause.squash(cause))) return again
       const leaving = hasLostStore(refusal) ? leave : undefined
-      // A fault of one mutation would block its queue for ever.
+      // A mutation is retried only after a transient error. It has no time limit, so retrying a lasting fault would
+      // block all later mutations for ever.
       const goesOn = retries.isMutation
         ? isTransient(refusal)
         : isLost || leaving !== undefined || hasCode(refusal, "StoreLost")
@@ -203,7 +210,7 @@ const retryAfter = <A>(call: Effect.Effect<A, void>, retry: Schedule.Schedule<un
 export const refusalForNow = (cause: Cause.Cause<StoreError>): StoreError | undefined => {
   for (const failure of cause.reasons) {
     if (failure._tag !== "Fail" || !StoreError.is(failure.error)) continue
-    // A wait has no time limit, so its retries would make this limit void.
+    // A wait has no time limit. If it retried after `maxWaiters`, any number of waits could pile up despite that limit.
     if (isRefusedBy(failure.error, "maxWaiters")) continue
     if (failure.error.isRetryable && !hasCode(failure.error, "Overtaken")) return failure.error
   }

@@ -1,6 +1,8 @@
 /**
- * Sends the caller's span with each call. The tracing of `effect/rpc` would also do that without a tracer, for each
- * `Effect.fn`. Every job would then store a trace that nothing has recorded.
+ * Sends the caller's span with each call, but only if a tracer records that span.
+ *
+ * The tracing of `effect/rpc` sends any span, and each `Effect.fn` makes one even without a tracer. A job stores the
+ * trace of the call that has added it. So every job would refer to a trace that nothing has recorded.
  */
 import * as Effect from "effect/Effect"
 import type * as RpcClient from "effect/rpc/RpcClient"

@@ -1,4 +1,13 @@
-/** The live queries of a client in one store, and the stream that brings their results (`protocol/live/liveFrames.ts`). */
+/**
+ * The live queries of a client in one store, and the stream that brings their results (`protocol/live/liveFrames.ts`).
+ *
+ * The feed opens one stream, and tells the server of added and removed queries by `change` calls. Each frame of the
+ * stream has patches for the results that have changed. It also names the client's own writes that these results
+ * include: such a write has *arrived* (`OwnCall`).
+ *
+ * While the client can't tell which of its mutations a frame includes (`SentMutations.ts`), it *holds back* that frame,
+ * and the snapshot keeps the earlier results.
+ */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -22,14 +31,20 @@ import type { Client } from "../calls/calls.ts"
 import type { LiveQuery, Shown } from "./LiveTypes.ts"
 import { type SentMutation, SentMutations } from "./SentMutations.ts"
 
-/** A deploy must not blank a page. So a query that no longer fits keeps its last result, which is not current any more. */
+/**
+ * Returns what a query shows after a new result. After a deploy, the query may no longer fit the server, and fail with
+ * `Outdated`. That must not blank the page, so the query keeps its last result, marked as not current.
+ */
 const shownAfter = (before: Shown | undefined, exit: Shown["exit"], isCurrent: boolean, text = valueMark): Shown => {
   if (Exit.isSuccess(exit) || !hasCode(Cause.squash(exit.cause), "Outdated")) return { exit, isCurrent }
   const keeps = before !== undefined && Exit.isSuccess(before.exit) && !isOfApplication(text)
   return { exit: keeps ? before.exit : exit, isCurrent: isCurrent && !keeps, misfit: exit }
 }
 
-/** An error of the application that the client can't read may say that the user has lost a right. */
+/**
+ * Whether the text is an error of the application. If the client can't read such an error, it still drops the last
+ * result, because the error may say that the user has lost the right to it.
+ */
 const isOfApplication = (text: string): boolean =>
   !text.startsWith(valueMark) && JSON.parse(text.slice(1))?.reason?.code !== "Outdated"
 
@@ -71,7 +86,10 @@ export class OwnCall {
     this.onArrival = onArrival
   }
 
-  /** A server reports no failure by itself, because the client may retry it. */
+  /**
+   * Called when the write has failed. A server reports only successful writes in its frames, because the client may
+   * retry the others. So the client must now ask it to report this one.
+   */
   noteRefusal(): void {
     this.knownTo = undefined
   }
@@ -111,7 +129,7 @@ export class LiveFeed {
     this.#mutations = new SentMutations(store, this, owner.fork)
   }
 
-  /** The progress of mutations alone needs no stream. */
+  /** Whether the feed has queries of the application. The query for the progress of mutations alone needs no stream. */
   get hasQueries(): boolean {
     return this.entries.size > (this.entries.has(this.#mutations.key) ? 1 : 0)
   }

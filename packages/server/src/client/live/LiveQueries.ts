@@ -1,4 +1,10 @@
-/** Keeps the snapshot of a client's live queries, and lets each write wait until the snapshot has its change. */
+/**
+ * Keeps the snapshot of a client's live queries, and lets each write wait until the snapshot has its change.
+ *
+ * A `LiveFeed` for each store receives the results from the server. This class joins them into the one `Snapshot` that
+ * a page reads, with the state of the connection. `Remote.ts` sends each write through `write`, so a caller that has
+ * awaited its write finds the change in the snapshot. docs/internals/LIVE.md has the design.
+ */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type * as Exit from "effect/Exit"
@@ -107,7 +113,9 @@ export class LiveQueries implements LiveClient {
         this.#pendingMutations--
         return void (hasEnded || this.#publish([], end))
       })
-      // An interrupted write waits for its outcome, which could take days here. Later mutations may rely on this one.
+      // The mutation runs in a fiber of its own, and goes on if its caller is interrupted. Otherwise the interruption
+      // would wait for the outcome, which can take days while a page is offline. And later mutations may rely on this
+      // one.
       return Effect.flatMap(Effect.forkDetach(ended, { startImmediately: true }), (fiber) => restore(Fiber.join(fiber)))
     })
 
@@ -160,8 +168,9 @@ export class LiveQueries implements LiveClient {
       const onMutation = onArrival && ((mutation: SentMutation) => feed.sent(call!, mutation))
       return send({ [liveHeader]: headerOf({ name, call: call.number }) }, onMutation)
     })
-    // If another user was faster, the page would show the old state between the refusal and that user's change.
-    // The same holds for a mutation that has failed, and may have taken effect.
+    // A write may be refused because another user was faster. If the caller heard of that at once, the page would show
+    // the old state until that user's change arrives. So the failure waits for the snapshot, too. The same holds for a
+    // mutation that has failed, and may have taken effect.
     const onFailure = (error: E) => {
       const mayShow = onArrival !== undefined && StoreError.is(error) && error.mayHaveTakenEffect
       if (!isRefusal(error) && !mayShow) return Effect.fail(error)

@@ -1,6 +1,10 @@
 /**
- * The mutations that a page has sent to one store, and that its snapshot still lacks. Meanwhile the page follows the
- * `Progress` of its queue as one more live query, which is thus of the same version as all results.
+ * Tells which of a page's mutations the results of its live queries include.
+ *
+ * A page shows an optimistic update for each mutation until the results have the real change. If it dropped the update
+ * too early, the edit would flicker. If it dropped it too late, it would show the change twice. The store records how
+ * far the page's mutations have come (`Progress`). So while mutations are in flight, the page follows that record as
+ * one more live query, which has the same version as all other results.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -10,7 +14,10 @@ import { includes, type Progress, progressTag } from "../../protocol/live/mutati
 import type { Fork } from "../background.ts"
 import type { LiveClient, LiveQuery, Shown } from "./LiveTypes.ts"
 
-/** The page follows the query so long after a mutation, because the next one often comes soon. Then it costs nothing. */
+/**
+ * The page keeps following the `Progress` for so many milliseconds after a mutation. The next mutation often comes
+ * soon, and then needs no new subscription.
+ */
 const lingerMillis = 10_000
 
 export interface SentMutation extends Order {

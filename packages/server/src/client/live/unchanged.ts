@@ -1,6 +1,9 @@
 /**
- * Each result is decoded anew, so React would render all rows for a change of one. These functions put the objects of the
- * earlier result in the place of equal new ones. Libraries for that, such as TanStack's, lose a row when it moves.
+ * Keeps the identity of the unchanged parts of a live query's result.
+ *
+ * Each result is decoded anew, so all its objects are new, and React would render all rows when one has changed. These
+ * functions put the objects of the earlier result in the place of equal new ones. Libraries for that, such as
+ * TanStack's, don't recognize a row that has moved.
  */
 import * as Equal from "effect/Equal"
 // oxlint-disable-next-line no-restricted-imports -- these hashes are neither stored nor sent
@@ -9,7 +12,10 @@ import * as Option from "effect/Option"
 import { isIterable } from "effect/Predicate"
 import * as Schema from "effect/Schema"
 
-/** A transformation may decode to a cycle. */
+/**
+ * Values that are nested deeper count as different. A transformation may decode to a cycle, on which the comparison
+ * would never end.
+ */
 const maxDepth = 32
 
 /** Rows with one hash that are compared. More could make the search quadratic. */

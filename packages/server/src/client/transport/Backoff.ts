@@ -1,4 +1,10 @@
-/** Decides how long a client waits before its next attempt to connect. */
+/**
+ * Decides how long a client waits before its next attempt to connect.
+ *
+ * The first attempt comes at once, and the backoff then doubles up to the usual limit. An idle web page, or a client
+ * whose login has ended, waits longer than that. `hurry` ends this extra wait, for example when a call needs the
+ * connection.
+ */
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
 import * as Random from "effect/Random"
@@ -6,7 +12,7 @@ import type * as Scope from "effect/Scope"
 
 const firstMillis = 20
 
-/** A page whose login has ended may stay open for days. */
+/** The longest backoff after a refused login, in milliseconds. A page whose login has ended may stay open for days. */
 const maxLoginMillis = 30_000
 
 /**

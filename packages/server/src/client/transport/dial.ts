@@ -71,7 +71,11 @@ export const logSilence = ({ host, port }: Server, millis: number): Effect.Effec
     `A connection to the server at ${host}:${port} is silent: no response within ${millis} ms, though a new connection got one. It is replaced, and its calls are sent again. If this repeats, check the server and the network.`
   )
 
-/** Only silence has a time limit, because a slow link needs several round trips, and a login may wait behind thousands. */
+/**
+ * Tries once to connect to a server. Only silence has a time limit, and the whole handshake has none: a slow link needs
+ * several round trips, and a login may wait behind thousands of others. With `triesTwice`, a second connection races
+ * the first after `failoverMillis` of silence.
+ */
 const attempt = Effect.fnUntraced(function* <L extends Link>(
   server: Server,
   connect: (heard: Effect.Effect<void>) => Effect.Effect<Connection<L>, Error>,
@@ -126,7 +130,9 @@ export const dial = <L extends Link>(
       if (best !== undefined) Deferred.doneUnsafe(result, Effect.succeed(best))
       else if (isComplete) Deferred.doneUnsafe(result, Effect.fail(errors.find(isFinalRefusal) ?? errors[0]!))
     }
-    // Another server can stand in for a silent handshake. Pages are many, and would double the logins of a busy server.
+    // A handshake may hang on a dead connection. A client with several servers then tries the next one, so only a
+    // client with one address opens a second connection. Pages never do, because they are many, and would double the
+    // logins of a busy server.
     const triesTwice = servers.length === 1 && page === undefined
     const keepTrying = (server: Server, hasAnswered: Latch.Latch) =>
       attempt(server, (heard) => transport.connect(server, sockets, heard), timeouts, triesTwice).pipe(

@@ -3,6 +3,10 @@
  *
  * A silent server may only be busy. So the client keeps its connection until it has a better one, and stays if the server
  * answers before that.
+ *
+ * The client checks its connection at a fixed interval (`checkMillis`). A check is *silent* if no byte has arrived
+ * since the last one, and the client then sends a ping. After `checksPerSilence` silent checks in a row, it looks for a
+ * better connection. A server is *late* if it has said that its store is slow to respond.
  */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
@@ -36,7 +40,10 @@ const protocolOptions = {
   retryPolicy: Schedule.forever
 }
 
-/** A client with one address waits so many times as long, because it can only connect to the same address again. */
+/**
+ * A client with one address checks so many times less often. It could only connect to the same address again, so
+ * leaving early gains little.
+ */
 const patienceWhenAlone = 2
 
 /** The same for a page. Pages are many, and their links are slow. */
@@ -65,7 +72,10 @@ class Failover<L extends Link> {
   /** The connection that replaces the present one. */
   #better: Connection<L> | undefined
   readonly backoff: Backoff
-  /** Servers that were left in quick succession. A call that blocks each server for long must get through in the end. */
+  /**
+   * How many silent servers the client has left in quick succession. Each further one doubles its patience. Otherwise a
+   * call that blocks each server for long would make the client move on for ever, and never get its response.
+   */
   #departures = 0
   /** For so many checks, nothing that the server sends counts as a keep-alive. */
   #lateChecks = 0
@@ -192,7 +202,9 @@ class Failover<L extends Link> {
         if (this.#servers.length === 1) silentChecks = 0
         return
       }
-      // If the same address answers at once, a connection that has worked was lost. More patience would cost locks.
+      // If the same address answers a new connection, and the old one had worked, the server was not blocked: only the
+      // connection was lost. That must not raise the patience, because a longer silence could cost the client its
+      // locks.
       const mayBeBlocked = found.value.server !== server || heardChecks === 0
       if (wasSilent && mayBeBlocked) this.#departures++
       // The end of the old connection interrupts this fiber, so the log comes first.

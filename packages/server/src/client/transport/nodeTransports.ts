@@ -72,7 +72,8 @@ const connect = (
         : tls.connect(tlsOptions(host, port, certificates))
     // Each call that waits for room in the socket has listeners of its own.
     sockets.add(socket.setMaxListeners(0))
-    // It stays, because an error that nobody listens to ends the process. One can come after the connection was left.
+    // This listener is never removed. An error can still come after the client has left the connection, and Node ends
+    // the process if nobody listens to it.
     socket.on("error", (cause) => resume(Effect.fail(certificateError(cause) ?? explained(cause))))
     socket.once(certificates === undefined ? "connect" : "secureConnect", () => resume(Effect.succeed(socket)))
   }).pipe(

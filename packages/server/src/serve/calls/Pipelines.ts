@@ -27,8 +27,10 @@ interface Connection {
 }
 
 /**
- * A client could make calls fail, by a wrong time, and never send them again. So after each so many failures, a
- * connection that owes more calls than that is forgiven all. A copy that still comes may then be refused as overtaken.
+ * A call is *owed* if it has failed, and its client may send it again. The server remembers each such call. A client
+ * could make calls fail, by a wrong time, and never send them again, to fill the server's memory. So after each so many
+ * failures, the server forgets all owed calls of a connection that has more than that. A copy that still comes may then
+ * be refused as overtaken.
  */
 const maxOwedCalls = 2 * defaultMaxCalls
 

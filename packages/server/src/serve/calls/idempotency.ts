@@ -107,7 +107,10 @@ interface Taker {
   readonly pipelined?: Pick<PipelinedCall, "lastWrite" | "noteDataWrite"> | undefined
 }
 
-/** Returns what a call has taken, and then makes the write that would have hidden it. */
+/**
+ * Finds out what a call has taken, and only then writes the entry of its pipeline. A transaction can tell what it has
+ * taken only while it has written nothing else (`PipelinedCall.lastWrite`).
+ */
 const beforeLastWrite = <A>(
   taken: Effect.Effect<A, StoreError>,
   { pipelined }: Taker
@@ -153,8 +156,11 @@ const storageOf = <A>({ error, store, success }: Options, isOfMutations: boolean
 }
 
 /**
- * A store checks what a transaction has read only when it commits. If its reads may lag, a mutation could thus fail for the
- * lack of the one before it. So there a failure that the data has caused commits with the reads of its run.
+ * Runs a call, and returns its outcome. Usually a failure ends the transaction, and a second one stores it.
+ *
+ * A mutation on a store whose reads may lag is the exception. It could fail only because its reads lack the mutation
+ * before it, and a store checks reads only at a commit. So a failure that the data has caused is returned as a value
+ * here, and commits together with those reads.
  */
 const outcomeOf = <A>(
   run: Run<A>,

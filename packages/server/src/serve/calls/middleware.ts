@@ -43,7 +43,7 @@ type Guard<S> = (
   handler: (payload: unknown, call: Call, permit: (run: S) => S) => S
 ) => (payload: unknown, call: Call) => S
 
-/** A call without a target may wait, too, as far as we know. */
+/** Returns the lane of a call. Nothing is known of a call without a target, so it counts as one that may wait. */
 const laneOf = (target: Target | undefined): LaneName => {
   if (target?.isUpkeep === true) return "upkeep"
   if (target === undefined || target.waits) return "wait"
@@ -107,7 +107,8 @@ export const guards = (limits: WorkLimits): Guards => {
           const called = workload.call(workOf(name, lane, caller.user, payload, call), (yieldTurn) => {
             const begun = handler(payload, call, (run) => (target === undefined ? run : permitted(caller, target, run)))
             const handled = isOfReader(caller, target) ? Effect.provideService(begun, IsYielding, true) : begun
-            // Only the application knows whether its function waits.
+            // The server can't know beforehand whether a function waits for data. If it does, it frees its place in the
+            // lane and in its pipeline, because a call behind it may bring that data.
             return target?.kind === "function"
               ? Effect.provideService(handled, OnWait, () => {
                   yieldTurn()

@@ -1,4 +1,10 @@
-/** The entries in which a store keeps how far each pipeline has come. All functions join a transaction. */
+/**
+ * The entries in which a store keeps how far each pipeline has come. All functions join a transaction.
+ *
+ * An entry has the number of the last call that has committed in order, and for a page the numbers of the mutations
+ * that wait. A call reads and writes the entry in its own transaction (`PipelinedCall.ts`, `Mutation.ts`). So the order
+ * holds across connections and servers.
+ */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"

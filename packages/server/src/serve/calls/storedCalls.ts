@@ -1,4 +1,9 @@
-/** The entries in which a store keeps the outcomes of calls: one for each series, and one for each idempotency key. */
+/**
+ * The entries in which a store keeps the outcomes of calls: one for each series, and one for each idempotency key.
+ *
+ * `idempotency.ts` writes an entry in the transaction of its call, and reads it to answer a later copy. The entries are
+ * strings in a reserved map, and expire when no copy can come any more.
+ */
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"

@@ -1,6 +1,7 @@
 /**
- * Tells the reports of a query that fails although its transaction has succeeded. The transaction of a live query returns
- * the failure as a value, and any result is encoded only afterwards.
+ * Counts the failure of a query in the reports of this process. Reports usually count failed transactions, but a query
+ * can fail although its transaction has succeeded: the transaction of a live query returns the failure as a value, and
+ * a result is encoded only afterwards.
  */
 import type * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"

@@ -1,7 +1,9 @@
 /**
- * Bounds the memory that all pages of a server take together. Each connection has an account for all that it causes: its
- * calls, its messages in both directions, and the results of its live queries. `Workload` refuses the next call instead,
- * but a result or a response has its size only afterwards, and the next caller is rarely the greedy one.
+ * Bounds the memory that all pages of a server take together. Each connection has an *account* for all that it causes:
+ * its calls, its messages in both directions, and the results of its live queries.
+ *
+ * Refusing the next call, as `Workload` does, would not be enough. The size of a result is known only after the call,
+ * and the next caller is rarely the greedy one. So the server closes connections instead.
  *
  * While there is capacity, anyone may use it. Beyond `maxClientBytes`, the server takes the user who has the most, that
  * user's address with the most, and closes its largest connection. All visitors without a login are one user.
@@ -62,7 +64,10 @@ class Share {
     this.parent?.hold(thing, Math.sign(times))
   }
 
-  /** Of equal connections, this is the newest. So the older ones get their responses in the end. */
+  /**
+   * The connection to evict: the largest one in the largest part. Among equal ones it is the newest, so that the older
+   * ones get their responses in the end.
+   */
   get largest(): Account {
     if (typeof this.#key !== "string") return this.#key
     return [...this.parts.values()].reduce((most, part) => (part.bytes >= most.bytes ? part : most)).largest
@@ -92,7 +97,7 @@ export class Memory {
   }
 }
 
-/** No user has this name. It has all connections until their handshakes have ended. */
+/** The made-up user to which each connection belongs until its handshake has ended. No real user has this name. */
 export const unauthenticated = "\0unauthenticated"
 
 /** The memory of one connection. Any growth may evict this account or others. A closed account counts nothing. */

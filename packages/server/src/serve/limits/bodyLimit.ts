@@ -15,7 +15,10 @@ const maxBodyMillis = 20_000
 
 const stepMillis = 2_000
 
-/** The body may be waiting for its store, and a mutation must outlive an outage. So each step ends with a response. */
+/**
+ * Fails after `maxBodyMillis` in which the store has answered. The body may only be waiting for its store, and a
+ * mutation must outlive an outage. So the time passes in steps, and each step also waits for a response of the store.
+ */
 const expiry = Effect.fnUntraced(function* <Id>(name: string, store: StoreKey<Id>) {
   const { engine } = yield* store
   for (let millis = 0; millis < maxBodyMillis; millis += stepMillis) {

@@ -1,4 +1,9 @@
-/** Counts what the server keeps for one live query of one client. */
+/**
+ * Counts what the server keeps for one live query of one client.
+ *
+ * The bytes go to the account of the client's connection (`limits/Memory.ts`): the subscription itself, the newest
+ * result, and the text that the client has. A result that would exceed `maxLiveBytes` ends its query.
+ */
 import { limitExceeded } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Wanted } from "../../protocol/live/liveFrames.ts"
@@ -60,7 +65,7 @@ export class KeptResult {
   }
 }
 
-/** The actual size could tell of data that the query has read, and does not show. */
+/** The error hides the actual size, which could reveal data that the query has read but does not return. */
 const tooLarge = (max: number): StoreError =>
   limitExceeded(
     `With this query, the live results of the connection would take more than ${max} bytes on the server (maxLiveBytes). Only this query has ended. Follow fewer queries, read with a limit, or raise maxLiveBytes`,

@@ -24,7 +24,10 @@ import type { ResultText } from "./ResultText.ts"
 /** How a run has ended. `None`: it would wait, by `Tx.retry`. */
 export type Outcome = Exit.Exit<Option.Option<unknown>, unknown>
 
-/** A frame escapes the text, which can double it. A frame that is too long would end all queries of its client. */
+/**
+ * The most characters of a result. A frame escapes the text, which can double its length. A frame that is too long
+ * would end all queries of its client, so a longer result fails only its own query.
+ */
 const maxTextLength = maxFrameBytes / 2
 
 /** The text of an error that every query can have. */

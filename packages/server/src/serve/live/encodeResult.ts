@@ -13,7 +13,10 @@ import { ResultText } from "./ResultText.ts"
 /** `earlier`: a text that the same function has returned. Dies if the value does not fit the Schema. */
 export type Encoder = (value: unknown, earlier?: ResultText) => Effect.Effect<ResultText>
 
-/** Whether the JSON of each item depends only on that item. A transformation could ask the clock, or count the items. */
+/**
+ * Whether a Schema is a list in which the JSON of each item depends only on that item. Only then may an item keep its
+ * text. A transformation, for example, could read the clock or count the items.
+ */
 const isPlainList = (ast: SchemaAST.AST): boolean =>
   ast._tag === "Arrays" &&
   ast.elements.length === 0 &&

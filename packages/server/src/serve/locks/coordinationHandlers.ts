@@ -81,7 +81,11 @@ const lockHandlers = (description: Described, all: Coordination.Coordination<any
   }
 }
 
-/** Runs a request until it needs an answer of the client. What it decides after that may be wrong, and is dropped. */
+/**
+ * Runs a request for a lock with custom modes. The rules of these modes may be functions of the client, which the
+ * server knows only by the answers that came with the request. If an answer is missing, this returns the question for
+ * the client, and drops whatever the request has decided without it.
+ */
 const untilQuestion = <A>(
   request: (ask: (question: Question) => void) => Served<A>
 ): Served<Result.Result<A, Question>> => {

@@ -1,4 +1,8 @@
-/** What a server lends to the tables of locks (`ServerCall`). Browsers import the tables, but not this. */
+/**
+ * Collects the server's handlers of lock trees and coordination tools for one store. The tables in `collections/locks`
+ * reach them through `ServerCall.locks` instead of importing them. Browsers load those tables, and must not load the
+ * engine.
+ */
 import { memoize } from "effect/Function"
 import type { StoreKey } from "@weft/domain/extension"
 import { ClientLocks } from "@weft/domain/internal"

@@ -1,4 +1,7 @@
-/** What the servers of lock trees and of coordination tools share. */
+/**
+ * Takes a lock on behalf of a client, under the client's session. The handlers of lock trees and those of coordination
+ * tools both use this.
+ */
 import * as Effect from "effect/Effect"
 import type * as Option from "effect/Option"
 import type { StoreKey } from "@weft/domain/extension"

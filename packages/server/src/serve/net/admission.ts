@@ -36,7 +36,10 @@ export interface Options {
   readonly maxConnections: number
   /** Time that a client has to say who it is, in milliseconds. */
   readonly handshakeMillis: number
-  /** It has each connection from its start, until the client has said who it is. */
+  /**
+   * Bounds the connections whose clients have not said who they are yet. `listen.ts` adds each connection when it
+   * opens.
+   */
   readonly unauthenticated: Unauthenticated
   /**
    * Returns who a client is, or why it may not connect. `knowsToken` tells whether the client knows the token that it is
@@ -95,7 +98,7 @@ const untilExpiry = <A, E, R>(caller: Caller, socket: net.Socket, served: Effect
   const expiresAtMillis = caller._tag === "EndUser" ? caller.identity?.expiresAtMillis : undefined
   if (expiresAtMillis === undefined) return served
   const expired = Effect.flatMap(Clock.currentTimeMillis, (now) => Effect.sleep(expiresAtMillis - now))
-  // It also interrupts the work, which would go on with calls that have arrived already.
+  // Closing the socket would not stop the calls that have arrived already. So the expiry also interrupts `served`.
   return Effect.raceFirst(
     served,
     Effect.map(expired, () => void socket.destroy())

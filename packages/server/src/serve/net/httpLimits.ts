@@ -23,7 +23,8 @@ export const limitedHttpServer = Effect.fnUntraced(function* (
   const server = createServer().on("connection", (socket) => unauthenticated.add(socket))
   // Otherwise the time of a connection could end in the middle of a later request.
   server.maxRequestsPerSocket = 1
-  // Bounds those that were kept open. One more may come, and take the place of an unauthenticated one.
+  // This bounds the connections that were kept open, together with the unauthenticated ones. It allows one more, so
+  // that a new connection can still replace an unauthenticated one.
   server.maxConnections = 2 * (limits.maxConnections ?? defaultMaxConnections) + 1
   return { server, context: Context.make(OfPort, unauthenticated) }
 })

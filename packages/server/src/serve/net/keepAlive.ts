@@ -1,4 +1,11 @@
-/** Tells clients whether their server is worth waiting for. They look for another one if it is silent. */
+/**
+ * Sends each client the signs of life by which it decides whether to stay (`client/transport/failover.ts`). A client
+ * looks for another server if its own is silent.
+ *
+ * A healthy server must not seem silent only because it is receiving a long message, so it answers all bytes that
+ * arrive. A server whose store is *late*, that is slow to respond (`store/storeWatch.ts`), should lose its clients to a
+ * better one. So it stops answering pings.
+ */
 import type * as net from "node:net"
 import type { Duplex } from "node:stream"
 import * as Effect from "effect/Effect"

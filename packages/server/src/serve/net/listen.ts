@@ -90,7 +90,8 @@ export const listen = Effect.fnUntraced(function* (
       unavailable(portProblem("server", host, port, cause), { cause })
     ))
   const refused = refusals()
-  // Its time is a little longer, so that a client is told why it has to leave.
+  // The handshake has the same time limit, and tells a client why it has to leave. This limit only closes the socket,
+  // so it comes a second later.
   const unauthenticated = yield* unauthenticatedOf({ maxConnections, handshakeMillis: handshakeMillis + 1000 }, refused)
   const bounded = SocketServer.SocketServer.of({
     address: plain.address,

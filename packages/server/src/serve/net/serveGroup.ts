@@ -76,7 +76,10 @@ export const serveGroup = Effect.fnUntraced(function* <R extends Rpc.Any>(
   group: RpcGroup.RpcGroup<R>,
   server: SocketServer["Service"],
   options: {
-    /** `effect/rpc` copies the context of a connection for each kind of call, and keeps the copy. So they are not in there. */
+    /**
+     * The handlers are passed here, and not in the context of each connection. `effect/rpc` copies that context for
+     * each kind of call, and keeps the copy.
+     */
     readonly handlers: Context.Context<Rpc.ToHandler<R> | Rpc.Middleware<R> | Rpc.ServicesServer<R>>
     readonly wrapProtocol: (protocol: RpcServer.Protocol["Service"]) => RpcServer.Protocol["Service"]
     readonly disableTracing: boolean

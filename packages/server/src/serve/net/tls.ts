@@ -32,7 +32,7 @@ const endsOf = ({ localAddress, remoteAddress, remotePort }: net.Socket) =>
   `${localAddress} ${remoteAddress} ${remotePort}`
 
 export class TlsTerminator {
-  /** It does not listen. It gets the connections of a plain server. */
+  /** This server does not listen on a port. `secure` hands it the connections of a plain server. */
   readonly #server: tls.Server
   /** What waits for the end of each handshake. */
   readonly #handshakes = new Map<string, (result: tls.TLSSocket | string) => void>()

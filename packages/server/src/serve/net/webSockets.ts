@@ -191,7 +191,7 @@ const upgrader = (options: Options) => {
     socket.on("error", () => {}).end("HTTP/1.1 403 Forbidden\r\nConnection: close\r\n\r\n")
     finish(`its page is from ${origin}, which is not among the origins (--origin)`)
   }
-  // It does not listen.
+  // This server does not listen on a port. It only parses the HTTP request of each socket that it is handed.
   const parser = http.createServer((_, response) => response.writeHead(426, { connection: "close" }).end(notUpgraded))
   parser.on("upgrade", upgrade)
   return (socket: net.Socket, pending: Upgrade | undefined, account: Account) =>

@@ -19,9 +19,11 @@ type Store = Backend["Service"]
 type Headers = Parameters<typeof seenIn>[0]
 
 /**
- * - `raw`: it runs transactions itself. An older copy gives out its versions again, so it must wait for a new epoch.
- * - `typed`: it keeps no cells, and goes on with an older copy.
- * - `endUser`: the same, but anyone can be one. So its word raises no alarm.
+ * The kind of client decides what follows if the server has an older copy of the store than the client has seen:
+ * - `raw`: the client runs transactions itself. An older copy gives out the same versions again, so the client is
+ *   refused until the store has begun a new epoch.
+ * - `typed`: the client keeps no cells, and goes on with the older copy. The server reports the loss.
+ * - `endUser`: the same, but without a report, because anyone can connect and claim to have seen more.
  */
 type Client = "raw" | "typed" | "endUser"
 
@@ -94,7 +96,11 @@ export class StoreCheck {
     })
   }
 
-  /** A raw client may be the mover that has to finish a handover. So it waits for none, unless it comes from a later place. */
+  /**
+   * Reads the identity of the store. During a move, that read usually waits for the handover to the new place. But a
+   * raw client may be the very process that has to finish the handover. So it does not wait, unless it has seen a later
+   * place already.
+   */
   private findFor(seen: Seen | undefined, client: Client): Effect.Effect<Found, StoreError> {
     const { followsMoves, user } = this.store.capabilities
     if (client !== "raw" || followsMoves !== true || user !== undefined) return this.find()

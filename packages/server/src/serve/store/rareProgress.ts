@@ -1,6 +1,9 @@
 /**
- * Keeps the commits of other keys from costing a client a message each. While a client acknowledges one `Progress`, a busy
- * store moves on and has the next one. So the stream would send one in each round trip, and never wait.
+ * Limits how often a stream of changes sends its client a `Progress`: a message that only says which version the store
+ * has reached.
+ *
+ * Each commit to keys that the client does not follow causes one. While the client acknowledges it, a busy store has
+ * the next one. So the stream would send a useless message in each round trip.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"

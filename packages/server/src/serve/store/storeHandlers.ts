@@ -1,4 +1,10 @@
-/** Handles the RPCs of a store: reads, commits and streams of changes. */
+/**
+ * Handles the RPCs of a store: reads, commits and streams of changes.
+ *
+ * These calls serve the *raw store* to `client/RemoteBackend.ts`. Each handler checks the form of its request and the
+ * store that its client expects, and then calls the store as that connection may use it. Responses to reads and commits
+ * also bring the client's read cache up to date.
+ */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"

@@ -1,6 +1,9 @@
 /**
- * Notices that a server has lost its store, or the majority of its Raft cluster. Clients would not notice it soon
- * enough: streams of changes are silent, and calls wait. So their sessions would end, and with them all their locks.
+ * Notices that a server has lost its store, or the majority of its Raft cluster, so that it can send its clients to
+ * another server.
+ *
+ * Clients would not notice that soon enough by themselves: their streams of changes are only silent, and their calls
+ * wait. Meanwhile their sessions would end, and with them all their locks.
  *
  * The server closes no connection for that, because the store may only be busy with a long call.
  */

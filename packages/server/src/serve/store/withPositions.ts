@@ -1,4 +1,10 @@
-/** Adds elements to a stream of changes that only tell its position (`OnPosition`). A client resumes from them. */
+/**
+ * Adds elements to a collection's stream of changes that only tell which version the stream has reached.
+ *
+ * After a lost connection, a client resumes from its last element. If the collection rarely changes, that element may
+ * be older than the store's log, and the client would get a `Gap` although it has missed nothing. `rareProgress.ts`
+ * decides how often such an element is due.
+ */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Queue from "effect/Queue"
