@@ -1,6 +1,9 @@
 /**
- * Keeps an entry that was renewed in time from looking expired. An attempt reads the time when it first needs it, and its
- * snapshot may be older than that (docs/internals/CLOCKS.md).
+ * Keeps an entry that was renewed in time from looking expired.
+ *
+ * An attempt reads the time when it first needs it, and its snapshot may be older than that. Another transaction may
+ * have renewed the entry in between. The attempt would then compare the old expiry time with the new time. So in that
+ * case it has its reads checked, even if it writes nothing. docs/internals/CLOCKS.md has the reasons.
  */
 import { monotonicMillis } from "../backend/time/StoreClock.ts"
 import { typeId } from "../core/typeId.ts"

@@ -1,4 +1,8 @@
-/** Exempts Weft's own races from `races.ts`. Clients of a server load this, so it imports no guard. */
+/**
+ * Marks the races that Weft itself puts around a user's effect, such as a time limit or the guard of a lock. `races.ts`
+ * refuses a transaction that waits for a change on one side of a race, and lets these pass. Clients of a server load
+ * this file, so it imports none of the guards.
+ */
 import * as Effect from "effect/Effect"
 import { sharedByCopies } from "../backend/copies.ts"
 import type { AnyFiber } from "./fibers.ts"

@@ -1,7 +1,9 @@
 /**
+ * The exceptions to the rule that Weft writes nothing inside a transaction of another system.
+ *
  * A plain Weft write inside the user's SQL transaction would commit by itself, and stay after a rollback. So a store
- * may refuse such writes (`ExternalTransactions`). All stores refuse them inside `Effect.tx`.
- * This file has the exceptions.
+ * may refuse such writes (`ExternalTransactions`), and all stores refuse them inside `Effect.tx`. But Weft's own
+ * bookkeeping, such as locks and sessions, should stay after a rollback, and is allowed.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"

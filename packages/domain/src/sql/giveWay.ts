@@ -1,6 +1,9 @@
 /**
- * An ordinary commit waits while a transaction with priority has read what it writes. An external transaction ends its
- * attempt instead, and waits before the next one. By the end of that one, yet another transaction may have priority.
+ * Makes a transaction that commits with the user's SQL give way to a transaction with priority.
+ *
+ * An ordinary commit just waits while a transaction with priority has read what it writes. Here the SQL transaction
+ * would stay open during that wait, with its locks. So the attempt ends instead, and the wait comes before the next
+ * attempt. By the end of that attempt, yet another transaction may have priority.
  */
 import * as Effect from "effect/Effect"
 import { typeId } from "../core/typeId.ts"

@@ -1,4 +1,8 @@
-/** Tells from a cleanup action which rights a user needs for what it holds. Pure. */
+/**
+ * Checks whether a user still has the rights for what its session holds, such as a lock or a leased item. Each such
+ * thing has a cleanup action, and the action shows which right it needs. A server ends a session that fails this check.
+ * Pure.
+ */
 import { decode, decodePart } from "@weft/domain/core/keys/KeyDecode"
 import { electionTree, mutexTree } from "@weft/domain/core/locks/CoordinationCells"
 import { S } from "@weft/domain/core/locks/LockRules"

@@ -13,8 +13,9 @@ const OnIdentityRead = Context.Reference<Effect.Effect<void>>("@weft/server/OnId
 })
 
 /**
- * The only way by which the application's code learns of its caller. A result that depends on the caller must reach no
- * other one, so this first tells a run that several callers share.
+ * The only way by which the application's code learns of its caller. Several callers may share one run of a live query,
+ * and a result that depends on one caller must reach no other. So this first runs `OnIdentityRead`, which aborts a
+ * shared run.
  */
 export const visibleCaller: Effect.Effect<Caller | typeof local> = Effect.withFiber((fiber) =>
   Effect.as(fiber.getRef(OnIdentityRead), Context.getOrUndefined(fiber.context, Caller) ?? local)

@@ -4,6 +4,10 @@
  *
  * Every waiting process hears of a new tuple, but only that of its taker calls the store. When any process could hand
  * a tuple to any taker, all of them read after each `out`. With 8 takers, a hand-over on Redis then took 7.5 round trips.
+ *
+ * A waiting take has a *ticket* in the store, and is *due* the tuple that the order of all tickets gives it. Mostly the
+ * stream of changes shows which tuple that is. Otherwise the watcher makes a *look*: one transaction that reads the
+ * answer from the store (`matchInStore.ts`).
  */
 import { chunksOf } from "effect/Array"
 import * as Deferred from "effect/Deferred"
@@ -41,7 +45,7 @@ const maxTicketsPerLook = 256
 const maxTicketsPerRead = 4_096
 /** Time for which a ticket may hold back a tuple before the watcher checks that it has a session, in milliseconds. */
 export const orphanMillis = 1000
-/** It stops after this time without anything that waits, in milliseconds. */
+/** The watcher stops after this time without a take or read that waits, in milliseconds. */
 export const idleMillis = 1000
 
 /** A read that waits. */
@@ -75,7 +79,10 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
   /** A taker goes on at once and changes `takes`. So it gets its offer only when `takes` has made all. */
   private readonly offers: Array<readonly [nonce: string, Effect.Effect<Offer, TakeFailure>]> = []
   private readonly wakeUps = { decide: makeWakeUp(), look: makeWakeUp(), orphans: makeWakeUp() }
-  /** Whether `takes` has the tickets of one version. It has not while the feed catches up with several reads of them. */
+  /**
+   * Whether `takes` has the tickets of one version of the store. Many tickets are read in pages of different versions.
+   * This is `false` until the stream of changes has reached the last of these.
+   */
   private isConsistent = false
   private isFollowing: Deferred.Deferred<void, StoreError> = Deferred.makeUnsafe()
   private isStarted = false
@@ -112,7 +119,10 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
     this.store.engine.fork(outsideLocks(this.withStore(this.runWhileNeeded())))
   }
 
-  /** An application may make a handle for each request, so nothing may go on after the last wait. */
+  /**
+   * Runs the loops of the watcher until nothing has waited for `idleMillis`. An application may make a handle for each
+   * request, so the loops of idle handles would otherwise pile up.
+   */
   private runWhileNeeded(): Effect.Effect<void> {
     const all = Effect.all([this.followChanges, this.decideForever, this.lookForever, this.removeOrphansForever], {
       concurrency: "unbounded"
@@ -350,7 +360,11 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
     })
   }
 
-  /** Checks each ticket once that holds back a tuple for long. Its taker is slow or dead, or it has none. */
+  /**
+   * Removes tickets that have no taker any more. A ticket that is due a tuple keeps it from all others. If that lasts
+   * for `orphanMillis`, its taker is slow or dead, or the ticket has lost its session. Each such ticket is checked
+   * once.
+   */
   private get removeOrphansForever(): Effect.Effect<never, StoreError> {
     const { holders } = this.takes
     const checked = new WeakSet<FoundTicket>()

@@ -62,7 +62,10 @@ export const requeue = <T extends Tuple>(cells: SpaceCells<T>, undo: string): St
     for (const { bytes, restore } of all) cells.requeue(tx, { restore, value: new Value(bytes) })
   })
 
-/** The ids of a client are the same for all collections, and it may have no right to this one. */
+/**
+ * Whether a cleanup action belongs to this space. A client uses the same ids for all collections. Without this check,
+ * it could reach a take of another space, to which it may have no right.
+ */
 const isOfSpace = ({ keys }: SpaceCells<any>, cleanup: CleanupAction): boolean =>
   cleanup.kind === "ticket"
     ? cleanup.prefix.startsWith(keys.tickets)

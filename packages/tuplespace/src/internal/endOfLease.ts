@@ -1,4 +1,7 @@
-/** The rule for leases that end without `done`, which local spaces, spaces in a store and clients share. */
+/**
+ * Decides what becomes of a leased tuple whose scope closes without `done`. Spaces in a process, spaces in a store and
+ * the clients of a server all use this rule.
+ */
 import * as Cause from "effect/Cause"
 import * as Exit from "effect/Exit"
 

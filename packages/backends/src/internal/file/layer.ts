@@ -1,2 +1,5 @@
-/** What the registry imports when it opens this store. A bundler keeps all names of a module that `import()` loads. */
+/**
+ * The module that the registry of stores imports when it opens a file store. A bundler keeps all exports of a module
+ * that `import()` loads. So this exports only the layer, and a bundle can drop the rest of `FileBackend.ts`.
+ */
 export { layer } from "../../FileBackend.ts"

@@ -1,4 +1,7 @@
-/** Short names for notifications. Each user of the database may listen, and should not learn the names of tenants. Pure. */
+/**
+ * Makes the names under which the PostgreSQL store sends notifications. Any user of the database may `LISTEN`, and a
+ * namespace may be the name of a tenant. So notifications have only a short hash of such names. Pure.
+ */
 import { createHash } from "node:crypto"
 import type { Channel } from "@weft/domain/core/keys/Channels"
 

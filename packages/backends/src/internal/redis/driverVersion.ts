@@ -1,6 +1,7 @@
 /**
- * An application may have any version of `@redis/client`. Before 6.3, a client has no event `terminated`, so a store
- * would not notice that it has lost a subscription, and would wait for pushes that never come.
+ * Loads `@redis/client`, and refuses a version before 6.3. An application may have installed any version. An older
+ * client has no event `terminated`, so a store would not notice that it has lost a subscription, and would wait for
+ * pushes that never come.
  */
 import type * as Redis from "@redis/client"
 import { Refusal, textOf } from "./redisError.ts"

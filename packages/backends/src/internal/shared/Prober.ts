@@ -1,4 +1,8 @@
-/** The temporary connection by which `Watchdog.ts` tells slow from silent. It is open only while another is suspect. */
+/**
+ * Keeps a temporary second connection to a server, the *probe*. When a call has had no response for a while, its
+ * connection is *suspect*: the server may only be slow, or the connection may be dead. `Watchdog.ts` then asks over the
+ * probe whether the server is working on that call. The probe is open only while a connection is suspect.
+ */
 import { setTimeout as sleep } from "node:timers/promises"
 import type { Timeouts } from "@weft/domain/core/sessions/Timeouts"
 

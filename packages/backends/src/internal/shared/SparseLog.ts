@@ -1,4 +1,8 @@
-/** Keeps the latest commits that a process has asked for, in a limited amount of memory. All others look empty. Pure. */
+/**
+ * Keeps the latest commits of a remote store for the streams of changes of this process, in a limited amount of memory.
+ * The process fetches only the commits that its streams want. So the log is *sparse*: every other version reads as a
+ * commit without changes. Pure.
+ */
 import type { CommitRecord } from "@weft/domain/core/commits/Commit"
 import type { Version } from "@weft/domain/core/commits/Version"
 import type { Key } from "@weft/domain/core/keys/Key"

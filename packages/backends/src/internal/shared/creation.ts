@@ -1,4 +1,7 @@
-/** Opening a store usually creates it. Commands that expect data forbid that, because their address may be mistyped. */
+/**
+ * Lets a caller open a store without creating it. Opening usually creates a store that does not exist. A command that
+ * expects data forbids that, because its address may be mistyped, and it would then show an empty store.
+ */
 import * as Context from "effect/Context"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"

@@ -1,4 +1,9 @@
-/** Prepares a read that depends on an earlier request, for stores whose server validates the batch. Pure. */
+/**
+ * Computes whether a key exists after a commit request, from the request alone. Pure.
+ *
+ * A later request of the same batch may have read that key from this request. A store whose server validates the batch
+ * needs to know what that read has seen. The client works it out here, so that the server's script need not.
+ */
 import type { CommitRequest, Write } from "@weft/domain/core/commits/Commit"
 import * as Writes from "@weft/domain/core/commits/Writes"
 import type { Key } from "@weft/domain/core/keys/Key"

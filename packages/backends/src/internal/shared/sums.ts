@@ -1,4 +1,7 @@
-/** Redis and PostgreSQL return the sums of a batch as one list, which costs them less than a list for each request. */
+/**
+ * Puts the results of a batch's additions, the new sums of its counters, into the replies of their requests. Redis and
+ * PostgreSQL return all sums of a batch as one list, which costs them less than a list for each request.
+ */
 import { committedReply } from "@weft/domain/core/commits/Apply"
 import type { Reply } from "@weft/domain/core/commits/Commit"
 

@@ -1,6 +1,9 @@
 /**
- * Reads the place that a store has left, for a backup after the new place is lost. That place takes no writes, so its pages
- * need no change stream. Each read names the fence first, and so passes a server as that of a mover does.
+ * Backs up the old place of a store that has moved, for an operator who has lost the new place.
+ *
+ * The old place takes no writes, so its pages are consistent without a stream of changes. It also has a *fence*, the
+ * cell that sends processes on to the new place. A server lets a read pass that names the fence as its first key, as
+ * the reads of a mover do. So each read here does that.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"

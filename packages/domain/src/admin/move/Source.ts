@@ -1,4 +1,10 @@
-/** The place that a store leaves. The mover that has written its fence last owns the move, so two movers never both go on. */
+/**
+ * The old place of a move, as the *mover* reads and changes it: the process that runs `Move.ts`.
+ *
+ * The old place has a *fence*, a cell with the state of the move and the name of its mover. Two movers may run at once,
+ * for example after a restart. The one that has written the fence last owns the move. Each commit here checks the
+ * fence, so the other mover stops with `overtaken`. docs/internals/MOVES.md has the protocol.
+ */
 import * as Effect from "effect/Effect"
 import type { Backend } from "../../backend/Backend.ts"
 import { unavailable } from "../../backend/errors.ts"

@@ -1,6 +1,9 @@
 /**
- * The place to which a store moves. As in a restore, the marker keeps processes away, and each step checks that the marker
- * is still its own. Unlike a restore, a move keeps the sessions. So a lock stays with its holder until that has stopped.
+ * The new place of a move, as the mover fills it (`Move.ts`). docs/internals/MOVES.md has the protocol.
+ *
+ * As in a restore, the cell `restoreMarker` keeps processes away until the copy is complete. Each step checks that this
+ * *marker* is still the one that this mover has written. Unlike a restore, a move keeps the sessions. So a lock stays
+ * with its holder until that holder has stopped.
  */
 import * as Effect from "effect/Effect"
 import type { Backend } from "../../backend/Backend.ts"

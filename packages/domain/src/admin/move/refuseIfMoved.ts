@@ -1,4 +1,7 @@
-/** An operator who clears the old place of a move must not hit the live store. So what destroys data follows no move. */
+/**
+ * Keeps a call that destroys data from following a move. Other calls go on at the new place. But an operator who uses
+ * the old address may mean to clear the old place, and would then destroy the live store.
+ */
 import * as Effect from "effect/Effect"
 import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"

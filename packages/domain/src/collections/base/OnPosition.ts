@@ -1,6 +1,7 @@
 /**
- * Lets a server tell its client how far a stream of changes has come. A quiet collection has no changes from which the
- * client could resume. After the commits of others have passed through the log, it would get a gap for nothing.
+ * Lets a server tell its client how far a stream of changes has come. A client resumes a broken stream from its last
+ * element. If the collection is quiet while others are busy, that element soon is older than the store's log. The
+ * client would then get a `Gap`, although it has missed nothing.
  */
 import * as Context from "effect/Context"
 import type * as Effect from "effect/Effect"

@@ -1,4 +1,10 @@
-/** What is known of the earlier requests of a client while a batch is applied. */
+/**
+ * What is known of the earlier requests of a client while a batch is applied.
+ *
+ * `Apply.ts` looks up each request's id here, so that a request takes effect once even if it arrives twice. The second
+ * copy may be in the same batch as the first, whose outcome is not stored yet. So this joins the stored outcomes with
+ * those of the batch so far.
+ */
 import type * as Version from "./Version.ts"
 
 /** The recorded outcome of a request: committed at a version, or rejected. */

@@ -1,6 +1,9 @@
 /**
- * What sums alone can't tell of a name: when it was called, and how its latest calls have ended. Problems are found by
- * this, long after the process has gone. Times are those of reports, in milliseconds by the store's clock. Pure.
+ * The *course* of the calls with one name, such as the label of a transaction: when they were made, and how the latest
+ * ones have ended. It is a part of each report, beside the sums, which can't tell that. `weft problems` finds failing
+ * and overdue work by it, long after the process has gone.
+ *
+ * Times are those of the reports, in milliseconds by the store's clock. Pure.
  */
 
 /** A failure that the application does not expect. `cause` is the innermost one. */

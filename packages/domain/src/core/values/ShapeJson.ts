@@ -1,4 +1,10 @@
-/** Says when `JsonCodec.ts` may mark a member of a union, as far as shapes show that. If in doubt, it may. */
+/**
+ * Tells whether a change of a union may change the JSON of its old members.
+ *
+ * If the JSON of two members could look alike, `JsonCodec.ts` adds a *mark* that says which one is meant. So a new
+ * member can give an old one a mark, which another release does not expect. This file predicts that from shapes alone.
+ * If in doubt, it answers that a mark is possible.
+ */
 import type { Shape } from "./Shape.ts"
 import { kindOf, type Layouts } from "./ShapeLayout.ts"
 

@@ -1,4 +1,8 @@
-/** A row of `toSql` names its Schema by a fingerprint, because a restore or an import may give it another number. */
+/**
+ * Finds the Schema under which a job in the inbox was encoded. The statement of `toSql` may run much later than it was
+ * made, and a restore or an import may give the Schema another number meanwhile. So the job names its Schema by a
+ * *fingerprint*, a hash of its shape.
+ */
 import { murmur3 } from "../../core/keys/murmur3.ts"
 import type { Shape } from "../../core/values/Shape.ts"
 import { isFenced } from "../../schema/generation.ts"

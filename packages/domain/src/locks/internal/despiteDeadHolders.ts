@@ -1,6 +1,9 @@
 /**
- * A request that does not wait may find its lock taken by a dead process. If all processes are short, as those of a cron
- * job are, each would skip its work. So the request waits if a holder is suspect, and then tries once more.
+ * Keeps `withLockIfFree` from skipping its work because a dead process still has the lock.
+ *
+ * Usually a process that runs for long notices the death, and releases that lock. If all processes are short, as those
+ * of a cron job are, none would, and each would skip its work. So if a holder's session is suspect, the request waits
+ * until its death is certain, and then tries once more.
  */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -21,7 +24,7 @@ export const despiteDeadHolders = <A, E, Id>(
   Effect.flatMap(request, ({ held }) => {
     if (held !== undefined) return Effect.succeed(held)
     return Effect.gen(function* () {
-      // The server of a client lasts, so its rounds end the dead sessions.
+      // A request for a client need not wait. Its server runs for long, and so ends dead sessions by itself.
       if ((yield* OfClient) !== undefined) return undefined
       const { engine } = yield* store
       const maxMillis = deadline?.leftMillis ?? Number.POSITIVE_INFINITY

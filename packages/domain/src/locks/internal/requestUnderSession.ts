@@ -101,7 +101,8 @@ export const lookingOnce = (
     const looks = mayBeFree && tx === (first ??= tx)
     const appended = request(tx, looks)
     if (!looks || appended?.isGranted !== false) return appended
-    // Queues without having looked. Otherwise it would be a conflict if the lock was released meanwhile.
+    // The lock is taken. The request starts over, and queues without reading the tickets. With that read in its read
+    // set, a release of the lock in the meantime would make the commit conflict.
     mayBeFree = false
     return tx.startOver()
   }

@@ -1,4 +1,9 @@
-/** What the fast codec makes of each node of a Schema. `FastCodec.ts` has the design. */
+/**
+ * Defines `Part`: the functions that validate, write and read the values of one node of a Schema. The fast codec makes
+ * a part for each node, and nests them as the Schema does. A part *declines* what it does not support, and
+ * `SchemaBinary` then handles the whole value. The *cached form* is a validated copy of a value's encoded side, which
+ * the process keeps to share among readers. `FastCodec.ts` has the design.
+ */
 import { identity } from "effect/Function"
 import * as SchemaAST from "effect/SchemaAST"
 import { decline } from "./decline.ts"

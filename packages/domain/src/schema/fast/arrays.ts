@@ -1,4 +1,7 @@
-/** The parts of arrays, of arrays that are not empty, and of tuples of a fixed length. */
+/**
+ * The fast codec for arrays, for arrays that are not empty, and for tuples of a fixed length. `Part.ts` defines its
+ * terms.
+ */
 import * as SchemaAST from "effect/SchemaAST"
 import { isShortInteger, maxMantissa, NumbersMode, powers, scaleOf, toSigned, toUnsigned } from "./numbers.ts"
 import { decline } from "./decline.ts"

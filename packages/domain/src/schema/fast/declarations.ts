@@ -1,6 +1,8 @@
 /**
- * The parts of dates, options and classes. Nobody can freeze a date, and Effect's types keep caches in their fields. So
- * each reader gets an object of its own.
+ * The fast codec for dates, options and classes. `Part.ts` defines its terms.
+ *
+ * Readers share a decoded value only if it is frozen. But a date can't be frozen, and Effect's types keep caches in
+ * their fields. So for these types, each reader gets an object of its own.
  */
 import * as DateTime from "effect/DateTime"
 import * as Exit from "effect/Exit"

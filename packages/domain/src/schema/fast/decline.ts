@@ -1,4 +1,7 @@
-/** How any step of the fast codec gives up. */
+/**
+ * Lets any step of the fast codec give up. The codec supports only the common cases, and leaves all others to
+ * `SchemaBinary` (`FastCodec.ts`).
+ */
 
 /** Made once, because nobody reads its stack. */
 const declined = new Error("The fast codec leaves this to SchemaBinary")

@@ -1,4 +1,7 @@
-/** The parts of strings, numbers, booleans, bigints, `null`, `undefined` and literals. */
+/**
+ * The fast codec for strings, numbers, booleans, bigints, `null`, `undefined` and literals. `Part.ts` defines its
+ * terms.
+ */
 import type * as SchemaAST from "effect/SchemaAST"
 import { fixedWidthOf } from "../../core/values/Shape.ts"
 import { decline } from "./decline.ts"

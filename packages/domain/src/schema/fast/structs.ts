@@ -1,4 +1,7 @@
-/** The part of a struct: on its own, as a member of a union, or as a row of an array. */
+/**
+ * The fast codec for a struct: on its own, as a member of a union, or as a row of an array. `Part.ts` defines its
+ * terms.
+ */
 import { hash32 } from "effect/encoding/Fnv1a"
 import * as SchemaAST from "effect/SchemaAST"
 import { fieldIdKey } from "../../core/values/Shape.ts"

@@ -1,6 +1,9 @@
 /**
- * The part of a union. Effect takes the first member that accepts a value. This part takes the only member that could,
- * so it declines a union in which the type of a value and one tag don't tell the member.
+ * The fast codec for unions. `Part.ts` defines its terms.
+ *
+ * Effect tries the members in order, and takes the first that accepts a value. This codec tries none: it picks the only
+ * member that could accept the value, by the value's type and one tag. It declines a union in which these don't tell
+ * the member.
  */
 import * as DateTime from "effect/DateTime"
 import { hash32 } from "effect/encoding/Fnv1a"

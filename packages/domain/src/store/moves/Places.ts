@@ -1,4 +1,7 @@
-/** A store records only the name of the place to which it moves. Each process finds that place in its own configuration. */
+/**
+ * Lets a process find the new place of a store that has moved. The old place records only the name of the new one. Each
+ * process turns that name into a backend by its own configuration.
+ */
 import * as Context from "effect/Context"
 import type * as Layer from "effect/Layer"
 import type { Backend } from "../../backend/Backend.ts"

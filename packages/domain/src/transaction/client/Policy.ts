@@ -1,4 +1,7 @@
-/** The references by which a program says how its transactions compete, unless their options do. */
+/**
+ * The settings in a fiber's context that say how its transactions behave in a conflict: the default retry policy, and
+ * whether they give way to others. An option `retry` of a transaction overrides the policy.
+ */
 import * as Context from "effect/Context"
 import { hideForeignTransactions } from "../../interop/strayWrites.ts"
 import { Transaction } from "../kernel/Transaction.ts"

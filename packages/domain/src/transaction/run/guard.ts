@@ -1,4 +1,9 @@
-/** Keeps the body of a transaction apart from Effect's shared work, and from transactions of other systems. */
+/**
+ * Keeps the body of a transaction apart from Effect's shared work, and from transactions of other systems.
+ *
+ * This is the `Guard` that the kernel calls at the start of each body, before each use of the attempt, and after each
+ * write. It connects the kernel, which imports nothing of `interop/`, with the checks in that folder.
+ */
 import * as Context from "effect/Context"
 import { invalidInput } from "../../backend/errors.ts"
 import { isInEffectTx, writeInEffectTx } from "../../interop/effectTx.ts"

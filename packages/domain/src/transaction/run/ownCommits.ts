@@ -1,4 +1,8 @@
-/** Runs what changes the user's data although it joins no transaction. `Tx.explain` must keep that from committing, too. */
+/**
+ * Runs an operation that changes the user's data in commits of its own, instead of joining the caller's transaction.
+ * `Tx.explain` promises to change nothing, and dropping the writes of its own transaction would not stop such commits.
+ * So these operations go through `withOwnCommits`, which replaces or refuses them there.
+ */
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import type { StoreError } from "../../backend/StoreError.ts"

@@ -1,4 +1,8 @@
-/** What workflows and `WeftPersistedQueue` share, so that an execution owns its items of a `DurableQueue`. */
+/**
+ * Connects workflows with `WeftPersistedQueue`, on which Effect builds its `DurableQueue`. An *item* is one piece of
+ * work in such a queue. An execution adds its items in its own commits, so it can also stop them when it no longer
+ * needs them. This file has the job queue behind the items, and the hooks by which the two sides reach each other.
+ */
 import * as Context from "effect/Context"
 import * as Duration from "effect/Duration"
 import type * as Effect from "effect/Effect"

@@ -1,11 +1,14 @@
-/** What the checks of one look at a store share. */
+/**
+ * The data that all checks of `weft problems` share in one *look*, that is one pass over a store. Each part is read at
+ * most once, however many checks need it.
+ */
 import type { InspectHistory } from "@weft/domain/internal"
 import type { LostWorkers } from "../lostWorkers.ts"
 import type { NameOf } from "../processes.ts"
 import type { Read } from "../Viewer.ts"
 import type { Past } from "./Past.ts"
 
-/** The effects read at most once, and give `undefined` to a command that may not read that. */
+/** Each `Read` gives `undefined` if the command that asks has no right to that data. */
 export interface Look {
   readonly nowMillis: number
   readonly past: Past

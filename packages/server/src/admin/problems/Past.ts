@@ -48,7 +48,10 @@ export class Past {
   }
 }
 
-/** Gets the worst figure of each day. One bad day must not excuse the next, so from three days on the worst is left out. */
+/**
+ * Returns what is usual, from the worst figure of each day: the highest of these. One bad day must not make the next
+ * bad day look usual, so from three days on it is the second highest.
+ */
 const usual = (byDay: ReadonlyArray<number>): number | undefined =>
   byDay.toSorted((a, b) => b - a)[byDay.length < 3 ? 0 : 1]
 

@@ -1,4 +1,7 @@
-/** Asks the two questions of the jobs that SQL has added. Their callers have got no error, so this is where they show. */
+/**
+ * Finds the problems of jobs that SQL has added: jobs that their queue has refused, and jobs that no worker relays. The
+ * SQL statement has succeeded in both cases, so this is the only place where they show. `questions.ts` has the rules.
+ */
 import * as Effect from "effect/Effect"
 import { InspectInbox } from "@weft/domain/internal"
 import { manyAtOnce } from "../manyCollections.ts"

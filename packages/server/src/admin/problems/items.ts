@@ -1,4 +1,6 @@
-/** Asks the two questions of queues, tuple spaces and the subscriptions of topics. */
+/**
+ * Finds the queues, tuple spaces and subscriptions of topics that fail or are overdue. `questions.ts` has the rules.
+ */
 import * as Effect from "effect/Effect"
 import type { Stats } from "@weft/domain/core/reports/Stats"
 import { InspectItems } from "@weft/domain/internal"
@@ -22,10 +24,12 @@ import {
   withPace
 } from "./questions.ts"
 
-/** During a deploy, old processes meet a few values of new ones. */
+/** Unreadable values are a problem from so many on. During a deploy, old processes meet a few values of new ones. */
 const manyUnreadable = 4
 
-/** A few tuples of a kind may be tokens, which rest in their space. */
+/**
+ * Old tuples of a kind count as a backlog from so many on. Fewer may be tokens, which are meant to rest in their space.
+ */
 const manyTuples = 10
 
 export const unreadable = ({ nowMillis, past }: Look, collection: string, noun: string): Answer | undefined => {

@@ -1,4 +1,7 @@
-/** Asks the two questions of a job queue, of each name of its jobs, and of its schedules. */
+/**
+ * Finds what fails or is overdue in a job queue: the queue itself, each name of its jobs, and its schedules.
+ * `questions.ts` has the rules.
+ */
 import * as Effect from "effect/Effect"
 import { InspectJobs } from "@weft/domain/internal"
 import type { Problem, Queue } from "../../protocol/operators/AdminAnswers.ts"

@@ -1,4 +1,7 @@
-/** Asks the two questions of what only reports show: transactions, work under locks, keys, clocks and servers. */
+/**
+ * Finds the problems that only the reports of processes show: those of transactions, work under locks, keys, clocks and
+ * servers. `questions.ts` has the rules.
+ */
 import * as Effect from "effect/Effect"
 import { electionTree } from "@weft/domain/core/locks/CoordinationCells"
 import { minOverdueMillis } from "@weft/domain/core/reports/Course"

@@ -1,4 +1,7 @@
-/** Asks the two questions of a workflow. A dead job of its queue is a failed execution, and a failing job a stalled one. */
+/**
+ * Finds the workflows that fail or are overdue. `questions.ts` has the rules. A workflow is a job queue: a dead job is
+ * a failed execution, and a job that keeps failing is a stalled one.
+ */
 import * as Effect from "effect/Effect"
 import * as Workflows from "@weft/domain/internal/Workflows"
 import { minutes, some } from "../words.ts"

@@ -1,6 +1,7 @@
 /**
- * The next server at an address may have another store, or an older copy. So each call says what its client has seen
- * (`client/SeenStore.ts`), and the server compares that with what it has (`serve/store/StoreCheck.ts`).
+ * Defines the header by which a client says which store, and which version of it, it has seen. After a reconnect, the
+ * server at the same address may have another store, or an older copy. So each call carries this header
+ * (`client/SeenStore.ts`), and the server compares it with what it has (`serve/store/StoreCheck.ts`).
  */
 import * as Schema from "effect/Schema"
 import type { Seen } from "@weft/domain/core/StoreIdentity"

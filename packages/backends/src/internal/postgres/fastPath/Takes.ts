@@ -1,8 +1,9 @@
 /**
- * The takes of a simple batch, as arguments of `commit_changes`. Pure.
+ * Collects the takes of a *simple* batch, which is one that the fast path can store (`Changes.ts`), and encodes them as
+ * arguments of the procedure `commit_changes`. Pure.
  *
- * The server reads the first cells of each range once, for all its takes. Each cell that may be taken has a *position* in
- * the batch, which says to which take it goes.
+ * The server reads the first cells of each range once, for all takes from that range. Each cell that may be taken has a
+ * *position* in the batch, which says to which take it goes.
  */
 import type { Take } from "@weft/domain/core/commits/Commit"
 import { maxTakenKeys } from "@weft/domain/core/commits/Limits"
