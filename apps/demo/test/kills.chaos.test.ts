@@ -127,7 +127,7 @@ describe("processes on one file", () => {
           const { code, signal: by, stderr } = await start(args, interrupting(store, signal, after))
           // The program finished before the signal, or there was nothing left to do.
           if (code === 0) {
-            for (const end of ["", "-wal", "-shm", "-wake", "-turn"]) rmSync(store + end, { force: true })
+            for (const end of ["", "-wal", "-shm", "-wake", "-lease"]) rmSync(store + end, { force: true })
             continue
           }
           hit += 1

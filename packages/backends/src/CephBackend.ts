@@ -96,7 +96,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
       const { head, index, loss } = store.localState
       return { name: head.place, epochBounds: index.epochBounds, loss }
     },
-    hasTurn: () => store.hasTurn,
+    hasWriterLease: () => store.hasLease,
     readCache: {
       recentKeys: (from, to) => store.localState.recent.recentKeys(from, to),
       version: () => store.cached,

@@ -48,7 +48,7 @@ export type { Integrity } from "./internal/file/maintenance/maintenance.ts"
 export interface Options {
   /**
    * Path of the file. Its directory must exist. The store also creates files beside it: `-wal`, `-shm`, `-wake`,
-   * `-turn`, `-open` and `-rollback`. The latest commits are in `-wal`, so move or mount only the whole directory.
+   * `-lease`, `-open` and `-rollback`. The latest commits are in `-wal`, so move or mount only the whole directory.
    */
   readonly path: string
   /**
@@ -158,7 +158,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
     outcome: (id) => outcome(writer.commit, id),
     raiseEpoch: (above) => raiseEpochAbove(writer, above),
     place: () => ({ name: store.placeName, epochBounds: store.log.epochBounds, checkpoint }),
-    hasTurn: () => writer.hasTurn,
+    hasWriterLease: () => writer.hasLease,
     readCache: store.readCache(writer)
   })
 })

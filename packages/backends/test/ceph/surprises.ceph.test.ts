@@ -125,7 +125,7 @@ onCeph("surprises of Ceph", ({ cluster, fresh }) => {
     )
   )
 
-  it.live("a new epoch begins although a process that has died has the turn", () =>
+  it.live("a new epoch begins although a process that has died has the writer lease", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const options = fresh()
@@ -133,8 +133,8 @@ onCeph("surprises of Ceph", ({ cluster, fresh }) => {
         yield* client.set("a", "1")
         const before = yield* client.version
         const dead = new HeadObject(yield* objects(options), "a test", 0)
-        yield* Effect.promise(() => dead.turn.take(() => Promise.resolve()))
-        assert.isTrue(dead.turn.isOurs)
+        yield* Effect.promise(() => dead.lease.take(() => Promise.resolve()))
+        assert.isTrue(dead.lease.isOurs)
         yield* Effect.scoped(Effect.flatMap(CephBackend.make(options), raiseEpoch))
         assert.isAbove(Versions.epochOf(yield* client.version), Versions.epochOf(before))
         assert.strictEqual((yield* client.set("a", "2"))._tag, "Committed")
@@ -142,7 +142,7 @@ onCeph("surprises of Ceph", ({ cluster, fresh }) => {
     )
   )
 
-  it.live("a process that has the turn, or had it, overwrites no commit that it does not know", () =>
+  it.live("a process that has the writer lease, or had it, overwrites no commit that it does not know", () =>
     Effect.scoped(
       Effect.gen(function* () {
         for (const hasEnded of [false, true]) {
@@ -151,15 +151,15 @@ onCeph("surprises of Ceph", ({ cluster, fresh }) => {
           const head = new HeadObject(yield* objects(options), "a test", 0)
           const known = (yield* Effect.promise(() => head.readAfter(0, locking.wait)))!.head
           yield* client.set("a", "1")
-          yield* Effect.promise(() => head.turn.take(() => Promise.resolve()))
-          assert.isTrue(head.turn.isOurs)
+          yield* Effect.promise(() => head.lease.take(() => Promise.resolve()))
+          assert.isTrue(head.lease.isOurs)
           if (hasEnded) {
-            head.turn.endSoon()
+            head.lease.endSoon()
             yield* Effect.promise(() => sleep(100))
           }
           const next = { ...known, seq: known.seq + 1, tag: randomTag() }
           assert.strictEqual(yield* Effect.promise(() => head.append(known, next, empty)), codes.canceled)
-          // The turn was not given back, so others end it.
+          // The lease was not given back, so others end it.
           yield* client.set("b", "2")
           assert.deepStrictEqual([yield* client.get("a"), yield* client.get("b")], ["1", "2"])
         }

@@ -53,7 +53,7 @@ describe("a process with the store open", () => {
       yield* using(file, contents)
       fs.chmodSync(file, 0o660)
       const modes = yield* using(file, () =>
-        Effect.sync(() => ["-wake", "-turn", "-open"].map((end) => fs.statSync(file + end).mode & 0o777))
+        Effect.sync(() => ["-wake", "-lease", "-open"].map((end) => fs.statSync(file + end).mode & 0o777))
       )
       assert.deepStrictEqual(modes, [0o660, 0o660, 0o770])
     })

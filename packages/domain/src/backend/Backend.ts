@@ -230,10 +230,10 @@ export class Backend extends Context.Service<
     readonly external?: ExternalTransactions | undefined
     readonly inbox?: Inbox | undefined
     /**
-     * Whether it is this process's turn to write, for stores whose processes take turns. Optional. During its turn no
+     * Whether this process has the writer lease, for stores in which one process writes at a time. Optional. Meanwhile no
      * other process can cause a conflict, so the engine retries immediately.
      */
-    readonly hasTurn?: (() => boolean) | undefined
+    readonly hasWriterLease?: (() => boolean) | undefined
   }
 >()("@weft/domain/Backend") {
   /** Returns `backend`, marked with this version of Weft. `Store.layer` of another version then refuses it. */

@@ -17,7 +17,7 @@ it("a commit that is withdrawn costs no look at all others", async () => {
   const silent = {
     ...backend,
     // So only one batch is in flight.
-    hasTurn: () => true,
+    hasWriterLease: () => true,
     commit: (requests: Parameters<typeof backend.commit>[0]) =>
       Effect.andThen(Deferred.await(answering), backend.commit(requests))
   }

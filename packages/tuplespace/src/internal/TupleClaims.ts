@@ -83,7 +83,7 @@ export class TupleClaims<T extends ReadonlyArray<unknown>> {
     return Effect.withFiber((fiber) => {
       const name = keyOfPlainTemplate(compiled)
       const onlyRead = () => this.#taking(request, (tx) => byRead(tx, wanted(tx)))
-      // Processes that share a file take turns to write, and a second commit would cost a second sync.
+      // Processes that share a file write one at a time, and a second commit would cost a second sync.
       if (name === undefined || shapeOf(fiber, base)?.engine.backend.capabilities.reach !== "network") return onlyRead()
       const claimants = { cells: this.#cells, compiled, templates: this.#templates }
       const byClaim = (contention: Contention) =>

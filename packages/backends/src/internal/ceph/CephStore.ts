@@ -15,7 +15,7 @@ import { LogReader } from "./LogReader.ts"
 import { HeadObject } from "./Head.ts"
 import { LocalState } from "./LocalState.ts"
 import { Shards } from "./Shards.ts"
-import type { WriteTurn } from "./WriteTurn.ts"
+import type { WriterLease } from "./WriterLease.ts"
 
 /** The options of a store, without its limits. */
 export interface Settings {
@@ -70,7 +70,7 @@ export class CephStore {
   readonly committer: Committer
   private readonly flusher: Flusher
   private readonly closed: StoreError
-  private readonly turn: WriteTurn
+  private readonly lease: WriterLease
   /** What an acknowledged commit survives, as the pool was set when the store was opened. */
   durability: "disk" | "quorum" = "disk"
   private isClosed = false
@@ -88,7 +88,7 @@ export class CephStore {
       shardCells = 100_000
     } = options
     const head = new HeadObject(cluster, storeLabel, retries)
-    this.turn = head.turn
+    this.lease = head.lease
     this.cluster = cluster
     this.localState = new LocalState({ limits, cacheBytes, recentBytes: 2 * maxLogBytes })
     this.backlog = new Backlog(this.localState.unflushed, shardCells)
@@ -146,8 +146,8 @@ export class CephStore {
   }
 
   /** Whether no other process can commit now. */
-  get hasTurn(): boolean {
-    return this.turn.isOurs
+  get hasLease(): boolean {
+    return this.lease.isOurs
   }
 
   assertOpen(): void {

@@ -36,8 +36,8 @@ export interface Options {
   readonly maxStallMillis: number
 }
 
-/** After this many conflicts with other processes, a commit takes a turn, during which the others wait. */
-const lossesBeforeTurn = 2
+/** After this many conflicts with other processes, a commit takes the writer lease, and the others wait. */
+const lossesBeforeLease = 2
 
 /** Longest backoff while a commit waits for a flush, in milliseconds. Random, so that no process is always first. */
 const stallBackoffMillis = 50
@@ -121,7 +121,7 @@ export class Committer {
   private async run(): Promise<void> {
     if (this.isRunning) return
     this.isRunning = true
-    // Commits of the same turn of the event loop share a write.
+    // Commits of the same iteration of the event loop share a write.
     await undefined
     while (this.queue.length > 0 || this.layoutWaiters.length > 0) {
       if (this.layoutWaiters.length > 0) await this.writeLayout()
@@ -154,7 +154,7 @@ export class Committer {
   private async waitForFlush(rowBytes: number): Promise<void> {
     const { backlog, head, localState, logReader } = this.parts
     const { maxStallMillis, storeLabel } = this.options
-    head.turn.endSoon()
+    head.lease.endSoon()
     let { shardState } = localState
     let changedAt = performance.now()
     while (!backlog.admits(rowBytes) && this.ended === undefined) {
@@ -224,7 +224,7 @@ export class Committer {
             replies.every(({ _tag }) => _tag !== "Committed") || (await logReader.isSafe(head.seq, loadCount))
           if (!isSafe) continue
           localState.recordOutcomes(delta.outcomes)
-          this.parts.head.turn.endSoon()
+          this.parts.head.lease.endSoon()
           return { replies: rejectForgotten(replies, unanswered > 0, storeLabel), makeVisible: () => {} }
         }
         const body = this.writer.encode([delta])
@@ -241,7 +241,7 @@ export class Committer {
         if (outcome === "refused" || unanswered > retries) throw toStoreError(storeLabel, code)
         await catchUp()
         isCurrent = true
-        if (outcome === "lost" && ++losses >= lossesBeforeTurn) await this.parts.head.turn.take(catchUp)
+        if (outcome === "lost" && ++losses >= lossesBeforeLease) await this.parts.head.lease.take(catchUp)
       }
     } catch (error) {
       throw unanswered > 0 ? new OutcomeUnknown(error) : error

@@ -6,9 +6,9 @@
 import { setTimeout as sleep } from "node:timers/promises"
 import type { AtomicWrite, Cluster, Locking } from "./Cluster.ts"
 import { decodeHead, decodeRow, encodeHead, encodeRow, randomTag, type Head, type LogRow } from "./headCodec.ts"
-import { beforeRows, headName, rowName, seqOf, turnName } from "./omapKeys.ts"
+import { beforeRows, headName, rowName, seqOf, leaseName } from "./omapKeys.ts"
 import { codes, toStoreError, outcomeOf } from "./radosError.ts"
-import { WriteTurn } from "./WriteTurn.ts"
+import { WriterLease } from "./WriterLease.ts"
 
 /** Rows that one call reads. An osd returns at most 1,024 entries. */
 const rowsPerRead = 1024
@@ -28,7 +28,7 @@ export class HeadObject {
   private readonly cluster: Cluster
   private readonly storeLabel: string
   private readonly retries: number
-  readonly turn: WriteTurn
+  readonly lease: WriterLease
   /** The row that this process is writing, and who waits for it. */
   private hiddenRow: { readonly tag: string; readonly waiting: Array<() => void> } | undefined
 
@@ -36,7 +36,7 @@ export class HeadObject {
     this.cluster = cluster
     this.storeLabel = storeLabel
     this.retries = retries
-    this.turn = new WriteTurn(cluster, HeadObject.object, randomTag())
+    this.lease = new WriterLease(cluster, HeadObject.object, randomTag())
   }
 
   /**
@@ -71,7 +71,7 @@ export class HeadObject {
       for (const [i, [name, value]] of found.entries.entries()) {
         if (name === headName) {
           const head = decodeHead(value)
-          this.turn.notice(head, found.entries[i + 1]?.[1])
+          this.lease.notice(head, found.entries[i + 1]?.[1])
           return { from, rows, head }
         }
         const seq = seqOf(name)
@@ -96,8 +96,8 @@ export class HeadObject {
   }
 
   /**
-   * Appends a row if the head still is `before`, and no other process has the turn. Ends the turn of this process.
-   * `before` is `undefined` for a new store. With `endsTurns`, it does not matter who has the turn: that process may have
+   * Appends a row if the head still is `before`, and no other process has the writer lease. Ends the lease of this process.
+   * `before` is `undefined` for a new store. With `endsAnyLease`, it does not matter who has the lease: that process may have
    * died. Returns a result code (see `outcomeOf`).
    */
   async append(
@@ -105,22 +105,22 @@ export class HeadObject {
     head: Head,
     body: Uint8Array,
     remove: ReadonlyArray<number> = [],
-    endsTurns = false
+    endsAnyLease = false
   ): Promise<number> {
     const { seq, tag, version } = head
-    const { turn } = this
-    const isOurTurn = turn.isOurs
+    const { lease } = this
+    const isOurLease = lease.isOurs
     const code = await this.cluster.write(HeadObject.object, {
       create: before === undefined,
-      ...checksOf(before, isOurTurn ? turn.name : undefined, endsTurns),
+      ...checksOf(before, isOurLease ? lease.name : undefined, endsAnyLease),
       nextGuard: tag,
       put: [
         [rowName(seq), encodeRow({ previous: before?.tag ?? "", tag, version, body })],
         [headName, encodeHead(head)]
       ],
-      remove: isOurTurn || endsTurns ? [...remove.map(rowName), turnName] : remove.map(rowName)
+      remove: isOurLease || endsAnyLease ? [...remove.map(rowName), leaseName] : remove.map(rowName)
     })
-    if (isOurTurn) turn.markEnded()
+    if (isOurLease) lease.markEnded()
     // The object was deleted, and its guard with it.
     return before !== undefined && code === codes.notFound ? codes.canceled : code
   }
@@ -128,15 +128,15 @@ export class HeadObject {
 
 /**
  * What shows that the head still is `before`. The guard is the tag of the last row, or the name of the process that has
- * the turn. Then it does not show which row is the last, so the head itself is checked, too.
+ * the lease. Then it does not show which row is the last, so the head itself is checked, too.
  */
 const checksOf = (
   before: Head | undefined,
-  turn: string | undefined,
-  endsTurns: boolean
+  lease: string | undefined,
+  endsAnyLease: boolean
 ): Pick<AtomicWrite, "expect" | "guard"> => {
   if (before === undefined) return { expect: [[headName, new Uint8Array()]] }
-  if (endsTurns) return { expect: [[headName, encodeHead(before)]] }
-  if (turn === undefined) return { expect: [], guard: before.tag }
-  return { expect: [[headName, encodeHead(before)]], guard: turn }
+  if (endsAnyLease) return { expect: [[headName, encodeHead(before)]] }
+  if (lease === undefined) return { expect: [], guard: before.tag }
+  return { expect: [[headName, encodeHead(before)]], guard: lease }
 }

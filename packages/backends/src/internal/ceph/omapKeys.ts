@@ -13,8 +13,8 @@ import { afterAllKeys } from "./Unflushed.ts"
 /** The entry with the state of the store after the last commit. It comes after all log rows. */
 export const headName = "m"
 
-/** The entry of the head object that names the process whose turn it is. It comes last. */
-export const turnName = "t"
+/** The entry of the head object that names the process with the writer lease. It comes last. */
+export const leaseName = "t"
 
 /** The entry of a log row. */
 export const rowName = (seq: number): string => `l${seq.toString(16).padStart(14, "0")}`

@@ -3,7 +3,7 @@
  *
  * - After each commit, a process writes one byte to `-wake`. Processes that wait for a change watch that file. They
  *   don't watch the database itself, because its events arrive before the commit can be read.
- * - Processes take turns to write. When one passes the turn on, it writes one byte to `-turn`, which the waiting
+ * - Processes queue for the writer lease. When one passes it on, it writes one byte to `-lease`, which the waiting
  *   processes watch. The list of waiting processes is in `-wake`.
  *
  * Some file systems send no events, so the store also polls.
@@ -11,7 +11,7 @@
 import * as fs from "node:fs"
 import { likeStore } from "./permissions.ts"
 import * as SyncFailure from "./syncFailure.ts"
-import { turnEntries, type TurnList } from "./WriterTurns.ts"
+import { queueEntries, type SharedList } from "./WriterQueue.ts"
 
 /** Default of `pollMillis`, in milliseconds. */
 export const defaultPollMillis = 250
@@ -23,39 +23,39 @@ export const defaultPollMillis = 250
 const maxIdleSignals = 32
 
 /**
- * Position of the list of turns in `-wake`, and the size of an entry, in bytes. The report of a failed sync is before
+ * Position of the writer queue in `-wake`, and the size of an entry, in bytes. The report of a failed sync is before
  * it.
  */
-const turnListOffset = 8
+const listOffset = 8
 const entryBytes = 8
 
 export interface Listeners {
   /** Called after commits of any process while something here waits for a change, and every `pollMillis`. */
   readonly changed: () => void
-  /** Called when a turn was passed on, once this process has waited for one. */
-  readonly turnFreed: () => void
+  /** Called when the writer lease was passed on, once this process has waited for it. */
+  readonly leaseFreed: () => void
 }
 
-export class ProcessSignals implements TurnList {
+export class ProcessSignals implements SharedList {
   private readonly path: string
   private readonly listeners: Listeners
   private readonly wakeFile: number
-  private readonly turnFile: number
+  private readonly leaseFile: number
   private watcher: fs.FSWatcher | undefined
-  private turnWatcher: fs.FSWatcher | undefined
+  private leaseWatcher: fs.FSWatcher | undefined
   private isAwaited = false
   /** Own commits in a row while nothing here waited. */
   private idleSignals = 0
   private readonly timer: NodeJS.Timeout
   private readonly byte = Buffer.alloc(1)
   /** What `-wake` had from `failureOffset` on when it was last read. */
-  private readonly words = new Uint32Array((turnListOffset - SyncFailure.failureOffset) / 4 + 2 * turnEntries)
+  private readonly words = new Uint32Array((listOffset - SyncFailure.failureOffset) / 4 + 2 * queueEntries)
 
   constructor(path: string, pollMillis: number, listeners: Listeners) {
     this.path = path
     this.listeners = listeners
-    this.wakeFile = openSignalFile(path, "-wake", turnListOffset + turnEntries * entryBytes)
-    this.turnFile = openSignalFile(path, "-turn", 1)
+    this.wakeFile = openSignalFile(path, "-wake", listOffset + queueEntries * entryBytes)
+    this.leaseFile = openSignalFile(path, "-lease", 1)
     this.timer = setInterval(listeners.changed, pollMillis)
     this.timer.unref()
   }
@@ -93,20 +93,20 @@ export class ProcessSignals implements TurnList {
     return this.words[0] !== 0
   }
 
-  /** Begins to wait for turns. From now on `turnFreed` is called. */
-  awaitTurns(): void {
-    this.turnWatcher ??= watch(`${this.path}-turn`, this.listeners.turnFreed)
+  /** Begins to wait for the writer lease. From now on `leaseFreed` is called. */
+  awaitLease(): void {
+    this.leaseWatcher ??= watch(`${this.path}-lease`, this.listeners.leaseFreed)
   }
 
   wakeWaiting(): void {
-    writeQuietly(this.turnFile, this.byte, 0)
+    writeQuietly(this.leaseFile, this.byte, 0)
   }
 
   readList(words: Uint32Array): void {
     if (this.refresh()) words.set(this.words.subarray(this.words.length - words.length))
   }
 
-  /** Reads the report of a failed sync and the list of turns. Returns false if that is not possible. */
+  /** Reads the report of a failed sync and the writer queue. Returns false if that is not possible. */
   refresh(): boolean {
     try {
       fs.readSync(this.wakeFile, this.words, 0, this.words.byteLength, SyncFailure.failureOffset)
@@ -117,15 +117,15 @@ export class ProcessSignals implements TurnList {
   }
 
   writeEntry(words: Uint32Array, entry: number): void {
-    writeQuietly(this.wakeFile, words.subarray(2 * entry, 2 * entry + 2), turnListOffset + entry * entryBytes)
+    writeQuietly(this.wakeFile, words.subarray(2 * entry, 2 * entry + 2), listOffset + entry * entryBytes)
   }
 
   close(): void {
     clearInterval(this.timer)
     this.watcher?.close()
-    this.turnWatcher?.close()
+    this.leaseWatcher?.close()
     fs.closeSync(this.wakeFile)
-    fs.closeSync(this.turnFile)
+    fs.closeSync(this.leaseFile)
   }
 }
 

@@ -1,10 +1,10 @@
 /**
- * Queues the commits of this process, and writes them to the file of the store when it is this process's turn. Commits
+ * Queues the commits of this process, and writes them to the file of the store under the writer lease. Commits
  * that are in the queue by then share one SQLite transaction. Other work of the process can run between two
  * transactions.
  *
  * SQLite's own busy handler would block the event loop and can starve. So this waits for the file's lock with a timer,
- * and processes take turns.
+ * and processes queue for the lease.
  */
 import { randomInt } from "node:crypto"
 import { performance } from "node:perf_hooks"
@@ -16,7 +16,7 @@ import { commitUnknown, overloaded } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { FileStore } from "./FileStore.ts"
 import * as SqliteError from "./sqliteError.ts"
-import { WriterTurns } from "./WriterTurns.ts"
+import { WriterQueue } from "./WriterQueue.ts"
 import { ProcessSignals } from "./ProcessSignals.ts"
 
 /** Time between two attempts to lock the file, in milliseconds. */
@@ -29,7 +29,7 @@ export const lockWarnMillis = 1000
 const othersSeenMillis = 250
 
 /**
- * The turn is given up after this many iterations of the event loop without a commit. A retried transaction needs fewer
+ * The lease is given up after this many iterations of the event loop without a commit. A retried transaction needs fewer
  * to commit again, also on a slow disk, where `GroupCommit.ts` lets 24 of them pass before each batch.
  */
 const maxIdleIterations = 40
@@ -62,7 +62,7 @@ export class Writer {
   private readonly waiters = new WaitingStreams()
   /** The store's version when the waiters were last woken. */
   private wokenAt: Version = -1
-  private readonly turns: WriterTurns
+  private readonly writers: WriterQueue
   private isWatchingForIdle = false
   private othersSeenAt = -Infinity
   private foreignNoticed = 0
@@ -77,25 +77,25 @@ export class Writer {
     this.warn = warn
     this.signals = new ProcessSignals(store.database.path, pollMillis, {
       changed: () => this.catchUp(),
-      turnFreed: () => this.turnFreed()
+      leaseFreed: () => this.leaseFreed()
     })
-    this.turns = new WriterTurns(this.signals, randomInt(1, 2 ** 32))
+    this.writers = new WriterQueue(this.signals, randomInt(1, 2 ** 32))
   }
 
   /**
-   * Whether the read cache is probably current: this process has the turn, or no other process was active lately. Otherwise
+   * Whether the read cache is probably current: this process has the lease, or no other process was active lately. Otherwise
    * a transaction that starts from the read cache would probably conflict.
    */
   get isCurrent(): boolean {
     return (
       this.stopReason === undefined &&
-      (this.turns.hasLockedFile || performance.now() - this.othersSeenAt > othersSeenMillis)
+      (this.writers.hasLockedFile || performance.now() - this.othersSeenAt > othersSeenMillis)
     )
   }
 
-  /** Whether this process has the turn to write. */
-  get hasTurn(): boolean {
-    return this.turns.hasLockedFile
+  /** Whether this process has the writer lease. */
+  get hasLease(): boolean {
+    return this.writers.hasLockedFile
   }
 
   /** Queues a batch. If the caller is interrupted, the batch may still take effect. */
@@ -147,15 +147,15 @@ export class Writer {
     while (this.queue.length > 0 && this.stopReason === undefined) await new Promise((go) => setImmediate(go))
     const isSound = this.stopReason === undefined
     this.stop(SqliteError.stoppedError(this.store.database.path, "it was closed"))
-    this.turns.close()
+    this.writers.close()
     this.signals.close()
     if (isSound) this.store.close()
     else this.store.database.close()
   }
 
-  /** Writes the queued commits when the running code has ended, or in the next turn of the event loop after a write. */
+  /** Writes the queued commits when the running code has ended, or in the next iteration of the event loop after a write. */
   private schedule(): void {
-    // While this process waits for the turn, the timer will also write the new commits.
+    // While this process waits for the lease, the timer will also write the new commits.
     if (this.timer !== undefined || this.pause !== undefined || this.isScheduled) return
     this.isScheduled = true
     queueMicrotask(() => {
@@ -187,12 +187,12 @@ export class Writer {
     }
     if (this.queue.length === 0) return
     const before = performance.now()
-    const millis = this.turns.millisToWait(before, before - this.othersSeenAt < othersSeenMillis)
+    const millis = this.writers.millisToWait(before, before - this.othersSeenAt < othersSeenMillis)
     if (this.signals.hasSyncFailed) return this.stop(syncFailedElsewhere(this.store.database.path))
     if (millis > 0) {
-      this.signals.awaitTurns()
+      this.signals.awaitLease()
       this.writeAfter(millis)
-      // Reading the new commits now saves time when the turn comes. With a rollback journal, readers would delay the
+      // Reading the new commits now saves time when the lease comes. With a rollback journal, readers would delay the
       // writer.
       if (this.store.database.journal === "wal") this.catchUp()
       return
@@ -210,7 +210,7 @@ export class Writer {
     this.lockedSince = 0
     const now = performance.now()
     this.noticeOthers(now)
-    this.turns.recordLock(now, this.store.seq - this.store.foreignBatches > ownBefore)
+    this.writers.recordLock(now, this.store.seq - this.store.foreignBatches > ownBefore)
     for (let i = 0; i < batches.length; i++) batches[i]!.respond(Effect.succeed(replies[i]!))
     this.wakeWaiters()
     this.scheduleNext()
@@ -221,25 +221,25 @@ export class Writer {
     else this.watchForIdle()
   }
 
-  /** Another process has passed the turn on. If this one waits, it checks whether it is next. */
-  private turnFreed(): void {
+  /** Another process has passed the lease on. If this one waits, it checks whether it is next. */
+  private leaseFreed(): void {
     if (this.timer === undefined || this.queue.length === 0) return
     clearTimeout(this.timer)
     this.timer = undefined
     this.writeNext()
   }
 
-  /** Gives up the turn if no commit arrives for `maxIdleIterations` of the event loop. */
+  /** Gives up the lease if no commit arrives for `maxIdleIterations` of the event loop. */
   private watchForIdle(): void {
-    if (!this.turns.hasTurn || this.isWatchingForIdle) return
+    if (!this.writers.hasLease || this.isWatchingForIdle) return
     this.isWatchingForIdle = true
-    let turns = 0
+    let iterations = 0
     const next = (): void => {
-      if (this.stopReason !== undefined || !this.turns.hasTurn) return void (this.isWatchingForIdle = false)
-      turns = this.queue.length > 0 ? 0 : turns + 1
-      if (turns < maxIdleIterations) return void setImmediate(next)
+      if (this.stopReason !== undefined || !this.writers.hasLease) return void (this.isWatchingForIdle = false)
+      iterations = this.queue.length > 0 ? 0 : iterations + 1
+      if (iterations < maxIdleIterations) return void setImmediate(next)
       this.isWatchingForIdle = false
-      this.turns.endTurn()
+      this.writers.endLease()
     }
     setImmediate(next)
   }
@@ -285,7 +285,7 @@ export class Writer {
     if (severity === "busy") {
       this.queue.unshift(...batches)
       this.othersSeenAt = performance.now()
-      this.turns.recordLockBusy()
+      this.writers.recordLockBusy()
       this.warnOfLongWait(this.othersSeenAt)
       return this.writeAfter(lockRetryMillis)
     }

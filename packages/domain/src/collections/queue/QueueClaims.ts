@@ -93,7 +93,7 @@ export class QueueClaims {
   take<R>(request: TakeRequest<R>): Taking<R> {
     return Effect.withFiber((fiber) => {
       const engine = shapeOf(fiber, this.#base)?.engine
-      // Claims pay only across a network. Processes that share a file take turns to write and rarely conflict, and the
+      // Claims pay only across a network. Processes that share a file write one at a time and rarely conflict, and the
       // second commit would cost a second sync.
       if (engine?.backend.capabilities.reach !== "network")
         return this.#base.operation(request.label, (tx) => takeByRead(tx, request, request.wanted(tx)))

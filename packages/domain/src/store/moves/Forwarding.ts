@@ -44,13 +44,13 @@ const isCommitted = ({ _tag }: Reply | Outcome): boolean => _tag === "Committed"
 const endOf = (change: Change) => (change._tag === "Gap" ? change.to : change.version)
 
 /** What differs from place to place. `capabilities` may have getters. */
-const membersOf = ({ capabilities, external, hasTurn, inbox }: Service, movedTo?: string) => ({
+const membersOf = ({ capabilities, external, hasWriterLease, inbox }: Service, movedTo?: string) => ({
   capabilities: Object.defineProperties({} as Capabilities, {
     ...Object.getOwnPropertyDescriptors(capabilities),
     ...Object.getOwnPropertyDescriptors({ followsMoves: true, movedTo })
   }),
   external,
-  hasTurn,
+  hasWriterLease,
   inbox
 })
 

@@ -296,7 +296,7 @@ export class GroupCommit {
     const { length } = this.queue
     if (length < minHalfLength || length !== Math.ceil(company / 2)) return false
     const { backend, foreignVersion, lastVersion, stats } = this.engine
-    const isCallCheap = backend.capabilities.durability === "memory" && backend.hasTurn === undefined
+    const isCallCheap = backend.capabilities.durability === "memory" && backend.hasWriterLease === undefined
     return isCallCheap && stats.batches >= this.halvesFrom && lastVersion - foreignVersion > 2 * company
   }
 
@@ -332,8 +332,8 @@ export class GroupCommit {
     const { engine, inFlight, queue, sentCount } = this
     if (queue.length === 0) return false
     if (inFlight.length === 0) return true
-    // If the processes of a store take turns to write, a further batch would only wait for the turn of the first.
-    if (engine.backend.hasTurn !== undefined || inFlight.some(({ blocksQueue }) => blocksQueue)) return false
+    // If a store has a writer lease, a further batch would only wait for the first.
+    if (engine.backend.hasWriterLease !== undefined || inFlight.some(({ blocksQueue }) => blocksQueue)) return false
     // The store must still know the ids of the oldest batch when that batch is sent again. And an overloaded server
     // should get no more at once than it allows for one batch.
     const maxCommits = Math.min(engine.limits.outcomesPerClient / 2, this.throttle?.maxBatchLength ?? Infinity)
@@ -349,8 +349,8 @@ export class GroupCommit {
   }
 
   private get isSyncSlow(): boolean {
-    const { capabilities, hasTurn } = this.engine.backend
-    return this.batchMillis > slowSyncMillis && capabilities.reach === "host" && hasTurn !== undefined
+    const { capabilities, hasWriterLease } = this.engine.backend
+    return this.batchMillis > slowSyncMillis && capabilities.reach === "host" && hasWriterLease !== undefined
   }
 
   /** Turns are long in a busy process, so this also ends after the time of two batches. */

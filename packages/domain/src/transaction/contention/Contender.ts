@@ -275,8 +275,8 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   /** The default policy. There is no delay while this process alone may write to the store. */
   private backOff(): Effect.Effect<void> {
     const { backend, sync } = this.engine
-    const millis = backoffMillis(this.foreign, sync === undefined && backend.hasTurn === undefined)
-    if (millis === 0 || backend.hasTurn?.() === true) return Effect.void
+    const millis = backoffMillis(this.foreign, sync === undefined && backend.hasWriterLease === undefined)
+    if (millis === 0 || backend.hasWriterLease?.() === true) return Effect.void
     return Effect.flatMap(Random.next, (random) => Effect.sleep(millis * (0.5 + random)))
   }
 
@@ -296,11 +296,11 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
    * its readers apart. And on a store that lets one process write at a time, most retries win when their process is next.
    */
   private deservesLine(attempt: Attempt, spot: Range): boolean {
-    const { capabilities, hasTurn } = this.engine.backend
+    const { capabilities, hasWriterLease } = this.engine.backend
     if (this.escalate === false && capabilities.hasKeyTurns !== true) return false
     // A body that fetches what a range has named mostly loses at that fetch, before its write.
     const mayChange = changes(attempt, spot) || (!attempt.hasBodyEnded && spot.end !== successor(spot.start))
-    return this.foreign > fewLosses || (hasTurn === undefined && mayChange)
+    return this.foreign > fewLosses || (hasWriterLease === undefined && mayChange)
   }
 
   private hotSpotsOf(attempt: Attempt, first: ReadonlyArray<Range>): ReadonlyArray<Spot> {

@@ -25,7 +25,7 @@ interface Setup {
   readonly routes?: Record<number, (call: Call) => Call>
   readonly limits?: Partial<Limits>
   readonly capabilities?: Partial<Service["capabilities"]>
-  readonly hasTurn?: () => boolean
+  readonly hasWriterLease?: () => boolean
   /** So many calls of `outcome` fail at first. */
   readonly failingOutcomes?: number
 }
@@ -39,7 +39,7 @@ const corrupted = StoreError.make(new StoreError.Corrupt({ message: "A cell is c
 
 /** Opens a process whose reads are answered at once. `calls` has the time and the size of each batch. */
 const open = Effect.fnUntraced(function* (setup: Setup = {}) {
-  const { capabilities, failingOutcomes = 0, hasTurn, limits, routes = {} } = setup
+  const { capabilities, failingOutcomes = 0, hasWriterLease, limits, routes = {} } = setup
   let outcomes = 0
   const server = MemoryBackend.make({ limits })
   const far = FarStore.remote(server, { there: Effect.void, back: Effect.void })
@@ -50,7 +50,7 @@ const open = Effect.fnUntraced(function* (setup: Setup = {}) {
   const process = yield* FarStore.openProcess({
     ...far,
     capabilities: { ...far.capabilities, ...capabilities },
-    hasTurn,
+    hasWriterLease,
     outcome: (id) => Effect.suspend(() => (outcomes++ < failingOutcomes ? Effect.fail(away) : far.outcome(id))),
     commit: (requests) =>
       Effect.flatMap(now, (millis) => {
@@ -149,8 +149,8 @@ describe("a commit beside a batch in flight", () => {
     expect(await timesOf(sets(12), { capabilities: { durability: "disk" } })).toEqual([0, 10, 20, 30, 200])
   })
 
-  it("waits if the processes of the store take turns", async () => {
-    expect(await timesOf(sets(2), { hasTurn: () => true })).toEqual([0, 200])
+  it("waits if the store has a writer lease", async () => {
+    expect(await timesOf(sets(2), { hasWriterLease: () => true })).toEqual([0, 200])
   })
 
   it("waits if that batch is very large", async () => {

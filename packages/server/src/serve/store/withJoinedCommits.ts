@@ -42,9 +42,9 @@ interface WaitingBatch {
   readonly resume: (replies: Replies) => void
 }
 
-/** A store in memory answers at once, and one whose processes take turns joins the batches that wait for the turn. */
+/** A store in memory answers at once, and one with a writer lease joins the batches that wait for that lease. */
 export const withJoinedCommits = (store: Store): Effect.Effect<Store, never, Scope.Scope> =>
-  store.sync !== undefined || store.hasTurn !== undefined
+  store.sync !== undefined || store.hasWriterLease !== undefined
     ? Effect.succeed(store)
     : Effect.map(FiberSet.makeRuntime(), (fork) => ({ ...store, commit: new Joiner(store, fork).commit }))
 

@@ -72,7 +72,7 @@ export class Replacement {
   /** Removes what is left of the new store. */
   discard(): void {
     removeDatabase(this.part)
-    for (const end of ["-wake", "-turn", "-open", "-rollback"])
+    for (const end of ["-wake", "-lease", "-open", "-rollback"])
       fs.rmSync(this.part + end, { recursive: true, force: true })
   }
 }

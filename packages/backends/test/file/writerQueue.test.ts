@@ -1,16 +1,16 @@
-/** Simulates processes that take turns on a file, with a list in memory and a simulated clock. */
+/** Simulates processes that queue for the writer lease of a file, with a list in memory and a simulated clock. */
 import { assert, describe, it } from "@effect/vitest"
 import { Prng } from "@weft/domain/testing/Prng"
 import {
   waiterTimeoutMillis,
   forgottenSlices,
   holderTimeoutMillis,
-  turnEntries,
-  WriterTurns,
+  queueEntries,
+  WriterQueue,
   maxSliceMillis,
   sliceMillis,
-  type TurnList
-} from "../../src/internal/file/WriterTurns.ts"
+  type SharedList
+} from "../../src/internal/file/WriterQueue.ts"
 
 /** Duration of a commit, and the time that a process needs to wake up, in milliseconds. */
 const commitMillis = 0.5
@@ -18,11 +18,11 @@ const wakeMillis = 0.1
 
 class Simulation {
   now = 0
-  readonly shared = new Uint32Array(2 * turnEntries)
+  readonly shared = new Uint32Array(2 * queueEntries)
   readonly processes: Array<Process> = []
   handOvers = 0
   stores = 0
-  private readonly list: TurnList = {
+  private readonly list: SharedList = {
     readList: (words) => words.set(this.shared),
     writeEntry: (words, entry) => {
       this.stores++
@@ -35,7 +35,7 @@ class Simulation {
   }
 
   add(): Process {
-    const process = new Process(new WriterTurns(this.list, 1000 + this.processes.length))
+    const process = new Process(new WriterQueue(this.list, 1000 + this.processes.length))
     this.processes.push(process)
     return process
   }
@@ -47,12 +47,12 @@ class Simulation {
       const next = this.processes.reduce((first, one) => (one.nextAt < first.nextAt ? one : first))
       if (next.nextAt >= until) break
       this.now = next.nextAt
-      const wait = next.turns.millisToWait(this.now, othersSeen)
+      const wait = next.queue.millisToWait(this.now, othersSeen)
       // Timers wait at least a millisecond.
       if (wait > 0) next.nextAt = this.now + Math.ceil(wait)
       else {
         next.nextAt = this.now + commitMillis
-        next.turns.recordLock(next.nextAt, next.commits % next.lostEvery !== 0)
+        next.queue.recordLock(next.nextAt, next.commits % next.lostEvery !== 0)
         next.committed.push(this.now)
       }
     }
@@ -61,14 +61,14 @@ class Simulation {
 }
 
 class Process {
-  readonly turns: WriterTurns
+  readonly queue: WriterQueue
   nextAt = 0
   readonly committed: Array<number> = []
   lostEvery = Infinity
   private isAlive = true
 
-  constructor(turns: WriterTurns) {
-    this.turns = turns
+  constructor(queue: WriterQueue) {
+    this.queue = queue
   }
 
   get commits(): number {
@@ -97,7 +97,7 @@ const withProcesses = (count: number): Simulation => {
   return simulation
 }
 
-describe("turns of processes", () => {
+describe("the writer queue", () => {
   it("a process alone never waits and never writes to the list", () => {
     const simulation = withProcesses(1)
     simulation.run(1000, false)
@@ -119,12 +119,12 @@ describe("turns of processes", () => {
     })
   }
 
-  it("a new process gets its turn within one time slice", () => {
+  it("a new process gets the lease within one time slice", () => {
     const simulation = withProcesses(1)
     simulation.run(100, false)
     const late = simulation.add()
     late.nextAt = simulation.now
-    late.turns.recordLockBusy()
+    late.queue.recordLockBusy()
     simulation.run(sliceMillis)
     assert.isAbove(late.commits, 0)
   })
@@ -141,23 +141,23 @@ describe("turns of processes", () => {
     }
   })
 
-  it("an idle process gives up its turn at once", () => {
+  it("an idle process gives up the lease at once", () => {
     const simulation = withProcesses(3)
     simulation.run(100)
-    const [holder] = simulation.processes.filter(({ turns }) => turns.hasLockedFile)
+    const [holder] = simulation.processes.filter(({ queue }) => queue.hasLockedFile)
     const before = simulation.processes.map(({ commits }) => commits)
     holder!.kill()
-    holder!.turns.endTurn()
-    assert.isFalse(holder!.turns.hasLockedFile)
+    holder!.queue.endLease()
+    assert.isFalse(holder!.queue.hasLockedFile)
     simulation.run(sliceMillis / 2)
     const after = simulation.processes.map(({ commits }) => commits)
     assert.isAbove(after.reduce((sum, one) => sum + one) - before.reduce((sum, one) => sum + one), 2)
   })
 
-  it("a process that dies with the turn, or while it waits, is skipped", () => {
+  it("a process that dies with the lease, or while it waits, is skipped", () => {
     const simulation = withProcesses(4)
     simulation.run(100)
-    const holder = simulation.processes.find(({ turns }) => turns.hasLockedFile)!
+    const holder = simulation.processes.find(({ queue }) => queue.hasLockedFile)!
     const waiter = simulation.processes.find((one) => one !== holder)!
     holder.kill()
     waiter.kill()
@@ -181,7 +181,7 @@ describe("turns of processes", () => {
           if (prng.below(2) === 0) simulation.shared[i] = prng.below(2) === 0 ? prng.below(2 ** 32) : prng.below(20)
         }
         const before = simulation.processes.map(({ commits }) => commits)
-        simulation.run(holderTimeoutMillis + 3 * (turnEntries * waiterTimeoutMillis + maxSliceMillis))
+        simulation.run(holderTimeoutMillis + 3 * (queueEntries * waiterTimeoutMillis + maxSliceMillis))
         simulation.processes.forEach(({ commits }, i) => assert.isAbove(commits, before[i]!, `seed ${seed}`))
       }
     }

@@ -1,23 +1,23 @@
 /**
  * Makes writes to a store in Ceph fair. A process that has just committed is the first to know the new state, so the
- * commits of others would conflict again and again. After some conflicts, a process takes a turn: it writes its name
+ * commits of others would conflict again and again. After some conflicts, a process takes the lease: it writes its name
  * into the store, and all others wait until it has committed.
  *
- * Correctness does not depend on this. If a turn does not end in time, another process takes it over.
+ * Correctness does not depend on this. If a lease does not end in time, another process takes it over.
  */
 import { setTimeout as sleep } from "node:timers/promises"
 import type { Cluster } from "./Cluster.ts"
 import { encodeHead, type Head } from "./headCodec.ts"
-import { headName, turnName } from "./omapKeys.ts"
+import { headName, leaseName } from "./omapKeys.ts"
 
-/** Age at which others may end a turn, in milliseconds. */
-const maxTurnMillis = 200
+/** Age at which others may end a lease, in milliseconds. */
+const maxLeaseMillis = 200
 
-/** How long a process keeps its turn after a conflict, so that the transaction can try again, in milliseconds. */
-const keepTurnMillis = 5
+/** How long a process keeps its lease after a conflict, so that the transaction can try again, in milliseconds. */
+const keepLeaseMillis = 5
 
 /**
- * Longest backoff between two reads of the store's state while another process has the turn, in milliseconds. Doubles
+ * Longest backoff between two reads of the store's state while another process has the lease, in milliseconds. Doubles
  * from the first value to the second, because the reads of many processes delay the one that writes.
  */
 const firstBackoffMillis = 1
@@ -25,16 +25,16 @@ const maxBackoffMillis = 16
 
 const none = new Uint8Array()
 
-export class WriteTurn {
+export class WriterLease {
   private readonly cluster: Cluster
   private readonly object: string
-  /** During a turn of this process, the object's guard, so that the writes of others do nothing. */
+  /** While this process has the lease, the object's guard, so that the writes of others do nothing. */
   readonly name: string
   /** `name`, as the object's entry has it. */
   private readonly own: Uint8Array
   /** The head as it was read last. */
   private head: Head | undefined
-  /** Who had the turn then, and since when. */
+  /** Who had the lease then, and since when. */
   private holder: Uint8Array = none
   private since = 0
   private timer: NodeJS.Timeout | undefined
@@ -47,7 +47,7 @@ export class WriteTurn {
     this.own = Buffer.from(name, "latin1")
   }
 
-  /** Records who has the turn. Call it after each read of the store's state. */
+  /** Records who has the lease. Call it after each read of the store's state. */
   notice(head: Head, holder: Uint8Array = none): void {
     this.head = head
     if (Buffer.compare(holder, this.holder) === 0) return
@@ -55,26 +55,26 @@ export class WriteTurn {
     this.since = performance.now()
   }
 
-  /** Waits while another process has the turn, and takes it. `readHead` reads the store's state. */
+  /** Waits while another process has the lease, and takes it. `readHead` reads the store's state. */
   async take(readHead: () => Promise<void>): Promise<void> {
     let backoff = firstBackoffMillis
     while (!this.isOurs) {
       const { holder, since } = this
-      // An earlier write of this process ended without a response, and the turn stayed.
+      // An earlier write of this process ended without a response, and the lease stayed.
       if (Buffer.compare(holder, this.own) === 0) {
         this.isOurs = true
         return
       }
-      if (holder.length > 0 && performance.now() - since < maxTurnMillis) {
+      if (holder.length > 0 && performance.now() - since < maxLeaseMillis) {
         await sleep(backoff * Math.random())
         backoff = Math.min(2 * backoff, maxBackoffMillis)
         await readHead()
         continue
       }
       const code = await this.cluster.write(this.object, {
-        expect: [[turnName, holder]],
+        expect: [[leaseName, holder]],
         nextGuard: this.name,
-        put: [[turnName, this.own]]
+        put: [[leaseName, this.own]]
       })
       this.isOurs = code >= 0
       await readHead()
@@ -82,17 +82,17 @@ export class WriteTurn {
     }
   }
 
-  /** Records that the turn is over: a commit has ended it, or another process has taken it. */
+  /** Records that the lease is over: a commit has ended it, or another process has taken it. */
   markEnded(): void {
     clearTimeout(this.timer)
     this.isOurs = false
   }
 
-  /** Ends the turn soon, unless a commit does so before. */
+  /** Ends the lease soon, unless a commit does so before. */
   endSoon(): void {
     if (!this.isOurs) return
     clearTimeout(this.timer)
-    this.timer = setTimeout(() => this.end(), keepTurnMillis)
+    this.timer = setTimeout(() => this.end(), keepLeaseMillis)
   }
 
   private end(): void {
@@ -102,12 +102,12 @@ export class WriteTurn {
     void this.cluster.write(this.object, {
       // The guard may only become the tag of the last row. Otherwise a process that does not know that row could write.
       expect: [
-        [turnName, this.own],
+        [leaseName, this.own],
         [headName, encodeHead(head)]
       ],
       nextGuard: head.tag,
       put: [],
-      remove: [turnName]
+      remove: [leaseName]
     })
   }
 }

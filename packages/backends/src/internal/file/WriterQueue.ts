@@ -2,8 +2,8 @@
  * Shares a store's file fairly between the processes that write to it. A process commits for one time slice. Then the
  * process that has waited longest goes next.
  *
- * The processes share a small list in a file. Entry 0 names the process that has the turn and counts the time slices.
- * Each other entry names a waiting process and the time slice in which it began to wait.
+ * The processes share a small list in a file. Entry 0 names the process that has the *writer lease*, and counts
+ * the time slices. Each other entry names a waiting process and the time slice in which it began to wait.
  *
  * The list only gives hints. If it is corrupted, outdated or full of dead processes, that costs milliseconds, since
  * SQLite's lock alone decides who commits. The processes share no clock. Each measures how long it has seen the list
@@ -11,7 +11,7 @@
  */
 
 /**
- * Length of a time slice, in milliseconds. Passing the turn costs about 2 ms: the next process wakes up, reads the new
+ * Length of a time slice, in milliseconds. Passing the lease costs about 2 ms: the next process wakes up, reads the new
  * commits and retries what it had begun. Its first syncs also take twice as long. Four processes with one fiber each
  * reached 22 to 30 % of the throughput of a single process with slices of 8 ms, and 35 to 42 % with 25 ms.
  */
@@ -26,39 +26,39 @@ const sliceCommits = 8
 /** Maximum length of a time slice, in milliseconds. */
 export const maxSliceMillis = 64
 
-/** If the turn has not changed for this long, its process may be dead, and the next one goes. In milliseconds. */
+/** If the lease has not changed hands for this long, its process may be dead, and the next one goes. In milliseconds. */
 export const holderTimeoutMillis = 100
 
-/** When the turn is free, each process waits this long for every process ahead of it, in milliseconds. */
+/** When the lease is free, each process waits this long for every process ahead of it, in milliseconds. */
 export const waiterTimeoutMillis = 1
 
 /** A process that has waited for more time slices than this counts as dead. */
 export const forgottenSlices = 64
 
-/** Entries of the list: the turn and 127 waiting processes. Any further process waits for a free entry first. */
-export const turnEntries = 128
+/** Entries of the list: the lease and 127 waiting processes. Any further process waits for a free entry first. */
+export const queueEntries = 128
 
-/** The list that all processes share: `turnEntries` pairs of 32-bit numbers. */
-export interface TurnList {
+/** The list that all processes share: `queueEntries` pairs of 32-bit numbers. */
+export interface SharedList {
   /** Reads the list into `words`. */
   readonly readList: (words: Uint32Array) => void
   /** Writes one entry. */
   readonly writeEntry: (words: Uint32Array, entry: number) => void
-  /** Wakes the processes that wait for the turn. */
+  /** Wakes the processes that wait for the lease. */
   readonly wakeWaiting: () => void
 }
 
 /** Difference of two counts of time slices, which wrap around. */
 const slicesBetween = (from: number, to: number): number => (to - from) | 0
 
-export class WriterTurns {
-  /** Whether this process has the turn and has locked the file in it, so that it knows all earlier commits. */
+export class WriterQueue {
+  /** Whether this process has the lease and has locked the file under it, so that it knows all earlier commits. */
   hasLockedFile = false
-  /** Whether this process had the turn when it last read the list. */
-  hasTurn = false
+  /** Whether this process had the lease when it last read the list. */
+  hasLease = false
   private readonly id: number
-  private readonly list: TurnList
-  private readonly words = new Uint32Array(2 * turnEntries)
+  private readonly list: SharedList
+  private readonly words = new Uint32Array(2 * queueEntries)
   private sliceStartedAt = 0
   /** Transactions written in this time slice. */
   private written = 0
@@ -71,20 +71,20 @@ export class WriterTurns {
   private seenAt = 0
 
   /** `id` identifies this process: a 32-bit number other than 0. */
-  constructor(list: TurnList, id: number) {
+  constructor(list: SharedList, id: number) {
     this.list = list
     this.id = id
   }
 
   /**
    * Returns how many milliseconds to wait before trying to lock the file, or 0. If other processes are active
-   * (`othersSeen`, or the list names some), this takes the turn or queues for it.
+   * (`othersSeen`, or the list names some), this takes the lease or queues for it.
    */
   millisToWait(now: number, othersSeen: boolean): number {
     this.list.readList(this.words)
     const wasMine = this.hasLockedFile
-    if (this.hasTurn && !this.keepTurn(now)) this.hasLockedFile = this.hasTurn = false
-    if (this.hasTurn) return 0
+    if (this.hasLease && !this.keepLease(now)) this.hasLockedFile = this.hasLease = false
+    if (this.hasLease) return 0
     const holder = this.words[0]!
     const count = this.words[1]!
     if (holder !== this.seenHolder || count !== this.seenCount) {
@@ -95,10 +95,10 @@ export class WriterTurns {
     if (this.entry === 0) {
       const others = this.countAhead(Infinity)
       if (holder === 0 && others === 0) {
-        if (othersSeen) this.takeTurn()
+        if (othersSeen) this.takeLease()
         return 0
       }
-      // A process that just had a time slice, or wrote without turns so far, goes behind those that wait.
+      // A process that just had a time slice, or wrote without the lease so far, goes behind those that wait.
       this.arrival = (count + (wasMine || holder === 0 ? 1 : 0)) >>> 0
       if (!wasMine && holder === 0) {
         this.seenAt = now
@@ -115,16 +115,16 @@ export class WriterTurns {
     const left = patience - (now - this.seenAt)
     if (left > 0) return left
     this.skipAbsent()
-    this.takeTurn()
+    this.takeLease()
     return 0
   }
 
   /**
-   * Call it after this process had the file's lock. `hasWritten` says whether it committed anything. The first call of
-   * a turn begins the time slice.
+   * Call it after this process had the file's lock. `hasWritten` says whether it committed anything. The first call
+   * under a lease begins the time slice.
    */
   recordLock(now: number, hasWritten: boolean): void {
-    if (!this.hasTurn) return
+    if (!this.hasLease) return
     this.stopWaiting()
     if (!this.hasLockedFile) {
       this.hasLockedFile = true
@@ -141,20 +141,20 @@ export class WriterTurns {
   }
 
   /** Call it when there is nothing to write. Ends the time slice early. */
-  endTurn(): void {
-    if (!this.hasTurn) return
+  endLease(): void {
+    if (!this.hasLease) return
     this.list.readList(this.words)
-    if (this.words[0] === this.id) this.releaseTurn()
-    this.hasLockedFile = this.hasTurn = false
+    if (this.words[0] === this.id) this.releaseLease()
+    this.hasLockedFile = this.hasLease = false
   }
 
   close(): void {
-    this.endTurn()
+    this.endLease()
     this.stopWaiting()
   }
 
-  /** Whether this process keeps the turn. Passes it on if the time slice is over and others wait. */
-  private keepTurn(now: number): boolean {
+  /** Whether this process keeps the lease. Passes it on if the time slice is over and others wait. */
+  private keepLease(now: number): boolean {
     // Another process took this one for dead.
     if (this.words[0] !== this.id) return false
     if (!this.hasLockedFile || now - this.sliceStartedAt < (this.written < sliceCommits ? maxSliceMillis : sliceMillis))
@@ -164,18 +164,18 @@ export class WriterTurns {
       this.written = 0
       return true
     }
-    this.releaseTurn()
+    this.releaseLease()
     return false
   }
 
-  private takeTurn(): void {
+  private takeLease(): void {
     this.words[0] = this.id
     this.words[1] = this.words[1]! + 1
     this.list.writeEntry(this.words, 0)
-    this.hasTurn = true
+    this.hasLease = true
   }
 
-  private releaseTurn(): void {
+  private releaseLease(): void {
     this.words[0] = 0
     this.list.writeEntry(this.words, 0)
     if (this.countAhead(Infinity) > 0) this.list.wakeWaiting()
@@ -185,7 +185,7 @@ export class WriterTurns {
     const at = 2 * this.entry
     if (this.entry !== 0 && this.words[at] === this.id && this.words[at + 1] === this.arrival) return
     this.entry = 0
-    for (let entry = 1; entry < turnEntries && this.entry === 0; entry++) {
+    for (let entry = 1; entry < queueEntries && this.entry === 0; entry++) {
       const id = this.words[2 * entry]!
       if (id === 0 || id === this.id || this.isForgotten(entry)) this.entry = entry
     }
@@ -212,7 +212,7 @@ export class WriterTurns {
   /** Counts the processes ahead of the entry `mine`, or all that wait if it is `Infinity`. */
   private countAhead(mine: number): number {
     let ahead = 0
-    for (let entry = 1; entry < turnEntries; entry++) if (this.isAhead(entry, mine)) ahead++
+    for (let entry = 1; entry < queueEntries; entry++) if (this.isAhead(entry, mine)) ahead++
     return ahead
   }
 
@@ -224,11 +224,11 @@ export class WriterTurns {
   }
 
   /**
-   * Removes the processes that did not take a free turn in time. If one of them is alive, it queues again with its old
+   * Removes the processes that did not take a free lease in time. If one of them is alive, it queues again with its old
    * arrival.
    */
   private skipAbsent(): void {
-    for (let entry = 1; entry < turnEntries; entry++) {
+    for (let entry = 1; entry < queueEntries; entry++) {
       if (!this.isAhead(entry, this.entry)) continue
       this.words[2 * entry] = 0
       this.list.writeEntry(this.words, entry)
