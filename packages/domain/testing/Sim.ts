@@ -11,7 +11,7 @@ import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import * as Random from "effect/Random"
 import * as Scheduler from "effect/Scheduler"
-import { SimulatedTurns, Turns } from "../src/sessions/Turns.ts"
+import { SimulatedTimeSlices, TimeSlices } from "../src/sessions/TimeSlices.ts"
 import { fromRandom, SessionNames } from "../src/transaction/client/SessionNames.ts"
 import { Prng } from "./Prng.ts"
 
@@ -55,10 +55,10 @@ export class Sim implements Scheduler.Scheduler {
   readonly #taskMillis: number
   readonly #maxIdleTurns: number
   readonly #sleepers: Array<Sleeper> = []
-  /** Handlers take turns with each other and with heartbeats, as they do on the host's event loop. */
-  readonly #turns = new Turns({
+  /** Handlers share time slices with each other and with heartbeats, as they do on the host's event loop. */
+  readonly #timeSlices = new TimeSlices({
     nowMillis: () => this.elapsedMillis,
-    afterTurn: (task) => this.#schedule(task),
+    afterIteration: (task) => this.#schedule(task),
     after: (millis, task) => this.after(millis, task)
   })
   #queue: Array<() => void> = []
@@ -80,7 +80,7 @@ export class Sim implements Scheduler.Scheduler {
   provide<A, E, R>(program: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
     return program.pipe(
       Effect.provideService(SessionNames, fromRandom),
-      Effect.provideService(SimulatedTurns, this.#turns),
+      Effect.provideService(SimulatedTimeSlices, this.#timeSlices),
       Random.withSeed(this.#seed),
       Effect.provideService(Clock.Clock, this.clock),
       Effect.provideService(Scheduler.Scheduler, this)

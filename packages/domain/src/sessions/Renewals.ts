@@ -9,7 +9,7 @@
 import type * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import { monotonicMillis } from "../backend/time/StoreClock.ts"
-import { type Heartbeats, outsideTurns, turnsOf } from "./Turns.ts"
+import { type Heartbeats, outsideTimeSlices, timeSlicesOf } from "./TimeSlices.ts"
 
 interface Options {
   readonly clock: Clock.Clock
@@ -71,18 +71,18 @@ export class Renewals implements Heartbeats {
     heartbeat: Effect.Effect<boolean, never, R>,
     firstMillis = this.#acknowledgedMillis + this.#periodMillis
   ): Effect.Effect<void, never, R> {
-    return outsideTurns(
+    return outsideTimeSlices(
       Effect.withFiber((fiber) => {
-        const turns = turnsOf(fiber)
+        const slices = timeSlicesOf(fiber)
         const send = (sentMillis: number) =>
           Effect.map(heartbeat, (isAcknowledged) => {
             if (!isAcknowledged) return
             this.#acknowledgedMillis = Math.max(this.#acknowledgedMillis, sentMillis)
             this.#unanswered = this.#unanswered.filter((millis) => millis > sentMillis)
-            turns?.noteHeartbeat()
+            slices?.noteHeartbeat()
           })
         return Effect.acquireUseRelease(
-          Effect.sync(() => turns?.protect(this)),
+          Effect.sync(() => slices?.protect(this)),
           () => this.#repeat(send, firstMillis),
           (unprotect) => Effect.sync(() => unprotect?.())
         )

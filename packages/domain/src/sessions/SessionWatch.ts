@@ -31,7 +31,7 @@ import { cleanUpOrphans, type ForUser, orphanRanges, remove, runCleanup } from "
 import { leaseOf } from "./sessionContext.ts"
 import { Lease } from "./SessionEnd.ts"
 import { checkMillis, type Suspect, watchSuspect } from "./suspects.ts"
-import { outsideTurns } from "./Turns.ts"
+import { outsideTimeSlices } from "./TimeSlices.ts"
 
 const { cleanup, exists, heartbeat: heartbeats } = Cells.prefixes
 
@@ -132,7 +132,7 @@ class SessionWatch {
   #start(leaseMillis: number, clock: Clock.Clock): void {
     if (this.#running !== undefined && this.#running.leaseMillis <= leaseMillis) return
     this.#running = { leaseMillis }
-    const rounds = inBackground(outsideTurns(this.#provided(this.#rounds(this.#running))))
+    const rounds = inBackground(outsideTimeSlices(this.#provided(this.#rounds(this.#running))))
     this.#engine.fork(Effect.provideService(rounds, Clock.Clock, clock))
   }
 

@@ -115,7 +115,7 @@ export class GroupTake<A> {
       let given: TakeResult<A> | undefined
       const position = this.waiting.push((result) => resume(Exit.succeed((given = result))))
       return Effect.suspend(() => {
-        // The fiber of a handler may be resumed, and then be interrupted before it goes on (`Turns.ts`).
+        // The fiber of a handler may be resumed, and then be interrupted before it goes on (`TimeSlices.ts`).
         if (given === "first") return Effect.sync(() => this.startNext())
         if (given !== undefined) return this.requeue(given, source)
         // If the commit in flight takes an item for this fiber, the interruption waits until that item has reached

@@ -19,7 +19,7 @@ import { wholeNumber } from "../../backend/input/numbers.ts"
 import { isPromise, returnedPromise, withoutPromise } from "../../backend/input/promises.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
-import { inTurns } from "../../sessions/Turns.ts"
+import { inTimeSlices } from "../../sessions/TimeSlices.ts"
 import { type HolderSession, HolderSessions } from "../../transaction/client/cutOff.ts"
 import type { BatchHandler, BatchOptions } from "../types/BatchTypes.ts"
 import type { RunObserver } from "./observeRun.ts"
@@ -221,7 +221,7 @@ export class Batches<A, B, Run extends { readonly id: string }> {
     })
     const strictest = members.reduce((a, b) => (b.timeoutMillis < a.timeoutMillis ? b : a))
     const handled = this.#handler(members.map(({ run, value }) => ({ value, run })))
-    const timed = inTurns(withTimeLimit(handled, strictest.run.id, strictest.timeoutMillis))
+    const timed = inTimeSlices(withTimeLimit(handled, strictest.run.id, strictest.timeoutMillis))
     return Effect.provideService(timed, HolderSessions, members[0]!.sessions)
   }
 }

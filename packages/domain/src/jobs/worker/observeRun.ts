@@ -12,7 +12,7 @@ import * as Metric from "effect/Metric"
 import * as Tracer from "effect/Tracer"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import { messageOf, shorten } from "../../collections/queue/leases/describeCause.ts"
-import { inTurns } from "../../sessions/Turns.ts"
+import { inTimeSlices } from "../../sessions/TimeSlices.ts"
 
 /** The buckets of the histograms, from 1 ms to 4.7 hours. */
 const boundaries = Array.from({ length: 13 }, (_, i) => 4 ** i)
@@ -102,7 +102,7 @@ export class RunObserver {
   }
 
   /**
-   * Runs a handler in its turn, with metrics and a span. Logs and counts its failure, unless the handler has put its job off
+   * Runs a handler in time slices, with metrics and a span. Logs and counts its failure, unless the handler has put its job off
    * (`isPostponed`).
    */
   observe<A, E, R>(
@@ -124,7 +124,7 @@ export class RunObserver {
       })
       return isTraced(fiber) ? this.#withSpan(run, observed) : observed
     })
-    return inTurns(started)
+    return inTimeSlices(started)
   }
 
   /**

@@ -9,7 +9,7 @@ import { withoutPromise } from "../../backend/input/promises.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { asOwnSide } from "../../interop/ownRaces.ts"
 import type { SessionEnd } from "../../sessions/SessionEnd.ts"
-import { inTurns } from "../../sessions/Turns.ts"
+import { inTimeSlices } from "../../sessions/TimeSlices.ts"
 import { addHolderSession } from "../../transaction/client/cutOff.ts"
 import { lockOutside, refuseInTransaction } from "../../transaction/run/onlyOutside.ts"
 import * as Lock from "../LockTree.ts"
@@ -103,7 +103,7 @@ export abstract class Guard<R> {
         // The fiber ends with the work, so its context need not be restored.
         const fenced = addHolderSession(this.fence(child.context), this.session)
         child.setContext(Context.add(fenced, Lock.Holding, [...child.getRef(Lock.Holding), this]))
-        return inTurns(withoutPromise("lock", self))
+        return inTimeSlices(withoutPromise("lock", self))
       })
       // `raceAllFirst` with a single effect only serves to run the work in a child fiber. Interrupting this fiber then
       // interrupts the child, and waits for it.

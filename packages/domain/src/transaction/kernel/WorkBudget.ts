@@ -3,7 +3,7 @@
  * step may read a whole page. On a store in memory or a file, nothing else makes such a loop wait: 100 pages took one turn.
  *
  * So operations count their entries, and the next operation yields once a turn has had two pages. The pause comes before an
- * operation, so it never separates a take from its caller. `Turns.ts` can't do this, because it stops no running fiber.
+ * operation, so it never separates a take from its caller. `TimeSlices.ts` can't do this, because it stops no running fiber.
  */
 import type * as Fiber from "effect/Fiber"
 

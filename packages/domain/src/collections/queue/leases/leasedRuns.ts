@@ -10,7 +10,7 @@ import { unavailable } from "../../../backend/errors.ts"
 import { inMillis } from "../../../backend/input/durations.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Session } from "../../../sessions/sessionContext.ts"
-import { inTurns } from "../../../sessions/Turns.ts"
+import { inTimeSlices } from "../../../sessions/TimeSlices.ts"
 import { addHolderSession } from "../../../transaction/client/cutOff.ts"
 
 interface UnderSession {
@@ -50,7 +50,7 @@ export const runWhileLeased = <H extends UnderSession, A, E, R>(
         unsubscribe()
         running?.delete(fiber)
       })
-      return Effect.updateContext(inTurns(Effect.suspend(() => handler(held))), (context: Context.Context<R>) =>
+      return Effect.updateContext(inTimeSlices(Effect.suspend(() => handler(held))), (context: Context.Context<R>) =>
         addHolderSession(context, held.session)
       )
     })

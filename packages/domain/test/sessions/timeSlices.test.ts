@@ -12,7 +12,7 @@ import { describe, expect, it } from "vitest"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { isHeartbeat } from "../../src/core/sessions/upkeep.ts"
 import { type Backend, DCounter, DJobs, DQueue, Lock, type Store } from "../../src/index.ts"
-import { inTurns } from "../../src/sessions/Turns.ts"
+import { inTimeSlices } from "../../src/sessions/TimeSlices.ts"
 import * as FarStore from "../../testing/FarStore.ts"
 import { Sim } from "../../testing/Sim.ts"
 
@@ -152,7 +152,7 @@ it("a job's time limit does not count the time for which it has waited to start"
   expect(world.warnings).toEqual([])
 })
 
-it("a handler that waits for its start or for its turn is interrupted at once", async () => {
+it("a handler that waits for its start or for a time slice is interrupted at once", async () => {
   const world = new World()
   const events: Array<string> = []
   const note = (event: string) => Effect.sync(() => events.push(event))
@@ -160,11 +160,11 @@ it("a handler that waits for its start or for its turn is interrupted at once", 
     Effect.gen(function* () {
       const gate = Deferred.makeUnsafe<void>()
       const start = (waits: Effect.Effect<unknown>) =>
-        Effect.forkChild(inTurns(Effect.onInterrupt(Effect.andThen(waits, note("went on")), () => note("ended"))))
+        Effect.forkChild(inTimeSlices(Effect.onInterrupt(Effect.andThen(waits, note("went on")), () => note("ended"))))
       const started = [yield* start(Deferred.await(gate)), yield* start(Effect.never)]
       yield* Effect.sleep(1)
-      yield* inTurns(world.compute())
-      const unstarted = yield* Effect.forkChild(inTurns(note("started")), { startImmediately: true })
+      yield* inTimeSlices(world.compute())
+      const unstarted = yield* Effect.forkChild(inTimeSlices(note("started")), { startImmediately: true })
       yield* Deferred.succeed(gate, undefined)
       for (const fiber of [unstarted, ...started]) fiber.interruptUnsafe()
       yield* Effect.andThen(note("interrupted"), Effect.sleep(1))
@@ -194,8 +194,8 @@ describe("beside handlers that compute, a take that loses a race has taken nothi
           const [a, b] = queues.map(({ take }): Take => take)
           const note = (item: unknown) => void (typeof item === "number" && taken.push(item))
           const consume = (i: number) => (i % 2 === 0 ? races[name]!(a!, b!) : races[name]!(b!, a!))
-          for (const i of upTo(6)) yield* Effect.forkScoped(inTurns(Effect.forever(Effect.map(consume(i), note))))
-          const compute = (i: number) => inTurns(Effect.forever(Effect.delay(world.compute(60), i + 1)))
+          for (const i of upTo(6)) yield* Effect.forkScoped(inTimeSlices(Effect.forever(Effect.map(consume(i), note))))
+          const compute = (i: number) => inTimeSlices(Effect.forever(Effect.delay(world.compute(60), i + 1)))
           const computing = yield* Effect.forEach(upTo(2), (i) => Effect.forkScoped(compute(i)))
           for (const item of upTo(20)) {
             yield* Effect.forkScoped(Effect.delay(queues[item % 2]!.offer(item), item % 3))
@@ -210,15 +210,15 @@ describe("beside handlers that compute, a take that loses a race has taken nothi
 })
 
 it.each([1, 2])(
-  "a take that is interrupted before its turn passes on its item or its turn (%i items)",
+  "a take that is interrupted before it goes on passes on its item, or its place in the queue (%i items)",
   async (count) => {
     const world = new World()
     const items = DQueue.make("items", { value: Schema.Int })
     await world.run(
       Effect.gen(function* () {
         const start = (self: Effect.Effect<unknown, unknown, Store>) =>
-          Effect.tap(Effect.forkChild(inTurns(self)), Effect.sleep(10))
-        // The two takes share a commit. The first one makes the turn long, so the second is resumed, and must wait.
+          Effect.tap(Effect.forkChild(inTimeSlices(self)), Effect.sleep(10))
+        // The two takes share a commit. The first one makes the time slice long, so the second is resumed, and must wait.
         const interruptsSecond = Effect.sync(() => queueMicrotask(() => second.interruptUnsafe()))
         yield* start(Effect.all([items.take, world.compute(), interruptsSecond]))
         const second: Fiber.Fiber<unknown, unknown> = yield* start(items.take)
@@ -237,7 +237,7 @@ it("handlers go on while the store does not answer, and those that never end let
       world.roundTripMillis = 60_000
       const steps = yield* Queue.unbounded<number>()
       const loop = (i: number) =>
-        inTurns(Effect.forever(Effect.all([world.compute(100), Queue.offer(steps, i), Effect.sleep(1)])))
+        inTimeSlices(Effect.forever(Effect.all([world.compute(100), Queue.offer(steps, i), Effect.sleep(1)])))
       yield* Effect.sleep("3 seconds")
       const began = world.sim.elapsedMillis
       const loops = yield* Effect.forEach(upTo(4), (i) => Effect.forkChild(loop(i)))

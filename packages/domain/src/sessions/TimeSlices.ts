@@ -2,16 +2,16 @@
  * Keeps handlers that compute from starving the heartbeats of their process. Clients of a server use this too, so it
  * imports nothing of the engine.
  *
- * Many handlers can become runnable in one *turn* of the event loop: a take brings 16 jobs, their timers are due
+ * Many handlers can become runnable in one iteration of the event loop: a take brings 16 jobs, their timers are due
  * together, or one response answers them all. If each then computes for a second, no heartbeat leaves for 16 seconds.
- * So once a turn is long, handlers that want to start or to go on wait for a later turn. If a heartbeat is due then,
- * they also wait for its response. A handler is never stopped between two of its waits, so an endless loop still costs
- * the lease.
+ * So the handlers of one iteration share a *time slice*. Once that is long, handlers that want to start or to go on wait
+ * for a later slice. If a heartbeat is due then, they also wait for its response. A handler is never stopped between two
+ * of its waits, so an endless loop still costs the lease.
  *
- * A fiber that waits for its turn can be interrupted, as at any other yield. Otherwise the loser of a race would go on,
+ * A fiber that waits for a slice can be interrupted, as at any other yield. Otherwise the loser of a race would go on,
  * and take an item that nobody gets. So a wait that is resumed with an item must give it back in its finalizer.
  *
- * All sessions of a process share its event loop. So there is one `Turns` for all stores, queues and locks.
+ * All sessions of a process share its event loop. So there is one `TimeSlices` for all stores, queues and locks.
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
@@ -23,18 +23,18 @@ import { hasHostTimers } from "../backend/time/hostClock.ts"
 import { typeId } from "../core/typeId.ts"
 import { isInterrupted } from "../interop/fibers.ts"
 
-/** A turn is long after this time, in milliseconds. */
-const longTurnMillis = 50
+/** A slice is long after this time, in milliseconds. */
+const longSliceMillis = 50
 
 type AnyFiber = Fiber.Fiber<unknown, unknown>
 type Task = () => void
 
-/** What `Turns` needs of the event loop. */
+/** What `TimeSlices` needs of the event loop. */
 export interface EventLoop {
   /** A monotonic time. */
   readonly nowMillis: () => number
   /** Runs a task after the I/O and the timers that are ready. */
-  readonly afterTurn: (task: Task) => void
+  readonly afterIteration: (task: Task) => void
   /** Runs a task after a time. The returned function cancels that. */
   readonly after: (millis: number, task: Task) => () => void
 }
@@ -45,14 +45,14 @@ export interface Heartbeats {
   readonly isDue: () => boolean
 }
 
-export class Turns {
+export class TimeSlices {
   readonly #loop: EventLoop
   readonly #heartbeats = new Set<Heartbeats>()
   /** The handlers that wait for their start, and those that wait to go on. */
   readonly #starts: Array<Task> = []
   readonly #resumptions: Array<Task> = []
-  /** The present turn, from when a handler first ran in it. */
-  #turn: { readonly beganMillis: number } | undefined
+  /** The present slice, from when a handler first ran in it. */
+  #slice: { readonly beganMillis: number } | undefined
   /** Set while the handlers wait for a heartbeat. Cancels the time limit of that wait. */
   #endHold: (() => void) | undefined
   #isStartNext = false
@@ -77,18 +77,18 @@ export class Turns {
     // The caller is the fiber of a heartbeat, which must not run the handlers.
     this.#endHold = () => {}
     const hold = this.#endHold
-    this.#loop.afterTurn(() => {
+    this.#loop.afterIteration(() => {
       if (this.#endHold === hold) this.#release()
     })
   }
 
-  /** Whether a handler that wants to run now must wait. If not, the turn has begun. */
+  /** Whether a handler that wants to run now must wait. If not, the slice has begun. */
   mustWait(): boolean {
     if (this.#endHold !== undefined) return true
     const now = this.#loop.nowMillis()
-    if (this.#turn !== undefined) return now - this.#turn.beganMillis > longTurnMillis
-    this.#turn = { beganMillis: now }
-    this.#endTurnLater()
+    if (this.#slice !== undefined) return now - this.#slice.beganMillis > longSliceMillis
+    this.#slice = { beganMillis: now }
+    this.#endSliceLater()
     return false
   }
 
@@ -106,30 +106,30 @@ export class Turns {
   }
 
   #enqueue(queue: Array<Task>, task: Task): void {
-    // The fake timers of a test may have dropped the task that ends this turn. All handlers would then wait for ever.
-    if (queue.push(task) === 1) this.#endTurnLater()
+    // The fake timers of a test may have dropped the task that ends this slice. All handlers would then wait for ever.
+    if (queue.push(task) === 1) this.#endSliceLater()
   }
 
   #isHeartbeatDue(): boolean {
     return [...this.#heartbeats].some(({ isDue }) => isDue())
   }
 
-  #endTurnLater(): void {
-    const turn = this.#turn
-    this.#loop.afterTurn(() => {
-      if (turn === undefined || turn !== this.#turn) return
-      this.#turn = undefined
-      const millis = this.#loop.nowMillis() - turn.beganMillis
+  #endSliceLater(): void {
+    const slice = this.#slice
+    this.#loop.afterIteration(() => {
+      if (slice === undefined || slice !== this.#slice) return
+      this.#slice = undefined
+      const millis = this.#loop.nowMillis() - slice.beganMillis
       // The heartbeat may get no response: the store is away, or a waiting handler has the connection that it needs.
-      // So the handlers wait only for as long as the turn has taken.
-      if (millis > longTurnMillis && this.#isHeartbeatDue()) this.#endHold = this.#loop.after(millis, this.#release)
+      // So the handlers wait only for as long as the slice has taken.
+      if (millis > longSliceMillis && this.#isHeartbeatDue()) this.#endHold = this.#loop.after(millis, this.#release)
       else this.#release()
     })
   }
 
   /**
-   * Runs waiting handlers until the turn is long. Those that have started come first, so that their jobs end and their
-   * time limits don't pass. But if one of them has used up a turn, the next turn begins with a start.
+   * Runs waiting handlers until the slice is long. Those that have started come first, so that their jobs end and their
+   * time limits don't pass. But if one of them has used up a slice, the next slice begins with a start.
    */
   readonly #release = (): void => {
     this.#endHold = undefined
@@ -144,7 +144,7 @@ export class Turns {
 
 const hostLoop: EventLoop = {
   nowMillis: () => performance.now(),
-  afterTurn: (task) =>
+  afterIteration: (task) =>
     typeof setImmediate === "function"
       ? setImmediate(task)
       : new Scheduler.MixedScheduler().makeDispatcher().scheduleTask(task, 0),
@@ -154,17 +154,20 @@ const hostLoop: EventLoop = {
   }
 }
 
-const hostTurns = /* @__PURE__ */ sharedByCopies("turns", () => new Turns(hostLoop))
+const hostSlices = /* @__PURE__ */ sharedByCopies("timeSlices", () => new TimeSlices(hostLoop))
 
-/** Replaces the turns of the host's event loop, for a simulation. */
-export const SimulatedTurns = Context.Reference<Turns | undefined>("@weft/domain/Sessions/SimulatedTurns", {
-  defaultValue: () => undefined
-})
+/** Replaces the time slices of the host's event loop, for a simulation. */
+export const SimulatedTimeSlices = Context.Reference<TimeSlices | undefined>(
+  "@weft/domain/Sessions/SimulatedTimeSlices",
+  {
+    defaultValue: () => undefined
+  }
+)
 
 /** Returns `undefined` under a `TestClock`. Its leases don't pass in real time, and it must be repeatable. */
-export const turnsOf = (fiber: AnyFiber): Turns | undefined => {
+export const timeSlicesOf = (fiber: AnyFiber): TimeSlices | undefined => {
   const clock = fiber.getRef(Clock.Clock)
-  return hasHostTimers(clock) ? hostTurns : fiber.getRef(SimulatedTurns)
+  return hasHostTimers(clock) ? hostSlices : fiber.getRef(SimulatedTimeSlices)
 }
 
 /** The scheduler of one handler, and of the fibers that it forks. */
@@ -172,14 +175,14 @@ class HandlerScheduler implements Scheduler.Scheduler {
   static readonly is = typeId(this, "HandlerScheduler")
   readonly executionMode = "async"
   readonly inner: Scheduler.Scheduler
-  readonly #turns: Turns
+  readonly #slices: TimeSlices
   #newestFiberId: number
   /** Whether `shouldYield` has just stopped a fiber. The next task that is scheduled continues it. */
   #hasStopped = false
 
-  constructor(turns: Turns, fiber: AnyFiber) {
+  constructor(slices: TimeSlices, fiber: AnyFiber) {
     this.inner = fiber.cache.scheduler
-    this.#turns = turns
+    this.#slices = slices
     this.#newestFiberId = fiber.id
   }
 
@@ -189,7 +192,7 @@ class HandlerScheduler implements Scheduler.Scheduler {
     // given items that it never passes on.
     if (fiber.currentOpCount === 1) {
       if (fiber.id > this.#newestFiberId) this.#newestFiberId = fiber.id
-      else if (!isInterrupted(fiber) && this.#turns.mustWait()) {
+      else if (!isInterrupted(fiber) && this.#slices.mustWait()) {
         this.#hasStopped = true
         return true
       }
@@ -198,37 +201,39 @@ class HandlerScheduler implements Scheduler.Scheduler {
   }
 
   makeDispatcher(): Scheduler.SchedulerDispatcher {
-    const [inner, turns] = [this.inner.makeDispatcher(), this.#turns]
+    const [inner, slices] = [this.inner.makeDispatcher(), this.#slices]
     return {
       scheduleTask: (task, priority) => {
         const hasStopped = this.#hasStopped
         this.#hasStopped = false
-        if (hasStopped) turns.resumeLater(task)
-        else inner.scheduleTask(() => (turns.mustWait() ? turns.resumeLater(task) : task()), priority)
+        if (hasStopped) slices.resumeLater(task)
+        else inner.scheduleTask(() => (slices.mustWait() ? slices.resumeLater(task) : task()), priority)
       },
       flush: () => inner.flush()
     }
   }
 }
 
-/** Runs a handler that takes turns with the other handlers of this process, and with its heartbeats. */
-export const inTurns = <A, E, R>(handler: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
+/** Runs a handler that shares time slices with the other handlers of this process, and with its heartbeats. */
+export const inTimeSlices = <A, E, R>(handler: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
   Effect.withFiber((fiber) => {
     const { scheduler } = fiber.cache
-    const turns = turnsOf(fiber)
-    if (turns === undefined || scheduler.executionMode === "sync") return handler
+    const slices = timeSlicesOf(fiber)
+    if (slices === undefined || scheduler.executionMode === "sync") return handler
     if (HandlerScheduler.is(scheduler)) {
       // This is a part of another handler, so it does not wait behind those that have not started.
-      return turns.mustWait() ? Effect.callback<A, E, R>((resume) => turns.resumeLater(() => resume(handler))) : handler
+      return slices.mustWait()
+        ? Effect.callback<A, E, R>((resume) => slices.resumeLater(() => resume(handler)))
+        : handler
     }
-    const scheduled = Effect.provideService(handler, Scheduler.Scheduler, new HandlerScheduler(turns, fiber))
-    return turns.mustWaitToStart()
-      ? Effect.callback<A, E, R>((resume) => turns.startLater(() => resume(scheduled)))
+    const scheduled = Effect.provideService(handler, Scheduler.Scheduler, new HandlerScheduler(slices, fiber))
+    return slices.mustWaitToStart()
+      ? Effect.callback<A, E, R>((resume) => slices.startLater(() => resume(scheduled)))
       : scheduled
   })
 
 /** Runs work that handlers wait for, such as heartbeats. A handler may have started it, but it must not wait in line. */
-export const outsideTurns = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
+export const outsideTimeSlices = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
   Effect.withFiber(({ cache: { scheduler } }) =>
     HandlerScheduler.is(scheduler) ? Effect.provideService(self, Scheduler.Scheduler, scheduler.inner) : self
   )
