@@ -33,7 +33,7 @@ const enterRace = Effect.fnUntraced(function* (run: WorkflowRun, race: Signal) {
   const path = history.newPath(branch.path, label)
   const [id, winner] = [idOf(path), journal.get("signal", name)]
   // A race may be interrupted, and be decided only when a loop or a retry comes to it again.
-  const wasInterrupted = history.hasTurnsInside(id) && history.turnOf(id) === undefined
+  const wasInterrupted = history.hasEventsInside(id) && history.eventOf(id) === undefined
   if (run.uses.get(label) || (winner !== undefined && winner.mustReplay !== true && !wasInterrupted)) {
     history.passInside(id)
     return Option.some(yield* run.outcome({ kind: "signal", name }, race, path))
@@ -103,7 +103,7 @@ export const signalItself = Effect.fnUntraced(function* (
   run.uses.set(label, 1)
   run.noteUndoing(label)
   run.history.noteGiven(label)
-  if (stored === undefined && !mustReplay) run.noteTurn("given", race.path, "beforeWork")
+  if (stored === undefined && !mustReplay) run.noteEvent("given", race.path, "beforeWork")
   if (stored?.mustReplay !== true || ("cause" in value ? "cause" in stored.value : Equal.equals(stored.value, value)))
     return
   const text = `${run.label} has stalled, because ${describe(label)} has another result than before. Its branches have compensations, so each replay runs them. Nothing is lost. Roll back, or compute that result in a step`

@@ -1,5 +1,5 @@
 /**
- * Follows the fibers of a run. The run takes its next turn only when all of them are blocked, so the scheduler decides nothing.
+ * Follows the fibers of a run. The run takes its next event only when all of them are blocked, so the scheduler decides nothing.
  *
  * A fiber is *absent* while it is blocked on something that the run does not know: a promise, a timer, a semaphore. It may
  * come back at any time. Effect's own digest of a child's id is such a promise.
@@ -37,7 +37,7 @@ export class Branches implements Supervisor.Supervisor {
   readonly deferred = new Set<Branch>()
   /** Effect interrupts the losers right after the fiber that has decided has ended. So that end tells their reason. */
   reason: Interruption = "lost"
-  /** Whether an absent branch of the function has come back since the run's last turn. */
+  /** Whether an absent branch of the function has come back since the run's last event. */
   hasReturned = false
 
   constructor(listener: Listener) {

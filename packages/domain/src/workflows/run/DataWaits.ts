@@ -40,7 +40,7 @@ const pageSize = 200
 
 /**
  * A probe may fail at once because its run has released a resource, although the step itself would wait. The two must not
- * take turns at full speed.
+ * alternate at full speed.
  */
 const afterEarlyFailure = "1 second"
 

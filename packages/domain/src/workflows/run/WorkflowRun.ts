@@ -90,7 +90,7 @@ export class WorkflowRun implements RunState {
   /** The store's time at the run's start, and at its latest move. */
   readonly startMillis: number
   nowMillis: number
-  #lastTurn: { readonly millis: number; readonly headStart?: HeadStart | undefined }
+  #lastEvent: { readonly millis: number; readonly headStart?: HeadStart | undefined }
   #sleeper: { readonly latch: Latch.Latch; readonly dispatcher: SchedulerDispatcher } | undefined
 
   constructor(
@@ -107,10 +107,10 @@ export class WorkflowRun implements RunState {
     this.job = job
     this.instance = WorkflowInstance.initial(workflow, job.id)
     this.journal = journal
-    this.history = new History(journal.turns)
+    this.history = new History(journal.events)
     this.state = { _tag: journal.has("undo") ? "collecting" : journal.has("interrupt") ? "stopping" : "running" }
     this.startMillis = this.nowMillis = nowMillis
-    this.#lastTurn = { millis: nowMillis }
+    this.#lastEvent = { millis: nowMillis }
     for (const [name, { at, value }] of journal.all("begun"))
       if (value === "waiting") this.resumed.set(name, { cameMillis: at, givenMillis: nowMillis })
   }
@@ -124,8 +124,8 @@ export class WorkflowRun implements RunState {
     return this.waits.size > 1 || this.branches.absent().length > 0
   }
 
-  get lastTurnMillis(): number {
-    return this.#lastTurn.millis
+  get lastEventMillis(): number {
+    return this.#lastEvent.millis
   }
 
   /** Wakes the run, after the present fiber has gone as far as it can. */
@@ -239,7 +239,7 @@ export class WorkflowRun implements RunState {
       return `It has a compensation inside ${describe(step.label)}. No replay would find it, so its work was not started. Move withCompensation out of that step, deploy, and resume`
     if (step?.holds !== undefined && !(kind === "step" && isTimer(name)))
       return `It waits for ${describe(label)} inside ${describe(step.label)}, which has taken ${step.holds}. A suspension or a crash would give that away. End that step before the wait: Effect.andThen(stepWithLock, wait). Put a retry outside: Activity.retry(stepWithLock, { times: 3 }). Deploy, and resume`
-    if (signals.has(label, attempt) && this.history.turnOf(id) === undefined)
+    if (signals.has(label, attempt) && this.history.eventOf(id) === undefined)
       return `It has received ${describe(label)} already, and would get the same value again. To share it, fork the wait once, and join that fiber. In a loop, keep that name for the first round, and add the index to the later ones, also at the sender. Then deploy, and resume`
     const count = (this.uses.get(label) ?? 0) + 1
     this.uses.set(label, count)
@@ -270,7 +270,7 @@ export class WorkflowRun implements RunState {
       label,
       path,
       id: idOf(path),
-      headStart: this.#lastTurn.headStart,
+      headStart: this.#lastEvent.headStart,
       attempt: branch.fiber.getRef(CurrentAttempt),
       state: { _tag: "idle" },
       holds: undefined,
@@ -283,7 +283,7 @@ export class WorkflowRun implements RunState {
     if (fault !== undefined) wait.state = { _tag: "paused", fault }
     this.waits.set(wait.id, wait)
     const isNew = !this.history.noteAsked(wait.id)
-    if (isNew && this.branches.hasReturned && branch.step === undefined) this.journal.addTurn(["asked", path], "later")
+    if (isNew && this.branches.hasReturned && branch.step === undefined) this.journal.addEvent(["asked", path], "later")
     this.debts.asked(wait)
     if (branch.step !== undefined) branch.step.innerWaits++
     this.noteUndoing(label)
@@ -322,10 +322,10 @@ export class WorkflowRun implements RunState {
     )
   }
 
-  /** Marks the stored turn of a path as taken, or adds a new one to the history. */
-  noteTurn(how: "given" | "late" | "dropped", path: Path, urgency: "beforeWork" | "later" | "never"): void {
+  /** Marks the stored event of a path as taken, or adds a new one to the history. */
+  noteEvent(how: "given" | "late" | "dropped", path: Path, urgency: "beforeWork" | "later" | "never"): void {
     if (this.history.take(path, urgency !== "never"))
-      this.journal.addTurn([how, path], urgency === "never" ? "later" : urgency)
+      this.journal.addEvent([how, path], urgency === "never" ? "later" : urgency)
   }
 
   #remove(wait: Wait, headStart: HeadStart | undefined): void {
@@ -334,7 +334,7 @@ export class WorkflowRun implements RunState {
     for (const label of this.history.givenInside(wait.id))
       if (!isWork(label)) wait.branch.signals.add(label, wait.attempt)
     if (wait.branch.step !== undefined) wait.branch.step.innerWaits--
-    this.#lastTurn = { millis: this.nowMillis, headStart }
+    this.#lastEvent = { millis: this.nowMillis, headStart }
     this.branches.reason = wait.interruption ?? "lost"
     this.branches.hasReturned = false
   }
@@ -342,12 +342,12 @@ export class WorkflowRun implements RunState {
   /** Gives a wait its entry. Without `isLogged`, each replay gives it as soon as it is asked for. */
   give(wait: Wait, entry: Entry, isLogged: boolean): void {
     const { branch, compensations, kind, label, name, path } = wait
-    const isNewSignal = kind === "signal" && !isTimer(name) && this.history.turnOf(wait.id) === undefined
+    const isNewSignal = kind === "signal" && !isTimer(name) && this.history.eventOf(wait.id) === undefined
     const headStart = isNewSignal ? { cameMillis: entry.at, givenMillis: this.nowMillis } : wait.headStart
     const isLate = isCancelled(wait)
     // A lone step can't come in another order. A lone signal can: after an interrupt. A child may start twice.
     const urgency = isLate || this.hasRivals ? "beforeWork" : kind === "signal" || kind === "owned" ? "later" : "never"
-    this.noteTurn(isLate ? "late" : "given", path, isLogged ? urgency : "never")
+    this.noteEvent(isLate ? "late" : "given", path, isLogged ? urgency : "never")
     this.history.noteGiven(label)
     this.#remove(wait, isTimer(name) ? undefined : headStart)
     if (!isWork(label)) branch.signals.add(label, wait.attempt)
@@ -377,9 +377,9 @@ export class WorkflowRun implements RunState {
 
   /** Ends a cancelled wait whose work has settled, and lets its branch unwind. */
   drop(wait: Wait, isLogged: boolean): void {
-    const isNew = this.history.turnOf(wait.id) === undefined
-    this.noteTurn("dropped", wait.path, isLogged ? "beforeWork" : "never")
-    this.#remove(wait, this.#lastTurn.headStart)
+    const isNew = this.history.eventOf(wait.id) === undefined
+    this.noteEvent("dropped", wait.path, isLogged ? "beforeWork" : "never")
+    this.#remove(wait, this.#lastEvent.headStart)
     if (wait.kind === "step" || isTimer(wait.name)) this.uses.set(wait.label, 0)
     if (isNew && wait.kind === "step") this.giveUp(wait)
     if (isNew && wait.work?._tag === "outside") this.owned.release(wait.name, wait.interruption)

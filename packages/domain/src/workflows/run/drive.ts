@@ -74,7 +74,7 @@ const noteUnsettled = (run: WorkflowRun): void => {
 const wait = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action => {
   const { journal, nowMillis, storage } = run
   if (mustSave(run)) return storage.save()
-  const listenMillis = run.lastTurnMillis + listenAfterMillis
+  const listenMillis = run.lastEventMillis + listenAfterMillis
   const lasts = nowMillis >= listenMillis
   if (lasts) noteUnsettled(run)
   if (lasts && journal.hasUnsaved("later")) return storage.save()
@@ -91,7 +91,7 @@ const wait = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action =>
 }
 
 const interruptFunction = (run: WorkflowRun): void => {
-  run.noteTurn("given", stopPath, "beforeWork")
+  run.noteEvent("given", stopPath, "beforeWork")
   if (run.state._tag === "finalizing") return
   if (run.state._tag !== "collecting") run.state = { _tag: "unwinding" }
   run.branches.reason = "failed"

@@ -8,7 +8,7 @@ import * as Latch from "effect/Latch"
 import { isInterruptible } from "../../interop/fibers.ts"
 import { type Entry, isFailure, isTimer, labelOf, type Path } from "../stored/entries.ts"
 import type { Branch, OuterStep } from "./Branch.ts"
-import { idOf, type StoredTurn } from "./History.ts"
+import { idOf, type StoredEvent } from "./History.ts"
 import { type HeadStart, isCancelled, type Wait } from "./Wait.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
 
@@ -22,7 +22,7 @@ export type Move =
   | { readonly _tag: "wait"; readonly untilMillis: number }
   | { readonly _tag: "readInbox" | "releaseAll" | "interruptFunction" | "stall" | "suspend" }
 
-/** The turn in which the function gets the interrupt of its execution. */
+/** The event in which the function gets the interrupt of its execution. */
 export const stopPath: Path = [`${labelOf("interrupt", "")}#1`]
 const stopId = idOf(stopPath)
 
@@ -51,7 +51,7 @@ export const dueOf = ({ journal }: WorkflowRun, { kind, name }: Wait): number | 
 /** Returns the entry of a wait. The start of a child that was stopped since does not answer a new start. */
 const entryOf = (run: WorkflowRun, wait: Wait): Entry | undefined => {
   const isStopped = wait.kind === "owned" && (run.owned.stateOf(wait.name) ?? "running") !== "running"
-  const startsAnew = isStopped && run.history.turnOf(wait.id) === undefined && allowsWork(run, wait)
+  const startsAnew = isStopped && run.history.eventOf(wait.id) === undefined && allowsWork(run, wait)
   return startsAnew ? undefined : run.journal.get(wait.kind, wait.name)
 }
 
@@ -99,7 +99,7 @@ const isUnstarted = (run: WorkflowRun, wait: Wait): boolean =>
   wait.work !== undefined &&
   wait.state._tag === "idle" &&
   entryOf(run, wait) === undefined &&
-  run.history.turnOf(wait.id)?.how !== "dropped" &&
+  run.history.eventOf(wait.id)?.how !== "dropped" &&
   !isTaken(run, wait)
 
 const canStart = (run: WorkflowRun, wait: Wait): boolean =>
@@ -132,25 +132,25 @@ const endDeferral = (run: WorkflowRun): Move | undefined => {
   return branch && { _tag: "interruptBranch", branch }
 }
 
-/** The waits that have no stored turn. */
+/** The waits that have no stored event. */
 const freshWaits = ({ history, waits }: WorkflowRun): ReadonlyArray<Wait> =>
-  [...waits.values()].filter(({ id }) => history.turnOf(id) === undefined)
+  [...waits.values()].filter(({ id }) => history.eventOf(id) === undefined)
 
-/** Returns the move that repeats a stored turn, if its wait is ready for it. */
-const repeat = (run: WorkflowRun, turn: StoredTurn): Move | undefined => {
-  if (turn.id === stopId) {
-    // Lone steps have no turns, so the function may not have come as far as it was at the interrupt.
+/** Returns the move that repeats a stored event, if its wait is ready for it. */
+const repeat = (run: WorkflowRun, event: StoredEvent): Move | undefined => {
+  if (event.id === stopId) {
+    // Lone steps have no events, so the function may not have come as far as it was at the interrupt.
     const fresh = freshWaits(run).filter((wait) => entryOf(run, wait)?.unwinds !== true)
     return giveStep(run, fresh, false) ?? skipNewStep(run, fresh) ?? { _tag: "interruptFunction" }
   }
-  const wait = run.waits.get(turn.id)
-  if (wait === undefined || turn.how === "asked") return undefined
-  if (turn.how === "dropped") return isCancelled(wait) ? { _tag: "drop", wait, isLogged: true } : undefined
+  const wait = run.waits.get(event.id)
+  if (wait === undefined || event.how === "asked") return undefined
+  if (event.how === "dropped") return isCancelled(wait) ? { _tag: "drop", wait, isLogged: true } : undefined
   const entry = answerTo(run, wait, Infinity)
   if (entry === undefined) return { _tag: "revive", wait }
   // A timer may have interrupted the branch while its step ran. The stored outcome must not overtake that timer.
-  const isEarly = turn.how === "late" && !isCancelled(wait) && run.branches.absent().length > 0
-  const latestMillis = run.lastTurnMillis + (entry.took ?? 0) + run.shared.settleMillis
+  const isEarly = event.how === "late" && !isCancelled(wait) && run.branches.absent().length > 0
+  const latestMillis = run.lastEventMillis + (entry.took ?? 0) + run.shared.settleMillis
   return (isEarly ? waitUntil(run, latestMillis) : undefined) ?? endOf(wait, entry, true)
 }
 
@@ -159,7 +159,7 @@ const waitForAbsent = (run: WorkflowRun): Move | undefined => {
   const isExpected = (run.history.next?.how ?? "given") !== "given"
   if (isExpected ? run.branches.absent().length === 0 : !hasAbsent(run)) return undefined
   const isNeeded = isExpected || run.debts.missing.length > 0
-  return waitUntil(run, run.lastTurnMillis + (isNeeded ? run.shared.settleMillis : patienceMillis))
+  return waitUntil(run, run.lastEventMillis + (isNeeded ? run.shared.settleMillis : patienceMillis))
 }
 
 /** An execution that stops runs no step that a deploy has added. But its compensations may lie behind one. */
@@ -185,16 +185,16 @@ const giveStep = (run: WorkflowRun, waits: ReadonlyArray<Wait>, isLogged: boolea
 }
 
 /**
- * No branch is ready for the next stored turn. Its branch may be absent, or behind a step that has no turn: a lone one, or
- * one that a deploy has added. Later turns wait for these, and else the run passes the gap.
+ * No branch is ready for the next stored event. Its branch may be absent, or behind a step that has no event: a lone one, or
+ * one that a deploy has added. Later events wait for these, and else the run passes the gap.
  */
 const crossGap = (run: WorkflowRun, fresh: ReadonlyArray<Wait>): Move | undefined => {
   const { history } = run
-  const stored = [...run.waits.keys(), stopId].flatMap((id) => history.turnOf(id) ?? [])
-  const later = earliest(stored, (turn) => repeat(run, turn) && turn.position)
+  const stored = [...run.waits.keys(), stopId].flatMap((id) => history.eventOf(id) ?? [])
+  const later = earliest(stored, (event) => repeat(run, event) && event.position)
   if (later !== undefined && later.position < (history.next?.position ?? Infinity)) return repeat(run, later)
   if (history.next === undefined) return undefined
-  // A step without a turn has ended after the absent branch came back, or else it would have a turn.
+  // A step without an event has ended after the absent branch came back, or else it would have an event.
   const ready =
     (history.next.how === "asked" ? waitForAbsent(run) : undefined) ??
     settle(run, fresh, later === undefined) ??
@@ -204,12 +204,12 @@ const crossGap = (run: WorkflowRun, fresh: ReadonlyArray<Wait>): Move | undefine
   if (later === undefined)
     return run.branches.absent().length > 0 ? { _tag: "passHistory", until: Infinity } : undefined
   const isBusy = fresh.some((wait) => isInFlight(run, wait))
-  // The turns after the gap may stop the same child again, and its end would cause the next replay.
+  // The events after the gap may stop the same child again, and its end would cause the next replay.
   const added = fresh.filter(({ name }) => run.owned.stateOf(name) !== "stopped")
   return (
     start(run, added) ??
     skipNewStep(run, fresh) ??
-    (isBusy ? waitUntil(run, run.lastTurnMillis + run.shared.settleMillis) : undefined) ?? {
+    (isBusy ? waitUntil(run, run.lastEventMillis + run.shared.settleMillis) : undefined) ?? {
       _tag: "passHistory",
       until: later.position
     }
@@ -253,8 +253,8 @@ const leadAfterCrash = (run: WorkflowRun, step: Wait, timer: Wait, at: number): 
   const { history, journal, startMillis } = run
   if (at > startMillis || step.work?._tag !== "plain") return undefined
   const hasBegun = step.state._tag !== "idle"
-  // A replay passes the waits inside finished steps and races, so only their turns tell of these.
-  const given = new Set(journal.turns.flatMap(([how, path]) => (how === "given" ? path.slice(-1) : [])))
+  // A replay passes the waits inside finished steps and races, so only their events tell of these.
+  const given = new Set(journal.events.flatMap(([how, path]) => (how === "given" ? path.slice(-1) : [])))
   const isUsed = (label: string) => history.wasGiven(label) || given.has(`${label}#1`)
   const mayBeItsOwn = ([name, entry]: readonly [string, Entry]) =>
     entry.at < at && (hasBegun || !isUsed(labelOf("signal", name)))
@@ -337,7 +337,7 @@ const rest = (run: WorkflowRun, waits: ReadonlyArray<Wait>, dueMillis: number): 
   if (isBusy || (absent.length > 0 && run.waits.size === 0 && hasAbsent(run)))
     return { _tag: "wait", untilMillis: dueMillis }
   // Nothing will interrupt a wait that an earlier run has dropped, so the code has changed.
-  const dropped = [...run.waits.values()].find(({ id }) => run.history.turnOf(id) !== undefined)
+  const dropped = [...run.waits.values()].find(({ id }) => run.history.eventOf(id) !== undefined)
   if (dropped !== undefined) return { _tag: "revive", wait: dropped }
   if (dueMillis - run.nowMillis <= maxSleepInRunMillis) return { _tag: "wait", untilMillis: dueMillis }
   const children = run.journal.all("owned").size
@@ -348,7 +348,7 @@ const rest = (run: WorkflowRun, waits: ReadonlyArray<Wait>, dueMillis: number): 
     // The function may wait for a fork through a queue, as a stream does. Each replay would start its timer again.
     hasAbsent(run) && absent.some(comesBack) ? run.shared.settleMillis : 0
   )
-  const stay = stayMillis > 0 ? waitUntil(run, Math.min(dueMillis, run.lastTurnMillis + stayMillis)) : undefined
+  const stay = stayMillis > 0 ? waitUntil(run, Math.min(dueMillis, run.lastEventMillis + stayMillis)) : undefined
   return stay ?? { _tag: "suspend" }
 }
 

@@ -1,6 +1,6 @@
 /** The journal of an execution as its run sees it: what is stored, and the changes that the next commit takes along. Pure. */
 import { isAscii } from "../../core/values/ValueCodec.ts"
-import { type Entry, type Kind, labelIn, labelOf, partsOf, type Stored, type Turn } from "./entries.ts"
+import { type Entry, type Kind, labelIn, labelOf, partsOf, type Stored, type HistoryEvent } from "./entries.ts"
 
 /** When a change must be stored: before the function gets another outcome, before more work starts, or with any commit. */
 export type Urgency = "now" | "beforeWork" | "later"
@@ -15,8 +15,8 @@ export interface Change {
   readonly isFromInbox: boolean
 }
 
-/** Most turns in one entry. */
-const maxTurns = 50
+/** Most events in one entry. */
+const maxEvents = 50
 
 /** What `maxJournalEntries` counts. The other kinds only say more about these. */
 const counted: ReadonlyArray<Kind> = ["start", "step", "clock", "signal", "owned", "detached"]
@@ -34,8 +34,8 @@ export class Journal {
   readonly #kinds = new Map<Kind, Map<string, Entry>>()
   readonly #unsaved = new Map<string, Change>()
   readonly #urgencies: Record<Urgency, number> = { now: 0, beforeWork: 0, later: 0 }
-  #newTurns: Array<Turn> = []
-  #turnsUrgency: Urgency = "later"
+  #newEvents: Array<HistoryEvent> = []
+  #eventsUrgency: Urgency = "later"
   #bytes = 0
 
   constructor(stored: Stored) {
@@ -65,14 +65,14 @@ export class Journal {
     return this.#bytes
   }
 
-  get turns(): ReadonlyArray<Turn> {
-    const parts = this.all("turns")
-    return [...Array.from({ length: parts.size }, (_, i) => parts.get(`${i}`)!.value).flat(), ...this.#newTurns]
+  get events(): ReadonlyArray<HistoryEvent> {
+    const parts = this.all("events")
+    return [...Array.from({ length: parts.size }, (_, i) => parts.get(`${i}`)!.value).flat(), ...this.#newEvents]
   }
 
-  /** For each turn, the labels of its wait and of the races and steps around that. */
+  /** For each event, the labels of its wait and of the races and steps around that. */
   get paths(): ReadonlyArray<ReadonlyArray<string>> {
-    return this.turns.flatMap(([how, path]) => (how === "forgotten" ? [] : [path.map(labelIn)]))
+    return this.events.flatMap(([how, path]) => (how === "forgotten" ? [] : [path.map(labelIn)]))
   }
 
   /** Takes an entry that the store has. */
@@ -110,9 +110,9 @@ export class Journal {
     this.learn(kind, name, entry)
   }
 
-  addTurn(turn: Turn, urgency: "beforeWork" | "later"): void {
-    this.#newTurns.push(turn)
-    if (urgency !== "later") this.#turnsUrgency = urgency
+  addEvent(event: HistoryEvent, urgency: "beforeWork" | "later"): void {
+    this.#newEvents.push(event)
+    if (urgency !== "later") this.#eventsUrgency = urgency
   }
 
   /** Forgets the outcomes with these labels, so that their work happens again. A child stays known, as one that has stopped. */
@@ -123,23 +123,23 @@ export class Journal {
       const owned = kind === "signal" ? this.get("owned", name) : undefined
       if (owned !== undefined) this.put("owned", name, { ...owned, value: { ...owned.value, state: "stopped" } }, "now")
     }
-    if (labels.length > 0) this.addTurn(["forgotten", labels], "beforeWork")
+    if (labels.length > 0) this.addEvent(["forgotten", labels], "beforeWork")
   }
 
   /** Whether there are changes that are at least so urgent. */
   hasUnsaved(urgency: Urgency): boolean {
-    if (urgency === "later") return this.#unsaved.size + this.#newTurns.length > 0
+    if (urgency === "later") return this.#unsaved.size + this.#newEvents.length > 0
     const { beforeWork, now } = this.#urgencies
-    return now > 0 || (urgency === "beforeWork" && (beforeWork > 0 || this.#turnsUrgency !== "later"))
+    return now > 0 || (urgency === "beforeWork" && (beforeWork > 0 || this.#eventsUrgency !== "later"))
   }
 
-  /** Returns the changes, the oldest first. A turn comes after the outcome that it gives, so any beginning can be stored. */
+  /** Returns the changes, the oldest first. An event comes after the outcome that it gives, so any beginning can be stored. */
   unsaved(nowMillis: number): ReadonlyArray<Change> {
-    while (this.#newTurns.length > 0) {
-      const entry = { at: nowMillis, value: this.#newTurns.splice(0, maxTurns) }
-      this.put("turns", `${this.all("turns").size}`, entry, this.#turnsUrgency)
+    while (this.#newEvents.length > 0) {
+      const entry = { at: nowMillis, value: this.#newEvents.splice(0, maxEvents) }
+      this.put("events", `${this.all("events").size}`, entry, this.#eventsUrgency)
     }
-    this.#turnsUrgency = "later"
+    this.#eventsUrgency = "later"
     return [...this.#unsaved.values()]
   }
 

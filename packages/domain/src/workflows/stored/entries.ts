@@ -50,8 +50,8 @@ export type Debt = "open" | "owed" | "paid"
 /** Names one wait within a run: the races and steps around it, and then itself. Each part is `LABEL#NUMBER`. */
 export type Path = ReadonlyArray<string>
 
-/** How a wait has begun or ended (`History.ts`), or the labels whose earlier turns a resume has forgotten. */
-export type Turn = readonly ["asked" | "given" | "late" | "dropped" | "forgotten", Path]
+/** How a wait has begun or ended (`History.ts`), or the labels whose earlier events a resume has forgotten. */
+export type HistoryEvent = readonly ["asked" | "given" | "late" | "dropped" | "forgotten", Path]
 
 /** The value of each kind of entry. A kind that occurs once has the name "". */
 export interface Values {
@@ -81,7 +81,7 @@ export interface Values {
   /** How many finalizers the function has added that belong to no step. */
   readonly finalizers: number
   /** A part of the history. Its name is its number. */
-  readonly turns: ReadonlyArray<Turn>
+  readonly events: ReadonlyArray<HistoryEvent>
   /** An unsafe interrupt has a second entry, with the name "unsafe". */
   readonly interrupt: null
   /** Stored before the first compensation runs. From then on the execution can only end with this failure. */
@@ -107,7 +107,7 @@ export const Kind: Schema.Literals<ReadonlyArray<Kind>> = Schema.Literals([
   "detached",
   "debt",
   "finalizers",
-  "turns",
+  "events",
   "interrupt",
   "undo",
   "unsettled",

@@ -47,7 +47,7 @@ const beginRound = (journal: Journal, undone: ReadonlySet<string>): void => {
 
 /** The sleeps that the child did not live to see end, the work that it has stopped, and the signals that each replay sends. */
 const unfinished = (journal: Journal): Array<string> => {
-  const given = new Set(journal.turns.flatMap(([how, path]) => (how === "given" ? labelIn(path.at(-1)!) : [])))
+  const given = new Set(journal.events.flatMap(([how, path]) => (how === "given" ? labelIn(path.at(-1)!) : [])))
   const stopped = [...journal.all("owned").keys()].filter((name) => !journal.has("signal", name))
   return [
     ...labelsOf(journal, "clock").filter((label) => !given.has(label)),
@@ -98,7 +98,7 @@ export const reopen = (journal: Journal, answer: ReadonlyArray<string> | undefin
   for (const label of undoing.keys()) journal.remove("undoing", label, "now")
   journal.remove("undo", "", "now")
   journal.put("repair", "", { at, value: { forget: [], choices: {} } }, "now")
-  // This puts the new turns before the last change.
+  // This puts the new events before the last change.
   journal.unsaved(at)
   journal.remove("reopened", "", "now")
   return undefined
