@@ -90,7 +90,7 @@ tests:
         exp_alerts:
           - exp_labels: { instance: a, severity: warning }
             exp_annotations:
-              summary: "Calls wait for their turn at a. The server gets more work than it can do."
+              summary: "Calls are queued at a. The server gets more work than it can do."
   - input_series:
       - { series: 'weft_server_commit_millis_bucket{instance="a",le="256"}', values: 0 9x21 }
       - { series: 'weft_server_commit_millis_bucket{instance="a",le="1024"}', values: 0 9+9x21 }

@@ -48,7 +48,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Calls wait for their turn at {{ $labels.instance }}. The server gets more work than it can do."
+          summary: "Calls are queued at {{ $labels.instance }}. The server gets more work than it can do."
       - alert: WeftSlowCommits
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(weft_server_commit_millis_bucket[5m]))) > 500
         for: 10m

@@ -33,7 +33,7 @@ export {
   holdsAt,
   isUntouched,
   keptBytes,
-  type InTurn,
+  type WithPermit,
   liveQuery,
   type QueryResult,
   readOnly,

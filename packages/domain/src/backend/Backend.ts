@@ -68,7 +68,7 @@ export interface Capabilities {
   readonly failoverMillis?: number | undefined
   /**
    * Only for the store of a server: how long work may wait under overload, in milliseconds. Transactions that wait longer
-   * for their turn fail with `Overloaded`.
+   * in its queue fail with `Overloaded`.
    */
   readonly maxQueueMillis?: number | undefined
   /**

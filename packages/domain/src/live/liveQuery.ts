@@ -41,7 +41,7 @@ export interface LiveOptions<A> {
 }
 
 /** Runs a transaction when a server has the capacity. */
-export type InTurn = <A, E, R>(run: Effect.Effect<A, E, R>) => Effect.Effect<A, E | StoreError, R>
+export type WithPermit = <A, E, R>(run: Effect.Effect<A, E, R>) => Effect.Effect<A, E | StoreError, R>
 
 const nameOf = (label: string | undefined): string => (label === undefined ? "A query" : `The query "${label}"`)
 

@@ -8,7 +8,7 @@ import type { ExternalSpan } from "effect/Tracer"
 import type { Headers } from "effect/http/Headers"
 import type { ServerClient } from "effect/rpc/Rpc"
 import type { RequestId } from "effect/rpc/RpcMessage"
-import { type InTurn, IsYielding, OnWait } from "@weft/domain/internal"
+import { type WithPermit, IsYielding, OnWait } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import { type Caller, callerOf, currentCaller } from "../../auth/Caller.ts"
 import { permitted, permittedStream, type Target } from "../../auth/permitted.ts"
@@ -55,9 +55,9 @@ const isOfReader = (caller: Caller, target: Target | undefined): boolean =>
   caller._tag !== "Administrator" && target?.isReading === true
 
 /** Lets the runs of live queries wait among the reads of a user. They don't count towards `maxCalls` a second time. */
-const turnsIn = (workload: Workload) => {
+const permitsIn = (workload: Workload) => {
   const connections = new WeakMap<object, InFlight>()
-  return (name: string, client: object, user: string | undefined): InTurn => {
+  return (name: string, client: object, user: string | undefined): WithPermit => {
     const connection = connections.get(client) ?? new InFlight()
     connections.set(client, connection)
     return (run) =>
@@ -75,7 +75,7 @@ const inTraceOf = <A, E, R>(parent: ExternalSpan, call: Effect.Effect<A, E, R>):
 export interface Guards {
   readonly call: Guard<Effect.Effect<any, StoreError, any>>
   readonly stream: Guard<Stream.Stream<any, StoreError, any>>
-  readonly inTurn: (name: string, client: object, user: string | undefined) => InTurn
+  readonly withPermit: (name: string, client: object, user: string | undefined) => WithPermit
 }
 
 export const guards = (limits: WorkLimits): Guards => {
@@ -97,20 +97,20 @@ export const guards = (limits: WorkLimits): Guards => {
     }
   }
   return {
-    inTurn: turnsIn(workload),
+    withPermit: permitsIn(workload),
     call: (name, target, handler) => {
       const lane = laneOf(target)
       const isRead = target?.isRepeatable === true
       const guarded = (payload: unknown, call: Call) => {
         const counted = Effect.withFiber((fiber) => {
           const caller = callerOf(fiber)
-          const called = workload.call(workOf(name, lane, caller.user, payload, call), (yieldTurn) => {
+          const called = workload.call(workOf(name, lane, caller.user, payload, call), (releasePermit) => {
             const begun = handler(payload, call, (run) => (target === undefined ? run : permitted(caller, target, run)))
             const handled = isOfReader(caller, target) ? Effect.provideService(begun, IsYielding, true) : begun
             // Only the application knows whether its function waits.
             return target?.kind === "function"
               ? Effect.provideService(handled, OnWait, () => {
-                  yieldTurn()
+                  releasePermit()
                   call.pipelined?.noteWait(fiber)
                 })
               : handled

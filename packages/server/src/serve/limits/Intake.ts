@@ -1,5 +1,5 @@
 /**
- * Lets the messages of each end user block the event loop only for a slice of each turn. Decoding a call, and opening a
+ * Lets the messages of each end user block the event loop only for a part of each iteration. Decoding a call, and opening a
  * stream or a live query, happen before any lane of `Workload`. Without this, 60 connections that opened streams kept
  * another user from a response for more than 30 seconds.
  */
@@ -8,16 +8,16 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Socket from "effect/socket/Socket"
 import { defaultMaxQueueMillis } from "@weft/domain/internal"
-import { Lane, type Turn } from "./Lane.ts"
+import { Lane, type Permit } from "./Lane.ts"
 import type { Account } from "./Memory.ts"
 
-/** Waits for the turn of a connection. Returns the function that ends the turn. */
+/** Waits for a permit for a connection. Returns the function that releases it. */
 export type Intake = Effect.Effect<() => void>
 
 /** That of the present connection. Only end users have one. */
 export const Intake = Context.Reference<Intake | undefined>("@weft/server/Intake", { defaultValue: () => undefined })
 
-/** Returns a function for each connection. The addresses of a user take turns, and so do the connections of an address. */
+/** Returns a function for each connection. The addresses of a user are served round-robin, and so are the connections of an address. */
 export const intakes = () => {
   const lanes = new WeakMap<object, Lane>()
   return (account: Account): Intake => {
@@ -29,30 +29,37 @@ export const intakes = () => {
       const lane = lanes.get(owners.user) ?? new Lane(policy, defaultMaxQueueMillis, fiber.getRef(Clock.Clock))
       lanes.set(owners.user, lane)
       const connection = owners.address
-      const turn: Turn = { connection, weight: 1, isQuiet: false, sinceMillis: 0, state: "outside", resume: undefined }
-      const leave = () => lane.leave(turn, fiber)
-      if (lane.enter(turn)) return Effect.succeed(leave)
-      const waited = Effect.onInterrupt(lane.wait(turn, fiber), () => Effect.sync(leave))
+      const permit: Permit = {
+        connection,
+        weight: 1,
+        isQuiet: false,
+        sinceMillis: 0,
+        state: "outside",
+        resume: undefined
+      }
+      const leave = () => lane.leave(permit, fiber)
+      if (lane.enter(permit)) return Effect.succeed(leave)
+      const waited = Effect.onInterrupt(lane.wait(permit, fiber), () => Effect.sync(leave))
       return Effect.flatMap(waited, (isStarted) => (isStarted ? Effect.succeed(leave) : intake))
     })
     return intake
   }
 }
 
-/** The bytes of one turn: about 30 small calls. */
-const turnBytes = 4096
+/** The bytes for one permit: about 30 small calls. */
+const permitBytes = 4096
 
 /** A line costs time only at its end, so a long one is not split. */
 function* chunksOf(bytes: Buffer): Generator<Buffer> {
   for (let start = 0; start < bytes.length;) {
-    const end = bytes.indexOf("\n", start + turnBytes) + 1 || bytes.length
+    const end = bytes.indexOf("\n", start + permitBytes) + 1 || bytes.length
     yield bytes.subarray(start, end)
     start = end
   }
 }
 
-/** Returns the same connection. It gives its bytes in turns, each of which lasts until the next pull. */
-export const readingInTurns = (socket: Socket.Socket, intake: Intake): Socket.Socket =>
+/** Returns the same connection. Each part of its bytes needs a permit, which lasts until the next pull. */
+export const readingWithPermits = (socket: Socket.Socket, intake: Intake): Socket.Socket =>
   Socket.make({
     reader: Effect.map(socket.reader, (reader) => {
       let chunks: Array<Uint8Array> = []

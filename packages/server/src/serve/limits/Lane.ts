@@ -1,6 +1,6 @@
 /**
  * Runs one kind of calls of one user, as many at once as the store can do in time. The others wait, and their connections
- * take turns. A call that has waited too long is refused before it has done anything.
+ * are served round-robin. A call that has waited too long is refused before it has done anything.
  *
  * The limit needs no setting. By Little's law, calls take `targetMillis` if as many run at once as end in that time. A
  * few more may run, so the limit rises until calls take that long. Every lane has the same few, so users who compete
@@ -17,14 +17,14 @@ const spareCalls = 8
 
 /**
  * Calls may block the event loop so long, in milliseconds. Then the lane pauses for
- * one turn, in which the server answers pings and other users.
+ * one iteration, in which the server answers pings and other users.
  */
 const sliceMillis = 10
 
-const queuedCalls = Metric.gauge("weft_server_queued_calls", { description: "Calls that wait for their turn" })
+const queuedCalls = Metric.gauge("weft_server_queued_calls", { description: "Calls that wait for a permit" })
 
 /** One call in a lane. */
-export interface Turn {
+export interface Permit {
   /** Calls of the same connection start in order. */
   readonly connection: object
   /** How many calls it counts as, such as the commits of a batch. */
@@ -53,13 +53,13 @@ export class Lane {
   bytes = 0
   readonly #policy: Policy
   readonly #clock: Clock.Clock
-  /** The queue of each connection, in the order of their turns. None is empty. */
-  readonly #queues = new Map<object, Set<Turn>>()
+  /** The queue of each connection, in the order in which they are served. None is empty. */
+  readonly #queues = new Map<object, Set<Permit>>()
   #queued = 0
   #queuedQuiet = 0
   #oldestSince: number | undefined
   #running = 0
-  #lastStarted: Turn | undefined
+  #lastStarted: Permit | undefined
   #busyMillis = 0
   #isDrainScheduled = false
   #isWatched = false
@@ -70,43 +70,44 @@ export class Lane {
     this.#clock = clock
   }
 
-  /** Returns whether the call may run at once. If not, `wait` for its turn. In both cases, `leave` at its end. */
-  enter(turn: Turn): boolean {
-    this.backlog.arrive(turn.weight)
-    const isBehind = this.#queued > 0 && (!turn.isQuiet || this.#queuedQuiet > 0 || this.#queues.has(turn.connection))
-    if (isBehind || !this.#hasCapacity(turn)) return false
-    this.#start(turn)
+  /** Returns whether the call may run at once. If not, `wait` for a permit. In both cases, `leave` at its end. */
+  enter(permit: Permit): boolean {
+    this.backlog.arrive(permit.weight)
+    const isBehind =
+      this.#queued > 0 && (!permit.isQuiet || this.#queuedQuiet > 0 || this.#queues.has(permit.connection))
+    if (isBehind || !this.#hasCapacity(permit)) return false
+    this.#start(permit)
     return true
   }
 
   /** Returns `true` when the call may run, or `false` if it has waited too long. */
-  wait(turn: Turn, fiber: AnyFiber): Effect.Effect<boolean> {
+  wait(permit: Permit, fiber: AnyFiber): Effect.Effect<boolean> {
     return Effect.callback((resume) => {
-      turn.state = "queued"
-      turn.sinceMillis = this.#now()
-      turn.resume = (isStarted) => resume(Effect.succeed(isStarted))
-      const queue = this.#queues.get(turn.connection)
-      if (queue === undefined) this.#queues.set(turn.connection, new Set([turn]))
-      else queue.add(turn)
+      permit.state = "queued"
+      permit.sinceMillis = this.#now()
+      permit.resume = (isStarted) => resume(Effect.succeed(isStarted))
+      const queue = this.#queues.get(permit.connection)
+      if (queue === undefined) this.#queues.set(permit.connection, new Set([permit]))
+      else queue.add(permit)
       this.#queued++
-      if (turn.isQuiet) this.#queuedQuiet++
-      this.#oldestSince ??= turn.sinceMillis
+      if (permit.isQuiet) this.#queuedQuiet++
+      this.#oldestSince ??= permit.sinceMillis
       this.#drainSoon(fiber)
       this.#watch(fiber)
     })
   }
 
   /** Idempotent. A call may leave before its end, if it no longer loads the store. */
-  leave(turn: Turn, fiber: AnyFiber): void {
-    if (turn.state === "queued") return this.#dequeue(turn)
-    if (turn.state === "outside") return
+  leave(permit: Permit, fiber: AnyFiber): void {
+    if (permit.state === "queued") return this.#dequeue(permit)
+    if (permit.state === "outside") return
     const now = this.#now()
-    turn.state = "outside"
-    this.#running -= turn.weight
-    this.backlog.took(now - turn.sinceMillis)
-    this.backlog.end(turn.weight, now, this.#oldestSince)
+    permit.state = "outside"
+    this.#running -= permit.weight
+    this.backlog.took(now - permit.sinceMillis)
+    this.backlog.end(permit.weight, now, this.#oldestSince)
     // If no call has started since, this one has probably blocked the event loop all the time. If not, a pause is harmless.
-    if (turn === this.#lastStarted) this.#busyMillis += now - turn.sinceMillis
+    if (permit === this.#lastStarted) this.#busyMillis += now - permit.sinceMillis
     if (this.#queued > 0 || this.#busyMillis >= sliceMillis) this.#drainSoon(fiber)
   }
 
@@ -114,24 +115,24 @@ export class Lane {
     return Number(this.#clock.monotonicTimeNanosUnsafe()) / 1e6
   }
 
-  #hasCapacity({ isQuiet }: Turn): boolean {
+  #hasCapacity({ isQuiet }: Permit): boolean {
     if (this.#busyMillis >= sliceMillis) return false
     return !this.#policy.limitsRunning || this.#running < (isQuiet ? 2 : 1) * spareCalls + this.backlog.recentlyEnded
   }
 
-  #start(turn: Turn): void {
-    turn.state = "running"
-    turn.sinceMillis = this.#now()
-    this.#running += turn.weight
-    this.#lastStarted = turn
+  #start(permit: Permit): void {
+    permit.state = "running"
+    permit.sinceMillis = this.#now()
+    this.#running += permit.weight
+    this.#lastStarted = permit
   }
 
-  #dequeue(turn: Turn): void {
-    const queue = this.#queues.get(turn.connection)!
-    queue.delete(turn)
-    if (queue.size === 0) this.#queues.delete(turn.connection)
-    turn.state = "outside"
-    if (turn.isQuiet) this.#queuedQuiet--
+  #dequeue(permit: Permit): void {
+    const queue = this.#queues.get(permit.connection)!
+    queue.delete(permit)
+    if (queue.size === 0) this.#queues.delete(permit.connection)
+    permit.state = "outside"
+    if (permit.isQuiet) this.#queuedQuiet--
     if (--this.#queued === 0) this.#oldestSince = undefined
   }
 
@@ -151,13 +152,13 @@ export class Lane {
     const latest = this.#now() - (this.#policy.sheds ? maxWaitMillis : maxQueueMillis * burstFactor)
     this.#oldestSince = undefined
     for (const queue of this.#queues.values()) {
-      for (const turn of queue) {
-        if (turn.sinceMillis >= latest) {
-          this.#oldestSince = Math.min(this.#oldestSince ?? turn.sinceMillis, turn.sinceMillis)
+      for (const permit of queue) {
+        if (permit.sinceMillis >= latest) {
+          this.#oldestSince = Math.min(this.#oldestSince ?? permit.sinceMillis, permit.sinceMillis)
           break
         }
-        this.#dequeue(turn)
-        turn.resume!(false)
+        this.#dequeue(permit)
+        permit.resume!(false)
       }
     }
   }
@@ -166,12 +167,12 @@ export class Lane {
     const endMillis = this.#now() + sliceMillis
     // The loop also visits a connection again that it has moved to the end.
     for (const [connection, queue] of this.#queues) {
-      const turn = queue.values().next().value!
-      if (!this.#hasCapacity(turn)) continue
-      this.#dequeue(turn)
+      const permit = queue.values().next().value!
+      if (!this.#hasCapacity(permit)) continue
+      this.#dequeue(permit)
       if (this.#queues.delete(connection)) this.#queues.set(connection, queue)
-      this.#start(turn)
-      turn.resume!(true)
+      this.#start(permit)
+      permit.resume!(true)
       // The call has run until its first wait.
       if (this.#now() >= endMillis) return this.#drainSoon(fiber)
     }

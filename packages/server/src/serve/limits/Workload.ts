@@ -13,14 +13,14 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { nobody } from "../../auth/needs.ts"
 import { refusals } from "../../auth/refusals.ts"
 import { defaultMaxCalls, tooManyCalls } from "../../protocol/calls/callLimits.ts"
-import { Lane, type Policy, type Turn } from "./Lane.ts"
+import { Lane, type Policy, type Permit } from "./Lane.ts"
 import { CurrentAccount } from "./Memory.ts"
 
 export interface WorkLimits {
   /** Calls, waits and streams that each connection may have in flight. The next one fails with `Overloaded`. Default 10,000. */
   readonly maxCalls?: number | undefined
   /**
-   * How long a call may wait for its turn under overload, in milliseconds. Then it fails with `Overloaded`. The calls of a
+   * How long a call may wait for a permit under overload, in milliseconds. Then it fails with `Overloaded`. The calls of a
    * burst may wait 20 times as long. Choose more than one commit of your store takes. Default 500.
    */
   readonly maxQueueMillis?: number | undefined
@@ -98,34 +98,34 @@ export class Workload {
   }
 
   /**
-   * Runs a call when it is its turn. If the call is refused, `start` is never called. If the call begins to wait for others,
-   * it must call `yieldTurn`, because they may be in line behind it.
+   * Runs a call when it has a permit. If the call is refused, `start` is never called. If the call begins to wait for others,
+   * it must call `releasePermit`, because they may be in line behind it.
    */
   call<A, E, R>(
     work: Work,
-    start: (yieldTurn: () => void) => Effect.Effect<A, E, R>
+    start: (releasePermit: () => void) => Effect.Effect<A, E, R>
   ): Effect.Effect<A, E | StoreError, R> {
     return Effect.withFiber((fiber) => {
       let lane: Lane | undefined
       const { connection, weight } = work
       const isQuiet = connection.calls[work.lane] < quietCalls
-      const turn: Turn = { connection, weight, isQuiet, sinceMillis: 0, state: "outside", resume: undefined }
+      const permit: Permit = { connection, weight, isQuiet, sinceMillis: 0, state: "outside", resume: undefined }
       // Nothing is counted before the finalizer is in place, because an interruption can come between the two.
       const counted = Effect.suspend((): Effect.Effect<A, E | StoreError, R> => {
         const own = this.#laneOf(work, fiber)
         const error = this.#count(work, own, fiber)
         if (error !== undefined) return this.refuse(work.user, error)
         lane = own
-        const yieldTurn = () => own.leave(turn, fiber)
-        if (own.enter(turn)) return start(yieldTurn)
-        return Effect.flatMap(own.wait(turn, fiber), (isStarted): Effect.Effect<A, E | StoreError, R> =>
-          isStarted ? start(yieldTurn) : this.refuse(work.user, own.backlog.tooLate(work.name))
+        const releasePermit = () => own.leave(permit, fiber)
+        if (own.enter(permit)) return start(releasePermit)
+        return Effect.flatMap(own.wait(permit, fiber), (isStarted): Effect.Effect<A, E | StoreError, R> =>
+          isStarted ? start(releasePermit) : this.refuse(work.user, own.backlog.tooLate(work.name))
         )
       })
       return Effect.onExitPrimitive(counted, () => {
         if (lane === undefined) return undefined
         add(work, lane, -1)
-        lane.leave(turn, fiber)
+        lane.leave(permit, fiber)
         return undefined
       })
     })

@@ -169,8 +169,8 @@ export class LiveQueries {
     return reader?.user === user ? reader : undefined
   }
 
-  readonly #inCommonTurn: Setting["inCommonTurn"] = (label, query) =>
-    this.#guard.inTurn(label, query, severalUsersOf(label))
+  readonly #withCommonPermit: Setting["withCommonPermit"] = (label, query) =>
+    this.#guard.withPermit(label, query, severalUsersOf(label))
 
   #surroundingsOf(store: StoreKey<any>, call: Call, own: Context.Context<never>): Surroundings {
     const caller = callerOf({ context: own })
@@ -179,13 +179,13 @@ export class LiveQueries {
     const context = shares ? this.#context : own
     // With `audit`, each user has a `Store` of its own. One transaction can run the queries of only one.
     const personal = Context.add(own, store, Context.getUnsafe(context, store))
-    const common = { store, context, inCommonTurn: this.#inCommonTurn }
+    const common = { store, context, withCommonPermit: this.#withCommonPermit }
     const number = this.#opened++
     const present = presentOf(Context.getUnsafe(own, store))
-    const inTurn = (label: string) => this.#guard.inTurn(label, call.client, user)
+    const withPermit = (label: string) => this.#guard.withPermit(label, call.client, user)
     return {
       user,
-      inTurn,
+      withPermit,
       accountOf: (onEviction) => {
         const ofConnection = Context.get(own, CurrentAccount)
         if (ofConnection !== undefined) return { account: ofConnection, close: () => {} }
@@ -194,7 +194,7 @@ export class LiveQueries {
         return { account, close: () => account.close() }
       },
       present,
-      runJointly: (queries) => this.#jointRuns.run(queries, inTurn("live queries")),
+      runJointly: (queries) => this.#jointRuns.run(queries, withPermit("live queries")),
       checkOf: (served) =>
         caller._tag === "Administrator" ||
         this.#ofProgress.has(served) ||

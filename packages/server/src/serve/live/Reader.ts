@@ -7,7 +7,7 @@ import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import * as Option from "effect/Option"
-import type { InTurn } from "@weft/domain/internal"
+import type { WithPermit } from "@weft/domain/internal"
 import { limitExceeded, overloaded, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import {
@@ -37,7 +37,7 @@ type Way = "shared" | "personal" | "withAuthorize"
 /** What a reader needs of its server and its connection. */
 export interface Surroundings {
   readonly user: string | undefined
-  readonly inTurn: (label: string) => InTurn
+  readonly withPermit: (label: string) => WithPermit
   /** Returns the account of the connection, or else a new one. */
   readonly accountOf: (onEviction: () => void) => { readonly account: Account; readonly close: () => void }
   /** Runs `follow` in a fiber of its own, for as long as the user has the right. It counts as a call that waits. */
@@ -58,7 +58,7 @@ export interface Surroundings {
 class Subscription implements Follower {
   readonly id: number
   readonly user: string | undefined
-  readonly inTurn: Follower["inTurn"]
+  readonly withPermit: Follower["withPermit"]
   readonly wake: () => void
   /** Opens when there is a `query`, an `authorization` or a `refusal`. */
   readonly admitted = Latch.makeUnsafe()
@@ -87,12 +87,18 @@ class Subscription implements Follower {
   readonly kept: KeptResult
   readonly keep: Follower["keep"]
 
-  constructor(id: number, { inTurn, user }: Surroundings, wake: () => void, kept: KeptResult, keep: Follower["keep"]) {
+  constructor(
+    id: number,
+    { withPermit, user }: Surroundings,
+    wake: () => void,
+    kept: KeptResult,
+    keep: Follower["keep"]
+  ) {
     this.id = id
     this.kept = kept
     this.keep = keep
     this.user = user
-    this.inTurn = inTurn
+    this.withPermit = withPermit
     this.wake = wake
   }
 
@@ -232,7 +238,7 @@ export class Reader {
     this.#answered.push(...answered)
     this.#isAfterOthers ||= answered.length > 0
     this.#needsPresent ||= added.length + answered.length > 0
-    for (const { start } of news.slice(0, startsPerTurn)) start?.()
+    for (const { start } of news.slice(0, startsPerIteration)) start?.()
     if (this.#needsPresent) this.#catchUp()
   }
 
@@ -343,7 +349,7 @@ export class Reader {
       calls = calls.concat(this.#answered.splice(0))
       const subscriptions = [...this.#subscriptions.values()]
       if (this.#needsPresent) yield* this.#readPresent()
-      if (subscriptions.some(({ start }) => start !== undefined)) yield* startInTurns(subscriptions)
+      if (subscriptions.some(({ start }) => start !== undefined)) yield* startInPortions(subscriptions)
       for (const { admitted } of subscriptions) if (!admitted.isOpen()) yield* admitted.await
       const agreement = yield* agree(queriesOf(subscriptions), this.#version, this.#around.runJointly)
       this.#version = agreement.version
@@ -409,15 +415,15 @@ const joinAsNeeded = (subscriptions: ReadonlyArray<Subscription>, agreement: Agr
   return hasJoined
 }
 
-const startsPerTurn = 32
+const startsPerIteration = 32
 
 /** One message may add thousands of queries. Starting them all at once would block the server for a second. */
-function* startInTurns(subscriptions: ReadonlyArray<Subscription>): Effect.fn.Return<void> {
+function* startInPortions(subscriptions: ReadonlyArray<Subscription>): Effect.fn.Return<void> {
   const intake = yield* Intake
   const waiting = subscriptions.filter(({ start }) => start !== undefined)
   while (waiting.length > 0) {
     const leave = intake && (yield* intake)
-    for (const subscription of waiting.splice(0, startsPerTurn)) {
+    for (const subscription of waiting.splice(0, startsPerIteration)) {
       subscription.start?.()
       void (subscription.query ?? subscription.authorization)?.refresh()
     }

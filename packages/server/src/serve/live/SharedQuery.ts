@@ -14,7 +14,7 @@ import {
   despiteOutages,
   hasExpired,
   holdsAt,
-  type InTurn,
+  type WithPermit,
   isUntouched,
   keptBytes,
   monotonicMillis,
@@ -78,7 +78,7 @@ export class Result {
 export interface Follower {
   readonly user: string | undefined
   /** Lets a run wait among the reads of this follower's user. */
-  readonly inTurn: (label: string) => InTurn
+  readonly withPermit: (label: string) => WithPermit
   /** Called when the query may have another result. */
   readonly wake: () => void
   /** Called after each new result. The follower may leave then. */
@@ -92,7 +92,7 @@ export interface Setting {
   /** The context of the one reader for which the query runs. `undefined`: it runs for many, and for no identity. */
   readonly personal: Context.Context<never> | undefined
   /** For the runs of several users. One of them must not be able to delay the others by filling its own lane. */
-  readonly inCommonTurn: (label: string, query: object) => InTurn
+  readonly withCommonPermit: (label: string, query: object) => WithPermit
 }
 
 export class SharedQuery {
@@ -115,7 +115,7 @@ export class SharedQuery {
   #timer: Fiber.Fiber<unknown> | undefined
   /** When the last run ended, by the monotonic clock. */
   #endedMillis = 0
-  /** How long the last run took, without the wait for its turn. */
+  /** How long the last run took, without the wait for a permit. */
   #tookMillis = 0
 
   constructor(key: string, served: ServedQuery, body: SharedQuery["body"], setting: Setting) {
@@ -136,7 +136,7 @@ export class SharedQuery {
     return this.#inTime?.isOpen() === true
   }
 
-  /** Whether the last run would have been late even without a wait for its turn. */
+  /** Whether the last run would have been late even without a wait for a permit. */
   get isSlow(): boolean {
     return this.#tookMillis > maxHoldMillis
   }
@@ -229,13 +229,13 @@ export class SharedQuery {
     for (const follower of this.followers) follower.wake()
   }
 
-  #turn(): InTurn {
+  #permit(): WithPermit {
     const { label } = this.served
     let first: Follower | undefined
     for (const follower of this.followers) {
-      if (follower.user !== (first ??= follower).user) return this.setting.inCommonTurn(label, this)
+      if (follower.user !== (first ??= follower).user) return this.setting.withCommonPermit(label, this)
     }
-    return first?.inTurn(label) ?? this.setting.inCommonTurn(label, this)
+    return first?.withPermit(label) ?? this.setting.withCommonPermit(label, this)
   }
 
   #start(restartMillis = Math.max(firstRestartMillis, 2 * this.#tookMillis)): void {
@@ -246,7 +246,7 @@ export class SharedQuery {
       beganMillis = this.#nowMillis()
       return runQuery(this.body, this.setting.store, { label: this.served.name })
     })
-    const once = Effect.suspend(() => this.#turn()(timed))
+    const once = Effect.suspend(() => this.#permit()(timed))
     const retried = despiteOutages(this.setting.store, once, isOutage)
     const ended = Effect.flatMap(Effect.exit(retried), (exit) => {
       const run = Exit.isSuccess(exit) ? exit.value : undefined

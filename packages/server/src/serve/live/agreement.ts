@@ -9,7 +9,7 @@
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
-import { type InTurn, runQuery } from "@weft/domain/internal"
+import { type WithPermit, runQuery } from "@weft/domain/internal"
 import { unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { maxHoldMillis } from "../../protocol/live/liveFrames.ts"
@@ -32,14 +32,14 @@ export class JointRuns {
   readonly #running = new Map<string, Fiber.Fiber<Results | undefined>>()
 
   /** Returns a result for each of the sorted queries, or `undefined` if that takes too long or the store fails. */
-  run(queries: ReadonlyArray<SharedQuery>, inTurn: InTurn): Effect.Effect<Results | undefined> {
+  run(queries: ReadonlyArray<SharedQuery>, withPermit: WithPermit): Effect.Effect<Results | undefined> {
     const key = JSON.stringify(queries.map((query) => query.key))
     const known = this.#running.get(key)
     if (known !== undefined) return Fiber.join(known)
     const { context, store } = queries[0]!.setting
     const bodies = Effect.forEach(queries, ({ body }) => body, { concurrency: "unbounded" })
     const results = Effect.flatMap(
-      inTurn(runQuery(bodies, store, { label: "live queries" })),
+      withPermit(runQuery(bodies, store, { label: "live queries" })),
       ({ attempt, value, version }) =>
         Effect.forEach(queries, (query, i) =>
           Effect.map(query.textOf(value[i]!), (text) => new Result(text, version, attempt.clockMillis))

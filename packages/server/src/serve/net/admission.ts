@@ -23,7 +23,7 @@ import type { Claims } from "../../protocol/connection/introduction.ts"
 import type { TokenCheck } from "../../protocol/connection/tokenProof.ts"
 import { readingAfter, UntilRead, untilReadOf } from "../limits/backpressure.ts"
 import { ChunkPace, measuredPace } from "../limits/ChunkPace.ts"
-import { Intake, intakes, readingInTurns } from "../limits/Intake.ts"
+import { Intake, intakes, readingWithPermits } from "../limits/Intake.ts"
 import { CurrentAccount } from "../limits/Memory.ts"
 import { ConnectionSlots } from "./ConnectionSlots.ts"
 import { Upgraded } from "./Upgraded.ts"
@@ -175,7 +175,7 @@ export const admitClients = (
                 const intake = caller._tag === "EndUser" ? intakeOf(account!) : undefined
                 const batched = batchWrites(connection, () => stream)
                 const limited = readingAfter(withKeepAlive(batched, socket, stream), untilRead)
-                return handler(intake === undefined ? limited : readingInTurns(limited, intake)).pipe(
+                return handler(intake === undefined ? limited : readingWithPermits(limited, intake)).pipe(
                   (served) => untilExpiry(caller, socket, served),
                   Effect.provideContext(services.pipe(Context.add(UntilRead, untilRead), Context.add(Intake, intake))),
                   // Effect's RPC server reports a connection that was reset as a defect. `Intake` interrupts one that has ended.
