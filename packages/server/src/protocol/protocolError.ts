@@ -25,19 +25,27 @@ export class ClockSkew extends Schema.TaggedError<ClockSkew>()("@weft/ClockSkew"
 export class FenceLost extends Schema.TaggedError<FenceLost>()("@weft/FenceLost", { index: Schema.Int }) {}
 
 /**
- * A copy of a mutation did nothing, because the one before it has not had its turn (`mutations.ts`). `isPast`: because its
- * own turn is over, and the server can't tell the outcome.
+ * A copy of a mutation did nothing, because the one before it was not tried yet (`mutations.ts`). `isPast`: because the
+ * queue is past it, and the server can't tell the outcome.
  */
-export class OutOfTurn extends Schema.TaggedError<OutOfTurn>()("@weft/OutOfTurn", { isPast: Schema.Boolean }) {}
+export class OutOfOrder extends Schema.TaggedError<OutOfOrder>()("@weft/OutOfOrder", { isPast: Schema.Boolean }) {}
 
-export const isOutOfTurn: (error: unknown) => error is OutOfTurn = Schema.is(OutOfTurn)
-export const isTooEarly = (error: unknown): boolean => isOutOfTurn(error) && !error.isPast
+export const isOutOfOrder: (error: unknown) => error is OutOfOrder = Schema.is(OutOfOrder)
+export const isTooEarly = (error: unknown): boolean => isOutOfOrder(error) && !error.isPast
 export const isClockSkew: (error: unknown) => error is ClockSkew = Schema.is(ClockSkew)
 export const isFenceLost: (error: unknown) => error is FenceLost = Schema.is(FenceLost)
 export const isRetriesExhausted: (error: unknown) => error is RetriesExhausted = Schema.is(RetriesExhausted)
 export const isTransactionTimeout: (error: unknown) => error is TransactionTimeout = Schema.is(TransactionTimeout)
 
-const commonFailures = [StoreError, ServerDefect, ClockSkew, FenceLost, OutOfTurn, RetriesExhausted, TransactionTimeout]
+const commonFailures = [
+  StoreError,
+  ServerDefect,
+  ClockSkew,
+  FenceLost,
+  OutOfOrder,
+  RetriesExhausted,
+  TransactionTimeout
+]
 
 /** All that a call can fail with. `error`: the errors that its operation declares. */
 export const failuresOf = (error: Schema.Constraint | undefined) =>

@@ -239,8 +239,8 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
     // A refusal names the member, so it needs the right even if the operation would check that itself.
     const work = refusal === undefined && right === "own" ? run : permit(run)
     const transact = (checked: typeof work) => around(checked, call)
-    const inTurn = call.mutation?.run(transact(work)) ?? inOrder(pipelined, ordered, work, transact)
-    const handled = others.live.reporting(request, inTurn)
+    const sequenced = call.mutation?.run(transact(work)) ?? inOrder(pipelined, ordered, work, transact)
+    const handled = others.live.reporting(request, sequenced)
     const discreet = Effect.catch(handled, ordered.isFunction ? failInFunction : fail)
     const reported = isUpkeep === true ? discreet : reportingDefects(label, discreet)
     return atStore(member.store, headers, true, underHeaders(stores, headers, reported))

@@ -263,7 +263,7 @@ it("on a store in memory, a late copy does nothing, and a copy of a call that ha
     })
   ))
 
-it("a copy of a mutation runs only in its turn, whatever its connection has seen", () =>
+it("a copy of a mutation runs only when it is next, whatever its connection has seen", () =>
   simulated(
     Effect.gen(function* () {
       const { port } = yield* serveRecord(record, MemoryBackend.layer(), { rawStore: false })

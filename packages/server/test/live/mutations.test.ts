@@ -334,7 +334,7 @@ test("if the server refuses the query of the progress, results go on as not curr
   yield* until(() => shown.at(-1) === "(old)a" && Equal.equals(live.snapshot().latest(log), Exit.succeed("z")))
 })
 
-test("a repeated idempotency key and a removal have their turns, too", function* () {
+test("a repeated idempotency key and a removal keep their place in the order, too", function* () {
   const { edit, live, outcomes, use } = yield* start()
   edit("one", "a", "key")
   edit("one", "a", "key")

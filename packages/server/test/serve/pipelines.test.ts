@@ -10,17 +10,17 @@ import { inOrder, type PipelinedCall } from "../../src/serve/calls/PipelinedCall
 import { Pipelines } from "../../src/serve/calls/Pipelines.ts"
 
 /**
- * Returns a function that starts call `number` of one pipeline. The call is checked when `ready` has ended, and with `inTurn`
+ * Returns a function that starts call `number` of one pipeline. The call is checked when `ready` has ended, and with `isAfterEarlier`
  * only after the calls before it. Without `ready`, it has a stored result, which is not checked.
  */
 const pipelineOf = (pipeline: string) => {
   const [pipelines, client] = [new Pipelines(), new ServerClient(1)]
-  return (number: number, ready?: Effect.Effect<unknown, unknown>, inTurn = false) =>
+  return (number: number, ready?: Effect.Effect<unknown, unknown>, isAfterEarlier = false) =>
     pipelines
       .call(client, { pipeline, number, previous: number - 1, followsUnknown: false }, (pipelined) => {
         if (ready === undefined) return Effect.void
         const checked = pipelined.checked(Store, Effect.void, { store: Store, takes: false, isFunction: false })
-        return Effect.andThen(ready, inTurn ? pipelined.afterEarlier(checked) : checked)
+        return Effect.andThen(ready, isAfterEarlier ? pipelined.afterEarlier(checked) : checked)
       })
       .pipe(Effect.match({ onSuccess: () => "ran", onFailure: () => "refused" }), (call) =>
         // `withServices` provides what the check needs.

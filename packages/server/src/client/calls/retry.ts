@@ -15,10 +15,10 @@ import {
   type ClockSkew,
   defectOf,
   isClockSkew,
-  isOutOfTurn,
+  isOutOfOrder,
   isTooEarly,
   isUnknownCall,
-  type OutOfTurn
+  type OutOfOrder
 } from "../../protocol/protocolError.ts"
 import type { Dated } from "./datedCalls.ts"
 
@@ -64,7 +64,7 @@ export const isFinal = (cause: Cause.Cause<unknown>): cause is Cause.Cause<Store
   isAnswer(cause) &&
   refusalForNow(cause) === undefined &&
   !isClockSkew(Cause.squash(cause)) &&
-  !isOutOfTurn(Cause.squash(cause))
+  !isOutOfOrder(Cause.squash(cause))
 
 export const notAnswered = (tag: string, loss: string): StoreError =>
   unavailable(`${tag} was not answered: ${loss}. Nothing was changed. Check that the server runs, and try again`)
@@ -105,11 +105,11 @@ interface Retries<E> extends Retried {
 
 /** A refusal of the last copy must not hide that a lost one may have taken effect. */
 const errorAfter = (
-  refusal: StoreError | ClockSkew | OutOfTurn,
+  refusal: StoreError | ClockSkew | OutOfOrder,
   isLost: boolean,
   { tag, unknown, waits }: Retries<unknown>
 ): StoreError => {
-  if (isClockSkew(refusal) || isOutOfTurn(refusal)) {
+  if (isClockSkew(refusal) || isOutOfOrder(refusal)) {
     const loss = isClockSkew(refusal) ? refusal.message : "the server can't tell its outcome any more"
     return unknown?.(loss) ?? notAnswered(tag, loss)
   }

@@ -14,9 +14,9 @@ export const maxWaitingMutations = 50
 
 /** How far a queue has come at one version of the store. */
 export interface Progress {
-  /** The number of the last mutation that has had its turn, or 0. */
+  /** The number of the last mutation that the server has tried, or 0. */
   readonly last: number
-  /** Those that have begun to wait for data in their turn, and may still take effect. */
+  /** Those that have begun to wait for data when they were tried, and may still take effect. */
   readonly waiting: ReadonlyArray<number>
 }
 

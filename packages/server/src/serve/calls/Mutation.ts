@@ -1,9 +1,9 @@
 /**
- * Gives each mutation of a page one turn, in the order of its queue (`protocol/live/mutations.ts`). In its turn, a mutation
+ * Tries each mutation of a page once, in the order of its queue (`protocol/live/mutations.ts`). When it is next, a mutation
  * succeeds, fails or begins to wait. Each of the three commits its number.
  *
  * A page retries whatever was refused for now, on any server. So no connection knows whether an earlier mutation will come
- * again, and only the entry of the pipeline decides whose turn it is.
+ * again, and only the entry of the pipeline decides which one is next.
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
@@ -17,7 +17,7 @@ import type { QueryBody } from "../../collections/Kind.ts"
 import { deduplicationMillis } from "../../protocol/calls/callId.ts"
 import { Name } from "../../protocol/calls/sessionHeaders.ts"
 import { includes, maxWaitingMutations, mutationExpiryMillis, type Progress } from "../../protocol/live/mutations.ts"
-import { isTooEarly, OutOfTurn } from "../../protocol/protocolError.ts"
+import { isTooEarly, OutOfOrder } from "../../protocol/protocolError.ts"
 import type { AnyEffect, PipelinedCall } from "./PipelinedCall.ts"
 import { type PipelineEntry, readEntry, writeEntry } from "./pipelineEntries.ts"
 
@@ -25,7 +25,7 @@ import { type PipelineEntry, readEntry, writeEntry } from "./pipelineEntries.ts"
 export const keepMutationMillis = mutationExpiryMillis + deduplicationMillis
 
 /** Ends a transaction that would wait before the entry says so. It never leaves `Mutation.run`. */
-const wouldWait = new OutOfTurn({ isPast: false })
+const wouldWait = new OutOfOrder({ isPast: false })
 
 export class Mutation {
   readonly #call: PipelinedCall
@@ -38,7 +38,7 @@ export class Mutation {
     this.#mayWait = mayWait
   }
 
-  /** Runs the transactions of the mutation. Unless they find a stored outcome, they must use `inTurn`. */
+  /** Runs the transactions of the mutation. Unless they find a stored outcome, they must use `inOrder`. */
   run<A>(transactions: AnyEffect<A>): AnyEffect<A> {
     const beginWait = () => {
       const marked = Effect.flatMap(this.#entry, (entry) =>
@@ -51,15 +51,15 @@ export class Mutation {
   }
 
   /** Runs the step that makes and stores the outcome. `isDenied`: the user lacks the right, and must not fill the store. */
-  inTurn<A>(step: AnyEffect<A>, isDenied: boolean): AnyEffect<A> {
+  inOrder<A>(step: AnyEffect<A>, isDenied: boolean): AnyEffect<A> {
     return Effect.flatMap(this.#entry, (entry) => {
       const refusal = this.#refusal(entry)
       if (refusal !== undefined) return Effect.fail(refusal)
       if (isDenied && entry.last === 0) return step
       const insteadOfWait = () =>
         Effect.fail(this.#others(entry).length < maxWaitingMutations ? wouldWait : tooManyWait())
-      const isFirstTurn = this.#call.order.number > entry.last
-      return Effect.tap(this.#mayWait && isFirstTurn ? Tx.orElse(step, insteadOfWait) : step, this.#write(entry, false))
+      const isFirstTry = this.#call.order.number > entry.last
+      return Effect.tap(this.#mayWait && isFirstTry ? Tx.orElse(step, insteadOfWait) : step, this.#write(entry, false))
     })
   }
 
@@ -67,10 +67,10 @@ export class Mutation {
     return Effect.flatMap(currentCaller, ({ user }) => readEntry(this.#store, user, this.#call.order.pipeline))
   }
 
-  #refusal(progress: Progress): OutOfTurn | undefined {
+  #refusal(progress: Progress): OutOfOrder | undefined {
     const { number, previous } = this.#call.order
     const isPast = includes(progress, number)
-    return isPast || progress.last < previous ? new OutOfTurn({ isPast }) : undefined
+    return isPast || progress.last < previous ? new OutOfOrder({ isPast }) : undefined
   }
 
   /** Returns the other mutations that wait. Without a `previous`, the page has given up all earlier ones. */

@@ -7,7 +7,7 @@
  *
  * | state | meaning | at its check, the call | later calls |
  * | --- | --- | --- | --- |
- * | `ordered` | It must commit in its turn. | writes the entry, or is refused as a late copy | wait for it |
+ * | `ordered` | It must commit in order. | writes the entry, or is refused as a late copy | wait for it |
  * | `behindFailure` | The call before it has failed, and may come again. | is refused | wait, and are refused, too |
  * | `waiting` | It is a function that waits, perhaps for a later call. | leaves the entry as it is | pass it |
  * | `ended` | Its handler has returned. | has no check | pass it |
@@ -161,7 +161,7 @@ export class PipelinedCall {
     this.#wakeNext(fiber)
   }
 
-  /** The next call runs in a later turn, when the commit of this one is queued. */
+  /** The next call runs in a later iteration of the event loop, when the commit of this one is queued. */
   #wakeNext(fiber: Fiber.Fiber<unknown, unknown>): void {
     if (this.#waiters.length > 0)
       for (const wake of this.#waiters.splice(0)) fiber.currentDispatcher.scheduleTask(wake, 0)
@@ -320,7 +320,7 @@ interface Ordered {
   readonly isFunction: boolean
 }
 
-/** Runs the `work` of a call in its turn. `transact` runs it at most once, and in a transaction if it needs one. */
+/** Runs the `work` of a call in its order. `transact` runs it at most once, and in a transaction if it needs one. */
 export const inOrder = (
   call: PipelinedCall | undefined,
   ordered: Ordered,

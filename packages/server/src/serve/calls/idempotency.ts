@@ -27,7 +27,7 @@ import { ifPermitted, type Permit } from "../../auth/permitted.ts"
 import type { IdempotencyKey, Requeuing } from "../../collections/Kind.ts"
 import { type CallId, late, maxAgeMillis, maxLeadMillis, clockSkew } from "../../protocol/calls/callId.ts"
 import { mutationExpiryMillis } from "../../protocol/live/mutations.ts"
-import { OutOfTurn } from "../../protocol/protocolError.ts"
+import { OutOfOrder } from "../../protocol/protocolError.ts"
 import { ownInterruptionAsDefect, reportingDefects } from "../errors/defects.ts"
 import { keepMutationMillis, type Mutation } from "./Mutation.ts"
 import { finalErrorOf, hasGivenUp, type Outcome, outcomeCodec } from "./outcomes.ts"
@@ -148,7 +148,7 @@ const storageOf = <A>({ error, store, success }: Options, isOfMutations: boolean
   if (!isOfMutations) return { ...codec, calls: storedCalls(store), maxAge: maxAgeMillis }
   // After `CommitUnknown`, a page would ask for an unreadable outcome for ever.
   const decode = (text: string, secret: string, id: CallId) =>
-    Effect.mapError(codec.decode(text, secret, id), () => new OutOfTurn({ isPast: true }))
+    Effect.mapError(codec.decode(text, secret, id), () => new OutOfOrder({ isPast: true }))
   return { ...codec, decode, calls: storedCalls(store, keepMutationMillis), maxAge: mutationExpiryMillis }
 }
 
@@ -230,7 +230,7 @@ const inStore = <A>(given: Options, isOfMutations: boolean) => {
             )
           )
         )
-        return call.mutation?.inTurn(step, isRefused) ?? step
+        return call.mutation?.inOrder(step, isRefused) ?? step
       })
     })
   }

@@ -12,7 +12,7 @@ import { hasNoSession } from "../../protocol/calls/sessionHeaders.ts"
 import {
   failuresOf,
   isClockSkew,
-  isOutOfTurn,
+  isOutOfOrder,
   isRetriesExhausted,
   isTransactionTimeout
 } from "../../protocol/protocolError.ts"
@@ -29,7 +29,7 @@ export const finalErrorOf = (cause: Cause.Cause<unknown>): Option.Option<unknown
   Option.filter(Cause.hasInterrupts(cause) ? Option.none() : Cause.findErrorOption(cause), (error) =>
     StoreError.is(error)
       ? isRefusedBy(error, "maxWaiters") || !(isStoreFailure(error) || hasNoSession(error))
-      : !isClockSkew(error) && !isOutOfTurn(error)
+      : !isClockSkew(error) && !isOutOfOrder(error)
   )
 
 /** Whether a function has reached its `retry` or its `timeout`. */
