@@ -3,8 +3,8 @@
  * writes to the disk, applies commands and answers requests. `RaftNode` wraps it for applications.
  *
  * It gets its sockets, disk, clock and timers from outside (`driver/Ports.ts`), so a simulation can run the same code.
- * It works in turns. Each turn processes everything that has arrived, sends the messages, makes one disk write, applies
- * committed entries, and answers requests (Raft thesis, 10.2.1). A request starts a turn after all callbacks that are
+ * It works in cycles. Each cycle processes everything that has arrived, sends the messages, makes one disk write, applies
+ * committed entries, and answers requests (Raft thesis, 10.2.1). A request starts a cycle after all callbacks that are
  * already due, so a burst of requests becomes one write.
  *
  * Guarantees: every request ends exactly once, at the latest after `requestTicks`, unless the caller cancels it with
@@ -36,7 +36,7 @@ export interface DriverOptions {
   readonly clock: ClockPort
   readonly defer: DeferPort
   /**
-   * Runs a callback as soon as the present one has returned: `queueMicrotask`. Messages and the disk start a turn this way,
+   * Runs a callback as soon as the present one has returned: `queueMicrotask`. Messages and the disk start a cycle this way,
    * because a command waits for several of them in a row. Default `defer`.
    */
   readonly soon?: DeferPort
@@ -45,14 +45,14 @@ export interface DriverOptions {
   readonly maxResults?: number
   /** The same limit in bytes. Default 16 MiB. */
   readonly maxResultBytes?: number
-  /** Rounds of work per turn, which also ends after a tenth of a tick. Then other callbacks can run. Default 8. */
+  /** Rounds of work per cycle, which also ends after a tenth of a tick. Then other callbacks can run. Default 8. */
   readonly maxRounds?: number
 }
 
 const outcomeUnknown = { _tag: "Unknown" } as const
 
-/** Once a turn has taken this long, the rest of its work waits for the next one. */
-const maxTurnTicks = 0.1
+/** Once a cycle has taken this long, the rest of its work waits for the next one. */
+const maxCycleTicks = 0.1
 
 const makeReplica = ({ machine, raft }: DriverOptions): Replica =>
   new Replica(machine, { supports: raft.supports ?? 0, limits: { ...Types.defaultLimits, ...raft.limits } })
@@ -88,8 +88,8 @@ export class Driver {
   private readonly maxRounds: number
   private readonly chunkBytes: number
   private readonly inbox = new Outbox<Types.Input>()
-  /** A turn, as a function for `defer`. */
-  private readonly turn = (): void => this.runTurn()
+  /** A cycle, as a function for `defer`. */
+  private readonly cycle = (): void => this.runCycle()
   private isTickDue = false
   private isScheduled = false
   private isWorking = false
@@ -133,19 +133,19 @@ export class Driver {
     return this.hasEnded
   }
 
-  /** Runs the timers in the next turn. Call it about once per tick. */
+  /** Runs the timers in the next cycle. Call it about once per tick. */
   tick(): void {
     this.isTickDue = true
     this.schedule()
   }
 
-  /** Accepts a message, and keeps it until the next turn. The caller limits how many it reads from its sockets. */
+  /** Accepts a message, and keeps it until the next cycle. The caller limits how many it reads from its sockets. */
   receive(message: Types.Message): void {
     this.enqueue({ _tag: "Receive", message }, this.options.soon)
   }
 
   /**
-   * Proposes a command or a session operation, here or through the leader. Calls `done` once, in a later turn. The log
+   * Proposes a command or a session operation, here or through the leader. Calls `done` once, in a later cycle. The log
    * keeps `proposal.data` itself, so never change these bytes afterwards. With `atAppend`, the outcome is `Appended` as
    * soon as the leader has the command in its log.
    */
@@ -221,7 +221,7 @@ export class Driver {
     }
   }
 
-  /** Passes a request to the core in the next turn. If the node has stopped, answers it at once. */
+  /** Passes a request to the core in the next cycle. If the node has stopped, answers it at once. */
   private submit(request: OpenRequest, input: (requestId: number) => Types.Input): Cancel {
     if (this.hasEnded) {
       this.endWithoutAnswer(request)
@@ -238,27 +238,27 @@ export class Driver {
     this.schedule(defer)
   }
 
-  /** Reports a finished disk operation to the core: at once in the turn that requested it, otherwise in the next one. */
+  /** Reports a finished disk operation to the core: at once in the cycle that requested it, otherwise in the next one. */
   private reportToCore(input: Types.Input): void {
     if (this.isWorking) this.raft.step(input)
     else this.enqueue(input, this.options.soon)
   }
 
-  /** Requests another turn, unless one is scheduled or running. */
+  /** Requests another cycle, unless one is scheduled or running. */
   private schedule(defer = this.options.defer): void {
     if (this.isScheduled || this.hasEnded) return
     this.isScheduled = true
-    defer(this.turn)
+    defer(this.cycle)
   }
 
-  private runTurn(): void {
+  private runCycle(): void {
     if (this.hasEnded) return
     try {
-      const until = this.takeInputs() + maxTurnTicks
+      const until = this.takeInputs() + maxCycleTicks
       for (let rounds = 0; !this.hasEnded && (!this.inbox.isEmpty || this.raft.hasWork()); rounds++) {
         if (rounds > 0 && (rounds === this.maxRounds || this.options.clock.ticks() > until))
-          return this.options.defer(this.turn)
-        // Requests that were made by the callbacks of others. They need not wait for the next turn.
+          return this.options.defer(this.cycle)
+        // Requests that were made by the callbacks of others. They need not wait for the next cycle.
         if (!this.inbox.isEmpty) this.takeInputs()
         this.performWork(this.raft.ready())
       }
@@ -271,7 +271,7 @@ export class Driver {
   /** Passes everything that has arrived to the core. Returns the time in ticks. */
   private takeInputs(): number {
     const inputs = this.inbox.take()
-    // Read the clock after taking the turn's messages. Otherwise a pause could give an old message a new time.
+    // Read the clock after taking the cycle's messages. Otherwise a pause could give an old message a new time.
     const now = this.options.clock.ticks()
     this.raft.step({ _tag: "Clock", now, suspended: this.options.clock.suspendedTicks?.() })
     for (const input of this.requests.withoutCancelled(inputs)) this.raft.step(input)

@@ -7,7 +7,7 @@
  * `node:sqlite` is synchronous. `openWorker`, which `layer` uses, runs it in its own thread. The event loop never waits
  * for the disk, so heartbeats continue and the node notices a hung disk. `openInline` blocks the event loop until each
  * sync is done (0.1 to 1 ms here, unbounded on a bad disk), so a hung disk cannot be detected. Use it for tools and
- * tests, or for drivers that flush their sockets first and call once per turn.
+ * tests, or for drivers that flush their sockets first and call once per cycle.
  */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"

@@ -30,7 +30,7 @@ export interface Endpoint {
   readonly answer: (request: AdminRequest, identity: number | undefined) => Effect.Effect<AdminReply>
 }
 
-/** Where each member may be found. If there are several addresses, they are tried in turn. */
+/** Where each member may be found. If there are several addresses, they are tried one after the other. */
 export type Addresses = Readonly<Record<NodeId, ReadonlyArray<string>>>
 
 /** The open transport of one node. The driver uses `send` and `flush` for each message, so they are plain calls. */

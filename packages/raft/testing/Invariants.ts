@@ -64,7 +64,7 @@ export class RaftInvariants extends LogInvariants {
     this.acknowledged.check(node)
   }
 
-  /** Checks the work of a turn before the driver performs it. */
+  /** Checks the work of a cycle before the driver performs it. */
   checkOutput(node: ObservedNode, output: Output): void {
     for (const message of output.messages) this.checkMessage(node, message)
     const seen = this.seen.get(node.id)
@@ -157,7 +157,7 @@ export class RaftInvariants extends LogInvariants {
 
   /**
    * An entry must be on a majority of each set of voters in force (paper, 5.3; thesis 4.3). If the leader's
-   * configuration changed after the decision in this turn, the previous one counts. A copy that was acknowledged and
+   * configuration changed after the decision in this cycle, the previous one counts. A copy that was acknowledged and
    * then corrupted still counts: its node knows of the loss, and grants no vote by its log until it is repaired
    * (Alagappan 2018).
    */
@@ -199,7 +199,7 @@ export class RaftInvariants extends LogInvariants {
       "a node with unreadable entries does not campaign (Alagappan 2018)",
       () => `${node.id} becomes ${event.role} of term ${event.term}`
     )
-    // The node may already have another role at the end of the turn that made it a leader.
+    // The node may already have another role at the end of the cycle that made it a leader.
     if (event.role !== "leader") return
     if (node.foundsWithAll === true && this.leaders.size === 0) this.checkFounding(node, event.term)
     this.recordLeader(node.id, event.term)
@@ -263,8 +263,8 @@ export class RaftInvariants extends LogInvariants {
     this.rounds.checkRead(node, asked)
   }
 
-  /** After every turn: no value that only grows has decreased, and the indexes are in order. */
-  checkTurn(node: ObservedNode): void {
+  /** After every cycle: no value that only grows has decreased, and the indexes are in order. */
+  checkCycle(node: ObservedNode): void {
     this.checks++
     const { id, raft } = node
     const seen = this.seen.get(id)

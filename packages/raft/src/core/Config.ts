@@ -48,7 +48,7 @@ export interface Limits {
   /** Waiting reads. More are refused. Default 65,536. */
   readonly maxReads: number
 
-  /** Committed entries in one output. The driver applies several outputs in a turn. Default 256. */
+  /** Committed entries in one output. The driver applies several outputs in a cycle. Default 256. */
   readonly maxApplyEntries: number
   /** Bytes of committed entries in one output. A single larger entry is still returned. Default 1 MiB. */
   readonly maxApplyBytes: number

@@ -67,7 +67,7 @@ export class Fifo<T> {
 
 const noItems: ReadonlyArray<never> = []
 
-/** Collects the items of one turn. `take` returns them as an array that later pushes do not change. */
+/** Collects the items of one cycle. `take` returns them as an array that later pushes do not change. */
 export class Outbox<T> {
   private items: Array<T> | undefined = undefined
 

@@ -1,7 +1,7 @@
 /**
- * The inputs of the Raft protocol core: everything that can happen to a node, as data. In each turn, the driver passes
+ * The inputs of the Raft protocol core: everything that can happen to a node, as data. In each cycle, the driver passes
  * on what has arrived since the last one. It must provide:
- * - `Clock` or `Tick` at the start of every turn. Read the monotonic clock AFTER taking the turn's messages from the
+ * - `Clock` or `Tick` at the start of every cycle. Read the monotonic clock AFTER taking the cycle's messages from the
  *   sockets. Leases depend on it: after a pause, a node must not date an old heartbeat back to before the pause.
  * - `Persisted` for every `PersistWork`, in order.
  * - a response to every snapshot request in an output.
@@ -25,7 +25,7 @@ export interface Propose {
 
 /**
  * A linearizable read. Answered by `ReadReady` once the entries returned in `committed` are recent enough.
- * - `readIndex`: one heartbeat round serves all reads of a turn (thesis 6.4).
+ * - `readIndex`: one heartbeat round serves all reads of a cycle (thesis 6.4).
  * - `lease`: needs no round while the leader has a lease (6.4.1). Otherwise, and at a follower, the same as
  *   `readIndex`.
  */

@@ -175,7 +175,7 @@ export interface ForwardReply extends Envelope {
   readonly refused: RefusedReason | undefined
 }
 
-/** A follower asks for one read index for all reads of a turn. */
+/** A follower asks for one read index for all reads of a cycle. */
 export interface ReadIndex extends Envelope {
   readonly _tag: "ReadIndex"
   readonly batch: number

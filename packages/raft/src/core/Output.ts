@@ -1,5 +1,5 @@
 /**
- * The work that the Raft protocol core returns: messages to send, data to write, commands to apply. In each turn, the
+ * The work that the Raft protocol core returns: messages to send, data to write, commands to apply. In each cycle, the
  * driver calls `step` for every input that has arrived, then `ready()` once. Then it does the work in this order:
  * 1. Send `messages` and flush the sockets. Do this before a blocking disk call, so that the nodes' disks work in
  *    parallel.
@@ -10,7 +10,7 @@
  * 5. Make the snapshot of `snapshotWanted` and answer `chunkReads`. Both may take a while.
  *
  * Call `ready()` again while `hasWork()`, because `Persisted` releases messages. With an asynchronous disk, step 2
- * overlaps with the next turns. Writes must stay in the order of their numbers.
+ * overlaps with the next cycles. Writes must stay in the order of their numbers.
  *
  * Outputs never change after they are returned.
  */

@@ -54,7 +54,7 @@ export class Raft {
     this.state = restore(options, restored)
   }
 
-  /** Processes one input. Appends and heartbeats are built in `ready`, so all proposals of a turn share one append. */
+  /** Processes one input. Appends and heartbeats are built in `ready`, so all proposals of a cycle share one append. */
   step(input: Input): void {
     const s = this.state
     this.handle(s, input)
@@ -109,7 +109,7 @@ export class Raft {
     )
   }
 
-  /** Ends the turn and returns its work. `Output.ts` says in which order to do it. */
+  /** Ends the cycle and returns its work. `Output.ts` says in which order to do it. */
   ready(): Output {
     const s = this.state
     if (s.role === "leader") {
@@ -340,7 +340,7 @@ const hasCommitted = (s: State): boolean =>
   s.installing === undefined &&
   s.log.get(s.applied + 1)?.kind !== "corrupted"
 
-/** Returns committed entries, a limited number per turn, and answers the requests that waited for them. */
+/** Returns committed entries, a limited number per cycle, and answers the requests that waited for them. */
 const takeCommittedEntries = (s: State): ReadonlyArray<Entry> => {
   if (!hasCommitted(s)) return noEntries
   const { log } = s

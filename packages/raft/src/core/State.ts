@@ -150,7 +150,7 @@ export class State {
   isReplicationDue = false
   /** Follower: highest index up to which its log is known to equal that of this term's leader. */
   matchedIndex: Index = 0
-  /** Follower: the acknowledgement to send at the end of this turn. */
+  /** Follower: the acknowledgement to send at the end of this cycle. */
   ack: { readonly to: NodeId; index: Index; sentAt: number } | undefined = undefined
   /** Leader: the configuration in force is not committed, or its commit has not been handled yet. */
   configurationPending = false
@@ -181,7 +181,7 @@ export class State {
   readonly writes = new Fifo<WriteInFlight>()
   readonly heldForLog = new Fifo<HeldMessage>()
   readonly heldForHardState = new Fifo<HeldMessage>()
-  /** Messages of this turn that wait for its write. */
+  /** Messages of this cycle that wait for its write. */
   readonly newForLog = new Outbox<Message>()
   readonly newForHardState = new Outbox<Message>()
   diskHung = false
@@ -201,7 +201,7 @@ export class State {
   round = 0
   /** Reads at this node that have their index and wait until it is applied. */
   confirmedReads: Array<{ readonly requestId: number; readonly index: Index; readonly until: number }> = []
-  /** Follower: reads of this turn. They are sent to the leader as one batch. */
+  /** Follower: reads of this cycle. They are sent to the leader as one batch. */
   readsToForward: Array<number> = []
   /** Follower: batches of reads that the leader has not answered yet. */
   readonly batches = new Map<number, { readonly reads: ReadonlyArray<number>; readonly until: number }>()
@@ -244,7 +244,7 @@ export class State {
   repairRounds = 0
   repairReported = false
 
-  // Output of the turn
+  // Output of the cycle
   readonly messages = new Outbox<Message>()
   readonly replies = new Outbox<Reply>()
   readonly reads = new Outbox<ReadReady>()

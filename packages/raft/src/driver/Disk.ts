@@ -28,8 +28,8 @@ export interface DiskListener {
 /** Bytes of a snapshot that are read at once. */
 const readBytes = 256 * 1024
 
-/** Bytes that the state machine encodes or restores in one turn of the event loop. They may be thousands of values. */
-const turnBytes = 16 * 1024
+/** Bytes that the state machine encodes or restores in one iteration of the event loop. They may be thousands of values. */
+const iterationBytes = 16 * 1024
 
 /**
  * Restores `replica` from a stored snapshot, chunk by chunk, and then calls `done`: with `true`, with `false` if the
@@ -69,7 +69,7 @@ export const restoreSnapshot = (
   }
   const add = (restore: ChunkRestore, offset: number, chunk: Uint8Array): void => {
     if (chunk.length === 0) return readInto(restore, offset)
-    const part = chunk.subarray(0, turnBytes)
+    const part = chunk.subarray(0, iterationBytes)
     if (isOver() || !attempt(() => restore.add(part))) return
     defer(() => add(restore, offset + part.length, chunk.subarray(part.length)))
   }
@@ -83,11 +83,11 @@ export const restoreSnapshot = (
 function* portions(chunks: Iterable<Uint8Array>, size: number): Generator<Uint8Array | undefined> {
   let parts: Array<Uint8Array> = []
   let length = 0
-  let bytesInTurn = 0
+  let bytesInIteration = 0
   for (const chunk of chunks) {
-    bytesInTurn += chunk.length
-    if (bytesInTurn > turnBytes) {
-      bytesInTurn = 0
+    bytesInIteration += chunk.length
+    if (bytesInIteration > iterationBytes) {
+      bytesInIteration = 0
       yield undefined
     }
     for (let at = 0; at < chunk.length;) {

@@ -27,10 +27,10 @@ export class OpenRequests {
   private readonly deadlines = new Fifo<{ readonly until: number; last: number }>()
   private lastNumber = 0
   private lastWithDeadline = 0
-  /** A request was cancelled since the last turn. */
+  /** A request was cancelled since the last cycle. */
   private cancelled = false
 
-  /** `timeoutTicks`: time from the first turn of the driver that handles a request to the deadline of the request. */
+  /** `timeoutTicks`: time from the first cycle of the driver that handles a request to the deadline of the request. */
   constructor(timeoutTicks: number) {
     this.timeoutTicks = timeoutTicks
   }
@@ -89,7 +89,7 @@ export class OpenRequests {
     while (this.count > 0 && this.first <= last) taken.push(this.take(this.first)!)
   }
 
-  /** Removes the inputs of requests that were cancelled before their first turn. */
+  /** Removes the inputs of requests that were cancelled before their first cycle. */
   withoutCancelled(inputs: ReadonlyArray<Input>): ReadonlyArray<Input> {
     if (!this.cancelled) return inputs
     this.cancelled = false

@@ -17,7 +17,7 @@ export interface NetPort {
    * must not wait behind long messages (entries, forwarded commands, snapshots).
    */
   send(message: Types.Message): boolean | void
-  /** All messages of the turn are queued. Write them to the sockets now, before the driver uses the disk. */
+  /** All messages of the cycle are queued. Write them to the sockets now, before the driver uses the disk. */
   flush(): void
 }
 

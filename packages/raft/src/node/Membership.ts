@@ -149,7 +149,7 @@ const joinIntervalMillis = 200
 /** Steps without progress after which the reason is logged, about every 5 s. */
 const stepsToReport = 25
 
-/** Joins a cluster: asks the known nodes in turn, until this node is a member with the wanted role. Never fails. */
+/** Joins a cluster: asks the known nodes one after the other, until this node is a member with the wanted role. Never fails. */
 export const join = (
   driver: Driver,
   connections: Connections,

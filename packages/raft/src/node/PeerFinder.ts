@@ -59,7 +59,7 @@ export class PeerFinder {
   /** The members according to another node. They count while this node copies the log, which may have older ones. */
   private told: AddressBook = {}
   private readonly asking = new Set<string>()
-  /** The core gets `Abstain` only in its next turn. */
+  /** The core gets `Abstain` only in its next cycle. */
   private hasAbstained = false
   private rounds = 0
   /** The last warning about the founding. */

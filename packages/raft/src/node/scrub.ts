@@ -32,7 +32,7 @@ const scrubEntries = Effect.fnUntraced(function* (driver: Driver, storage: LogSt
 })
 
 /** Lets the driver handle what the disk has reported before. */
-const nextTurn = Effect.callback<void>((resume) => void setImmediate(() => resume(Effect.void)))
+const nextIteration = Effect.callback<void>((resume) => void setImmediate(() => resume(Effect.void)))
 
 const isSnapshotCorrupted = Effect.fnUntraced(function* (driver: Driver, storage: LogStorage) {
   const { snapshot } = driver.raft.snapshot()
@@ -42,7 +42,7 @@ const isSnapshotCorrupted = Effect.fnUntraced(function* (driver: Driver, storage
   for (let offset = 0; offset < bytes; offset += length) {
     const chunk = yield* read<Uint8Array | undefined>((done) => storage.readChunk({ index, offset, length }, done))
     if (chunk !== undefined) continue
-    yield* nextTurn
+    yield* nextIteration
     // Otherwise a newer snapshot has replaced it.
     return driver.raft.snapshotIndex === index && driver.raft.snapshot().installing === 0
   }

@@ -1,6 +1,6 @@
 /**
  * A TCP connection between two Raft nodes. It sends and receives frames, which are messages with a length and a
- * checksum (`frames.ts`). It writes all frames of one turn of the event loop together, and limits how many bytes wait
+ * checksum (`frames.ts`). It writes all frames of one iteration of the event loop together, and limits how many bytes wait
  * to be sent. Both ends send a keep-alive each second, so each notices a dead connection.
  */
 import type { Socket } from "node:net"

@@ -100,7 +100,7 @@ const hasData = ({ _tag }: Message): boolean =>
   _tag === "Commit"
 
 export interface PeerOptions {
-  /** At least one. They are tried in turn. */
+  /** At least one. They are tried one after the other. */
   readonly addresses: ReadonlyArray<string>
   readonly maxQueueBytes: number
   readonly connect: (address: string, purpose: Purpose, listener: ConnectionListener) => FrameSocket

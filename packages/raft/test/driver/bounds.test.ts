@@ -76,7 +76,7 @@ describe("every request", () => {
     assert.deepNestedInclude(outcome, { "applied.repeated": true })
   })
 
-  it("can be cancelled: before its turn it has no effect, later only its response is dropped", () => {
+  it("can be cancelled: before its cycle it has no effect, later only its response is dropped", () => {
     const cluster = new Cluster(() => new Words())
     const leader = cluster.leader!
     const answers: Array<unknown> = []

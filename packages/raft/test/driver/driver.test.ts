@@ -14,12 +14,12 @@ const bootstrap: Configuration = {
 
 type Sent<T extends Message["_tag"]> = Extract<Message, { readonly _tag: T }>
 
-/** Node `a` of three or one. The test decides when turns run and when the disk answers. */
+/** Node `a` of three or one. The test decides when cycles run and when the disk answers. */
 const makeNode = (voters = ["a", "b", "c"], limits: Partial<Limits> = {}, ticksPerCommand = 0, startedAt = 0) => {
   const disk = new MemoryDisk("a", { sync: "manual" })
-  const turns: Array<() => void> = []
+  const cycles: Array<() => void> = []
   const fatal: Array<unknown> = []
-  /** Writes that the disk had when the messages of a turn were flushed. */
+  /** Writes that the disk had when the messages of a cycle were flushed. */
   const flushed: Array<number> = []
   let sent: Array<Message> = []
   let applied = 0
@@ -38,13 +38,13 @@ const makeNode = (voters = ["a", "b", "c"], limits: Partial<Limits> = {}, ticksP
       net: { send: (message) => void sent.push(message), flush: () => flushed.push(disk.pending) },
       storage: disk.open(),
       clock: { ticks: () => now },
-      defer: (turn) => turns.push(turn),
+      defer: (cycle) => cycles.push(cycle),
       probe: { fatal: (error) => fatal.push(error), applied: () => applied++ }
     },
     undefined
   )
   const settle = (): void => {
-    for (let turn = turns.shift(); turn !== undefined; turn = turns.shift()) turn()
+    for (let cycle = cycles.shift(); cycle !== undefined; cycle = cycles.shift()) cycle()
   }
   const node = {
     disk,
@@ -52,11 +52,11 @@ const makeNode = (voters = ["a", "b", "c"], limits: Partial<Limits> = {}, ticksP
     fatal,
     flushed,
     settle,
-    /** Runs one turn. Returns the number of entries applied in it, and whether another turn is due. */
-    turn: () => {
+    /** Runs one cycle. Returns the number of entries applied in it, and whether another cycle is due. */
+    cycle: () => {
       const before = applied
-      turns.shift()?.()
-      return { applied: applied - before, more: turns.length > 0 }
+      cycles.shift()?.()
+      return { applied: applied - before, more: cycles.length > 0 }
     },
     wait: (ticks: number): void => void (now += ticks),
     tick: (count: number): void => {
@@ -163,20 +163,20 @@ describe("driver", () => {
     return node
   }
 
-  it("ends its turn after some work, so that the rest of the process can run", () => {
+  it("ends its cycle after some work, so that the rest of the process can run", () => {
     const node = makeBusy(0)
-    const first = node.turn()
+    const first = node.cycle()
     assert.isTrue(first.more)
     assert.isAtMost(first.applied, 8)
     node.settle()
     assert.strictEqual(node.driver.raft.applied, node.driver.raft.lastIndex)
   })
 
-  it("ends its turn early if the commands are slow", () => {
-    assert.isAtMost(makeBusy(0.06).turn().applied, 2)
+  it("ends its cycle early if the commands are slow", () => {
+    assert.isAtMost(makeBusy(0.06).cycle().applied, 2)
   })
 
-  it("reads the clock at the start of a turn, so a paused process wakes up without its lease", () => {
+  it("reads the clock at the start of a cycle, so a paused process wakes up without its lease", () => {
     const node = makeCandidate()
     node.sync()
     node.receive({ _tag: "VoteReply", from: "b", to: "a", term: 2, granted: true })

@@ -124,7 +124,7 @@ describe("a callback that throws", () => {
     throw bug
   }
 
-  it("harms neither the node nor the other requests of its turn", () => {
+  it("harms neither the node nor the other requests of its cycle", () => {
     const cluster = new Cluster(() => new Words())
     const leader = cluster.leader!
     const answers: Array<string> = []

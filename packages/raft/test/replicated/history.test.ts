@@ -17,7 +17,7 @@ const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/raft/test/repl
 const cuts = isFullScale ? 100 : 3
 const clientsPerNode = 2
 
-/** Runs clients whose reads have these consistencies in turn, and returns what they saw. */
+/** Runs clients whose reads rotate through these consistencies, and returns what they saw. */
 const record = Effect.fnUntraced(function* (consistencies: ReadonlyArray<Consistency>) {
   const transport = new LocalNetwork()
   const nodes = yield* startThree(

@@ -46,9 +46,9 @@ export class Cluster<Machine extends StateMachine = Words> {
   readonly sent: Array<Message> = []
   private readonly makeMachine: () => Machine
   private readonly raft: Partial<RaftOptions>
-  private turns: Array<() => void> = []
+  private cycles: Array<() => void> = []
   private now = 0
-  /** Number of turns and deliveries so far. */
+  /** Number of cycles and deliveries so far. */
   steps = 0
 
   constructor(makeMachine: () => Machine, limits: Partial<Limits> = {}, raft: Partial<RaftOptions> = {}) {
@@ -79,7 +79,7 @@ export class Cluster<Machine extends StateMachine = Words> {
         net: { send: (message) => this.send(message), flush: () => {} },
         storage: disk.open(),
         clock: { ticks: () => this.now },
-        defer: (turn) => this.turns.push(turn),
+        defer: (cycle) => this.cycles.push(cycle),
         probe: { fatal: (error) => this.fatal.push(error), thrown: (error) => this.thrown.push(error) },
         ...options
       },
@@ -96,7 +96,7 @@ export class Cluster<Machine extends StateMachine = Words> {
     this.sent.push(message)
     if (this.full.has(message.to)) return false
     const bytes = encodeMessage(message)
-    this.turns.push(() => {
+    this.cycles.push(() => {
       if (!this.cut.has(message.to) && !this.cut.has(message.from)) {
         this.drivers.get(message.to)?.receive(decodeMessage(bytes))
       }
@@ -104,11 +104,11 @@ export class Cluster<Machine extends StateMachine = Words> {
     return true
   }
 
-  /** Runs turns and delivers messages until nothing is left to do. */
+  /** Runs cycles and delivers messages until nothing is left to do. */
   settle(): void {
-    for (let turn = this.turns.shift(); turn !== undefined; turn = this.turns.shift()) {
+    for (let cycle = this.cycles.shift(); cycle !== undefined; cycle = this.cycles.shift()) {
       this.steps++
-      turn()
+      cycle()
     }
   }
 

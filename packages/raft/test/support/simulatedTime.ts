@@ -2,7 +2,7 @@
  * Runs whole nodes in simulated time. A node takes its timers and clocks from the globals, so this replaces them. Time
  * passes only when nothing else is left to do.
  */
-import { setImmediate as nextTurn } from "node:timers/promises"
+import { setImmediate as nextIteration } from "node:timers/promises"
 
 interface Timer {
   at: number
@@ -56,7 +56,7 @@ export const inSimulatedTime = async <A>(program: () => Promise<A>): Promise<A> 
     const result = program()
     const end = () => void (isOver = true)
     result.then(end, end)
-    for (await nextTurn(); !isOver; await nextTurn()) step()
+    for (await nextIteration(); !isOver; await nextIteration()) step()
     return await result
   } finally {
     for (const [owner, original] of originals) Object.assign(owner, original)

@@ -39,7 +39,7 @@ export class ConfigurationRules {
     )
   }
 
-  /** Call it after every turn. */
+  /** Call it after every cycle. */
   checkInForce({ id, raft }: ObservedNode): void {
     const { index } = raft.configuration
     const entry = raft.entry(index)

@@ -22,7 +22,7 @@ export class LeasePromises {
     if (transfer) this.transfers.add(`${term} ${from}`)
   }
 
-  /** The node has voted in its term in this turn. */
+  /** The node has voted in its term in this cycle. */
   checkVote({ id, mayNotVote, raft }: ObservedNode): void {
     const { term, vote } = raft
     invariant(
@@ -37,7 +37,7 @@ export class LeasePromises {
     )
   }
 
-  /** The leader has a lease after this turn. */
+  /** The leader has a lease after this cycle. */
   checkLease({ id, raft }: ObservedNode): void {
     invariant(
       raft.termOf(raft.commit) === raft.term,

@@ -130,7 +130,7 @@ export class ScenarioNode {
     })
     const { snapshot } = this.image
     if (snapshot !== undefined && !this.snapshotCorrupted) this.replica.restore(snapshot.meta.index, snapshot.bytes)
-    this.runTurn()
+    this.runCycle()
   }
 
   private restored(): Restored {
@@ -183,7 +183,7 @@ export class ScenarioNode {
   step(input: Input): void {
     if (this.raft === undefined) return
     this.raft.step(input)
-    this.runTurn()
+    this.runCycle()
   }
 
   tick(): void {
@@ -197,7 +197,7 @@ export class ScenarioNode {
       this.store(work)
       this.raft?.step({ _tag: "Persisted", write: work.write })
     }
-    this.runTurn()
+    this.runCycle()
   }
 
   private store(work: PersistWork): void {
@@ -216,7 +216,7 @@ export class ScenarioNode {
   }
 
   /** Runs the driver's loop until the core has no more work. */
-  runTurn(): void {
+  runCycle(): void {
     while (this.raft?.hasWork() === true) this.performWork(this.raft, this.raft.ready())
   }
 

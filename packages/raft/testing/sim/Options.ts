@@ -60,8 +60,8 @@ export interface SimOptions {
   /** Duration of the phase with faults, in microseconds. */
   readonly safetyMicros: number
   readonly tickMicros: number
-  /** Maximum delay between the arrival of a message and the turn that processes it. */
-  readonly turnMicros: number
+  /** Maximum delay between the arrival of a message and the cycle that processes it. */
+  readonly cycleMicros: number
   readonly limits: Partial<Limits>
   /** The clock drift that the nodes assume at most. `undefined`: no leases. */
   readonly leaseDriftBound: number | undefined
@@ -248,7 +248,7 @@ export const drawOptions = (seed: number, overrides: Overrides = {}): SimOptions
     spares: pick(overrides.spares, random.between(0, 2)),
     safetyMicros: pick(overrides.safetyMicros, random.between(12, 30) * 1_000_000),
     tickMicros: random.pick([20_000, 50_000, 100_000]),
-    turnMicros: random.pick([0, 200, 2000]),
+    cycleMicros: random.pick([0, 200, 2000]),
     limits: { ...drawLimits(random), ...overrides.limits },
     leaseDriftBound: withLeases ? assumed : undefined,
     // The ratio of the fastest and the slowest clock, (1 + d) / (1 - d), stays below 1 + assumed.

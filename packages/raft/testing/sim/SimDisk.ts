@@ -176,7 +176,7 @@ export class SimDisk {
     if (this.syncing) return
     this.syncing = true
     const processNumber = this.processNumber
-    // Wait until everything due now has run, so that all calls of a turn share one sync.
+    // Wait until everything due now has run, so that all calls of a cycle share one sync.
     this.events.after(0, () => {
       if (processNumber === this.processNumber) this.startSync()
     })

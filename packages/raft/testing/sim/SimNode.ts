@@ -122,10 +122,10 @@ export class SimNode {
         storage,
         clock: { ticks: () => this.ticks() },
         defer: (task) =>
-          events.after(this.random.below(options.turnMicros), () => {
+          events.after(this.random.below(options.cycleMicros), () => {
             if (!alive()) return
-            if (this.paused) this.heldTasks.push(() => this.runTurn(processNumber, observed, task))
-            else this.runTurn(processNumber, observed, task)
+            if (this.paused) this.heldTasks.push(() => this.runCycle(processNumber, observed, task))
+            else this.runCycle(processNumber, observed, task)
           }),
         probe: this.probe(processNumber, observed),
         maxResults: 64
@@ -168,16 +168,16 @@ export class SimNode {
     }
   }
 
-  private runTurn(processNumber: number, observed: ObservedNode, task: () => void): void {
+  private runCycle(processNumber: number, observed: ObservedNode, task: () => void): void {
     this.hasReadClock = false
     task()
     const { driver, world } = this
     if (processNumber !== this.processNumber || driver === undefined || driver.ended) return
-    // Between its turns, a driver copies snapshots. Its core then does not know the time, and may seem to have a lease.
+    // Between its cycles, a driver copies snapshots. Its core then does not know the time, and may seem to have a lease.
     if (!this.hasReadClock) return
     try {
       const { raft } = driver
-      world.invariants.checkTurn(observed)
+      world.invariants.checkCycle(observed)
       if (raft.role !== this.lastRole) {
         world.occurrences.add(`${this.lastRole} -> ${raft.role}`)
         this.lastRole = raft.role

@@ -46,5 +46,5 @@ const profiles: ReadonlyArray<Overrides> = [
   { onlyThese: true, faults: { version: 20, membership: 10, crash: 10, diskFail: 10, transfer: 10, stop: 5 } }
 ]
 
-/** Returns the profile of a seed, in turn. */
+/** Returns the profile of a seed. Consecutive seeds rotate through the profiles. */
 export const rareProfile = (seed: number): Overrides => profiles[seed % profiles.length] as Overrides

@@ -1,7 +1,7 @@
 /**
  * Answers linearizable reads without a log entry for each (Raft thesis, 6.4). The leader notes its commit index and
  * sends heartbeats. Once a majority has answered, it is certain that it still leads. It answers the reads when it has
- * applied the log up to that index. All reads of a turn share one round of heartbeats. Before a leader has committed an
+ * applied the log up to that index. All reads of a cycle share one round of heartbeats. Before a leader has committed an
  * entry of its own term it does not know the commit index, so reads wait. Followers ask the leader for an index and
  * read from their own state.
  */
@@ -75,7 +75,7 @@ export const refuseBatch = (s: State, id: number): void => {
   s.batches.delete(id)
 }
 
-/** Ends the turn. A leader starts one round for its new reads, a follower sends one request for its own. */
+/** Ends the cycle. A leader starts one round for its new reads, a follower sends one request for its own. */
 export const confirmNewReads = (s: State): void => {
   if (s.role === "leader" && s.newReads.length > 0 && s.commit >= s.termStart) {
     const reads = s.newReads

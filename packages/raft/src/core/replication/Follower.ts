@@ -122,7 +122,7 @@ export const useConfiguration = (s: State, entry: Entry): void => {
   handleNewConfiguration(s)
 }
 
-/** Collects one acknowledgement per turn. It is sent once everything that it covers is durable. */
+/** Collects one acknowledgement per cycle. It is sent once everything that it covers is durable. */
 const acknowledge = (s: State, message: Append, index: Index): void => {
   if (s.ack === undefined || s.ack.to !== message.from) s.ack = { to: message.from, index, sentAt: message.sentAt }
   else {

@@ -46,7 +46,7 @@ export class Log {
   /** Bytes of all entries in memory, `ENTRY_OVERHEAD_BYTES` included. */
   bytes = 0
   private list: Array<Entry> = []
-  /** The last slice made. The disk and the followers usually ask for the same one in a turn. */
+  /** The last slice made. The disk and the followers usually ask for the same one in a cycle. */
   private cachedFrom: Index = 0
   private cached: ReadonlyArray<Entry> | undefined = undefined
   private cachedMaxEntries = 0

@@ -161,7 +161,7 @@ export const sendOnceWritesDurable = (s: State, message: Message): void => {
 /** True if the disk was given the whole log. Messages about the log wait for the last write of it. */
 export const isLogSubmitted = (s: State): boolean => s.dirtyFrom === Infinity
 
-/** Ties the messages held in this turn to its write. Sends those whose state is already durable. */
+/** Ties the messages held in this cycle to its write. Sends those whose state is already durable. */
 export const sendOrHoldMessages = (s: State): void => {
   if (isLogSubmitted(s)) sendOrHold(s, s.newForLog, s.heldForLog, s.lastWrite)
   sendOrHold(s, s.newForHardState, s.heldForHardState, s.lastHardStateWrite)

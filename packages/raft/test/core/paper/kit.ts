@@ -69,7 +69,7 @@ export class Server {
         ...restored
       }
     )
-    this.turn()
+    this.cycle()
     // Let the election timeout pass in which a restarted node grants no votes.
     this.wait(this.electionTicks)
     this.take()
@@ -81,7 +81,7 @@ export class Server {
 
   step(...inputs: ReadonlyArray<Input>): this {
     for (const input of inputs) this.raft.step(input)
-    this.turn()
+    this.cycle()
     return this
   }
 
@@ -121,11 +121,11 @@ export class Server {
   persistAll(): this {
     const last = this.works[this.works.length - 1]
     if (last !== undefined) this.raft.step({ _tag: "Persisted", write: last.write })
-    this.turn()
+    this.cycle()
     return this
   }
 
-  private turn(): void {
+  private cycle(): void {
     while (this.raft.hasWork()) {
       const output = this.raft.ready()
       this.messages.push(...output.messages)

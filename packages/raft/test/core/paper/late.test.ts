@@ -6,7 +6,7 @@ import { append, command, heartbeat, Server, vote } from "./kit.ts"
 const proposal = () => ({ kind: "command", session: 0, sequence: 0, resolved: 0, data: new Uint8Array(1) }) as const
 
 describe("a new term", () => {
-  it("drops an acknowledgement of the same turn, which speaks for the old one", () => {
+  it("drops an acknowledgement of the same cycle, which speaks for the old one", () => {
     const a = new Server({ log: [1, 1] })
     a.raft.step({ _tag: "Receive", message: append(2, 2, 1, [command(3, 2)]) })
     a.step({ _tag: "Receive", message: vote(3, 3, 2, "c", true) })

@@ -39,10 +39,10 @@ interface Node {
   readonly id: string
 }
 
-/** Exchanges messages between nodes, with loss, until none is left or `turns` have passed. */
+/** Exchanges messages between nodes, with loss, until none is left or `cycles` have passed. */
 const pump = (nodes: ReadonlyArray<Node>, roll: (n: number) => number, loss: number, check: () => void): void => {
   const queue: Array<Message> = []
-  const turn = (node: Node): void => {
+  const cycle = (node: Node): void => {
     while (node.raft.hasWork()) {
       const output = node.raft.ready()
       for (const message of output.messages) if (loss === 0 || roll(loss) > 0) queue.push(message)
@@ -50,13 +50,13 @@ const pump = (nodes: ReadonlyArray<Node>, roll: (n: number) => number, loss: num
     }
     check()
   }
-  for (const node of nodes) turn(node)
+  for (const node of nodes) cycle(node)
   for (let count = 0; count < 2000 && queue.length > 0; count++) {
     const [message] = queue.splice(loss === 0 ? 0 : roll(queue.length), 1)
     const node = nodes.find(({ id }) => id === message?.to)
     if (node === undefined || message === undefined) continue
     node.raft.step({ _tag: "Receive", message })
-    turn(node)
+    cycle(node)
   }
 }
 
