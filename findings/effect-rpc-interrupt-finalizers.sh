@@ -3,7 +3,7 @@
 #
 # Expected: an interrupted caller ends with an interruption, and `Effect.ensuring` around the call runs, at any moment.
 # Seen: the scheduler can make the caller yield after `RpcClient` has installed its interruption handler, and before it
-# has forked the fiber that sends. An interruption in that turn ends the caller with the defect "Not a valid effect",
+# has forked the fiber that sends. An interruption in that iteration ends the caller with the defect "Not a valid effect",
 # and the runtime drops its stack with all finalizers. Provide `Scheduler.PreventSchedulerYield` to the call.
 set -eu
 folder=$(mktemp -d)
@@ -19,7 +19,7 @@ import { Rpc, RpcGroup, RpcTest } from "effect/rpc"
 
 const group = RpcGroup.make(Rpc.make("wait"))
 
-/** Does other work before each call, so that the caller's turn ends at each step of the call once. */
+/** Does other work before each call, so that the caller's iteration ends at each step of the call once. */
 const interruptAtEachStep = (label, wrap) =>
   Effect.gen(function* () {
     const client = yield* RpcTest.makeClient(group)

@@ -1,4 +1,4 @@
-/** No long call holds the event loop for more than a few pages. A Schema notes which entries each turn has converted. */
+/** No long call holds the event loop for more than a few pages. A Schema notes which entries each iteration has converted. */
 import { mkdtempSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
@@ -13,15 +13,15 @@ import * as Sim from "../packages/domain/testing/Sim.ts"
 
 type Call = Effect.Effect<unknown, unknown, Store>
 
-/** Two pages between two yields, and one more if a response arrives in the same turn. */
-const maxEntriesPerTurn = 3 * 1_024
+/** Two pages between two yields, and one more if a response arrives in the same iteration. */
+const maxEntriesPerIteration = 3 * 1_024
 
 const ids = Array.from({ length: 4_200 }, (_, id) => id)
 const pairs = ids.map((id) => [id, id] as const)
 
-const inTurn = new Set<number>()
+const inIteration = new Set<number>()
 const note = (id: number) => {
-  inTurn.add(id)
+  inIteration.add(id)
   return id
 }
 const noting = SchemaGetter.transform(note)
@@ -29,18 +29,18 @@ const Id = Schema.Int.pipe(Schema.decodeTo(Schema.Int, { decode: noting, encode:
 /** The transformation of a key does not run when the key is read, but a check does. */
 const Key = Schema.Int.check(Schema.makeFilter((id) => note(id) === id))
 
-/** Returns how many entries a call has converted, and the most of them between two turns of the event loop. */
+/** Returns how many entries a call has converted, and the most of them between two iterations of the event loop. */
 const watched = Effect.fnUntraced(function* (call: Call) {
   const all = new Set<number>()
   let most = 0
-  const endTurn = () => {
-    most = Math.max(most, inTurn.size)
-    for (const id of inTurn) all.add(id)
-    inTurn.clear()
-    next = setImmediate(endTurn)
+  const endIteration = () => {
+    most = Math.max(most, inIteration.size)
+    for (const id of inIteration) all.add(id)
+    inIteration.clear()
+    next = setImmediate(endIteration)
   }
-  inTurn.clear()
-  let next = setImmediate(endTurn)
+  inIteration.clear()
+  let next = setImmediate(endIteration)
   yield* Effect.ensuring(
     Effect.andThen(call, Effect.yieldNow),
     Effect.sync(() => clearImmediate(next))
@@ -119,7 +119,7 @@ describe.each([
   })
   it.each(Object.keys(calls))("%s", (name) => {
     expect(seen.get(name)!.all).toBeGreaterThanOrEqual(ids.length)
-    expect(seen.get(name)!.most).toBeLessThanOrEqual(maxEntriesPerTurn)
+    expect(seen.get(name)!.most).toBeLessThanOrEqual(maxEntriesPerIteration)
   })
 })
 
@@ -131,10 +131,10 @@ describe("the pauses", () => {
     expect(await Sim.make({ seed: 1 }).run(copy)).toEqual(pairs)
   })
 
-  it("spare short reads, however many turns have had one", () =>
+  it("spare short reads, however many iterations have had one", () =>
     Effect.gen(function* () {
       yield* map.setMany(pairs.slice(0, 100))
-      for (let turn = 0; turn < 50; turn++) {
+      for (let iteration = 0; iteration < 50; iteration++) {
         yield* Effect.promise(() => new Promise((go) => setImmediate(go)))
         const read = yield* Effect.forkChild(Tx.transact(Effect.all([map.keys(), map.keys()])), {
           startImmediately: true

@@ -28,7 +28,7 @@ const atOnce = { concurrency: "unbounded" } as const
 const lost = Effect.fail(commitUnknown("lost", { client: "another", sequence: 0 }))
 
 const test = (name: string, body: () => Generator<Effect.Effect<any, any, Scope.Scope>, void, never>) =>
-  it(name, () => new Sim({ idleTurns: 1 }).run(Effect.scoped(Effect.gen(body))))
+  it(name, () => new Sim({ idleIterations: 1 }).run(Effect.scoped(Effect.gen(body))))
 
 /** A store that makes one sync of 5 ms for each call, one after the other. `around` adds faults. */
 const slowStore = (

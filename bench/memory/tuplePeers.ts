@@ -25,7 +25,7 @@ export const rinda = (held: number, differs: Differs): Subject => ({
   }
 })
 
-/** Buckets by arity and first field, which are kept when empty. One awaited turn per pair. Waiting is not supported. */
+/** Buckets by arity and first field, which are kept when empty. One `await` per pair. Waiting is not supported. */
 export const buckets: Subject = {
   name: "a plain map of buckets",
   run: async (seconds) => {

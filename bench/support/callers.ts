@@ -2,7 +2,7 @@
  * Callers in child processes that each start an operation as soon as their last one has ended. All processes warm up
  * together, and measure the same span of time.
  */
-import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises"
+import { setImmediate as nextIteration, setTimeout as sleep } from "node:timers/promises"
 import { type Measure, percentile, warmUp } from "../lib.ts"
 import { answer } from "./children.ts"
 import { type Counts, growth, now, ownCpuMicros, sum } from "./counts.ts"
@@ -55,8 +55,8 @@ export const runCallers = async (
         await sleep(pauseMillis * (0.5 + Math.random()))
         start = now()
       }
-      // Each operation begins in a turn of its own, as if a request had arrived.
-      await nextTurn()
+      // Each operation begins in an iteration of its own, as if a request had arrived.
+      await nextIteration()
       await operation(caller)
       const end = now()
       if (end >= from && end < until) millis.push(end - start)

@@ -36,7 +36,7 @@ const recordWrites = Effect.gen(function* () {
   return writes
 })
 
-/** `deferrals` are turns of the event loop, timers, promises, and messages that wait for others. */
+/** `deferrals` are iterations of the event loop, timers, promises, and messages that wait for others. */
 const costOf = Effect.fnUntraced(function* <E>(writes: Writes, call: Effect.Effect<unknown, E>) {
   let deferrals = 0
   const init = (_: number, type: string) => {

@@ -98,5 +98,5 @@ export const measure = (row: Row, n: number, connect: (server: Service) => Servi
     return { ...counts }
   })
   // The cast is right: a row needs only a store.
-  return Sim.make({ idleTurns: 1 }).run(Effect.scoped(program) as Effect.Effect<typeof counts, unknown>)
+  return Sim.make({ idleIterations: 1 }).run(Effect.scoped(program) as Effect.Effect<typeof counts, unknown>)
 }

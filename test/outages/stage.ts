@@ -37,7 +37,7 @@ export class Stage {
   readonly logs: Array<string> = []
   /** The tags of the calls that clients have sent. */
   readonly sent = new Set<string>()
-  readonly #sim = Sim.make({ idleTurns: 1 })
+  readonly #sim = Sim.make({ idleIterations: 1 })
   readonly #store = MemoryBackend.make()
   #fault: Fault = {}
   readonly #healed = Latch.makeUnsafe(true)

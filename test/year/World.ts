@@ -26,7 +26,7 @@ export class World {
   #machines = 0
 
   constructor(seed?: number) {
-    this.sim = Sim.make({ seed, idleTurns: 1 })
+    this.sim = Sim.make({ seed, idleIterations: 1 })
   }
 
   /** The keys of all cells, as text. */

@@ -7,7 +7,7 @@
  * const store = Store.layer(RaftBackend.layer({ id: "a", path: "a.raft", members }))
  * ```
  *
- * Every node accepts commits and answers reads. Commits and reads of one turn of the event loop share a round trip from
+ * Every node accepts commits and answers reads. Commits and reads of one iteration of the event loop share a round trip from
  * the leader to a majority. docs/internals/RAFT.md has the details.
  */
 import { randomUUID } from "node:crypto"

@@ -12,7 +12,7 @@ import { client, directory, value } from "./file/support.ts"
 const file = Layer.unwrap(Effect.map(directory, (dir) => FileBackend.layer({ path: path.join(dir, "desk.weft") })))
 const streams = 20
 
-/** Lets the streams that woke go back to sleep. Beside a commit in each turn, they would report each one. */
+/** Lets the streams that woke go back to sleep. Beside a commit in each iteration, they would report each one. */
 const settle = Effect.replicateEffect(Effect.yieldNow, 20, { discard: true })
 
 describe.each([

@@ -83,7 +83,7 @@ export const withoutSyncMethods = <E>(layer: Layer.Layer<Backend, E>): Layer.Lay
       Backend.of({
         capabilities,
         changes,
-        // Delays each response by one turn of the scheduler, as a store in another process would.
+        // Delays each response by one iteration of the scheduler, as a store in another process would.
         commit: (requests) => Effect.andThen(Effect.yieldNow, commit(requests)),
         outcome,
         raiseEpoch,

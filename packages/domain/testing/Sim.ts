@@ -3,7 +3,7 @@
  * jumps to the next deadline, so a sleep takes no real time. Programs must use `Clock` for the time and `Random` or a
  * `Prng` for randomness, and do no I/O.
  *
- * The code may use `setImmediate`: time moves only after `idleTurns` turns of the event loop without a task.
+ * The code may use `setImmediate`: time moves only after `idleIterations` iterations of the event loop without a task.
  */
 import * as Clock from "effect/Clock"
 import * as Duration from "effect/Duration"
@@ -23,14 +23,14 @@ export interface Options {
   /** Called when no task can run, before time moves. Returns whether it made one runnable. */
   readonly onIdle?: (() => boolean) | undefined
   /**
-   * After so many turns of the event loop without a task, time moves. Callbacks of `setImmediate` have run by then.
+   * After so many iterations of the event loop without a task, time moves. Callbacks of `setImmediate` have run by then.
    * Default 3. With 1, a program that has no such callbacks runs faster.
    */
-  readonly idleTurns?: number | undefined
+  readonly idleIterations?: number | undefined
 }
 
-/** Maximum number of tasks per turn of the event loop, so that callbacks of `setImmediate` can run, too. */
-const tasksPerTurn = 256
+/** Maximum number of tasks per iteration of the event loop, so that callbacks of `setImmediate` can run, too. */
+const tasksPerIteration = 256
 
 /** Start of simulated time: 2026-01-01 in milliseconds since 1970. */
 const epochMillis = 1_767_225_600_000
@@ -53,7 +53,7 @@ export class Sim implements Scheduler.Scheduler {
   readonly #prng: Prng | undefined
   readonly #onIdle: () => boolean
   readonly #taskMillis: number
-  readonly #maxIdleTurns: number
+  readonly #maxIdleIterations: number
   readonly #sleepers: Array<Sleeper> = []
   /** Handlers share time slices with each other and with heartbeats, as they do on the host's event loop. */
   readonly #timeSlices = new TimeSlices({
@@ -63,7 +63,7 @@ export class Sim implements Scheduler.Scheduler {
   })
   #queue: Array<() => void> = []
   #isRunning = false
-  #idleTurns = 0
+  #idleIterations = 0
   #sleepCount = 0
   #nextDeadline = Number.POSITIVE_INFINITY
 
@@ -72,7 +72,7 @@ export class Sim implements Scheduler.Scheduler {
     this.#prng = options.seed === undefined ? undefined : new Prng(options.seed)
     this.#onIdle = options.onIdle ?? (() => false)
     this.#taskMillis = options.taskMillis ?? 0.01
-    this.#maxIdleTurns = options.idleTurns ?? 3
+    this.#maxIdleIterations = options.idleIterations ?? 3
     this.clock = this.#makeClock()
   }
 
@@ -94,7 +94,7 @@ export class Sim implements Scheduler.Scheduler {
 
   /** Reports that something waits and only `onIdle` can let it continue. */
   poke(): void {
-    this.#startTurns()
+    this.#startIterations()
   }
 
   /** Calls `wake` after a simulated time, as `setTimeout` does. Returns the function that cancels the timer. */
@@ -102,7 +102,7 @@ export class Sim implements Scheduler.Scheduler {
     const sleeper: Sleeper = { at: this.elapsedMillis + millis, order: this.#sleepCount++, wake }
     this.#sleepers.push(sleeper)
     this.#nextDeadline = Math.min(this.#nextDeadline, sleeper.at)
-    this.#startTurns()
+    this.#startIterations()
     return () => this.#removeSleeper(sleeper)
   }
 
@@ -121,32 +121,32 @@ export class Sim implements Scheduler.Scheduler {
 
   #schedule(task: () => void): void {
     this.#queue.push(task)
-    this.#startTurns()
+    this.#startIterations()
   }
 
-  #startTurns(): void {
-    this.#idleTurns = 0
+  #startIterations(): void {
+    this.#idleIterations = 0
     if (this.#isRunning) return
     this.#isRunning = true
-    setImmediate(this.#runTurn)
+    setImmediate(this.#runIteration)
   }
 
-  readonly #runTurn = (): void => {
+  readonly #runIteration = (): void => {
     if (this.#queue.length > 0) {
-      this.#idleTurns = 0
+      this.#idleIterations = 0
       this.#runTasks()
-    } else if (++this.#idleTurns >= this.#maxIdleTurns) {
-      this.#idleTurns = 0
+    } else if (++this.#idleIterations >= this.#maxIdleIterations) {
+      this.#idleIterations = 0
       if (!this.#onIdle() && !this.#moveTime() && this.#queue.length === 0) {
         this.#isRunning = false
         return
       }
     }
-    setImmediate(this.#runTurn)
+    setImmediate(this.#runIteration)
   }
 
   #runTasks(): void {
-    for (let n = 0; n < tasksPerTurn && this.#queue.length > 0; n++) {
+    for (let n = 0; n < tasksPerIteration && this.#queue.length > 0; n++) {
       this.tasks++
       this.elapsedMillis += this.#taskMillis
       this.#takeTask()()

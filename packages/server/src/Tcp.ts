@@ -1,5 +1,5 @@
 /**
- * TCP connections for RPC groups, such as those of `Collections`. They send all messages of one turn of the event loop
+ * TCP connections for RPC groups, such as those of `Collections`. They send all messages of one iteration of the event loop
  * together. With many calls at once this is several times as fast as a system call for each message.
  *
  * ```ts

@@ -7,7 +7,7 @@
  *
  * The seed chooses the requests and the faults. The order of Ceph's responses differs from run to run.
  */
-import { setImmediate as nextTurn } from "node:timers/promises"
+import { setImmediate as nextIteration } from "node:timers/promises"
 import { assert } from "@effect/vitest"
 import type { Entry, Range, ReadReply, ReadRequest, Reply, Write } from "@weft/domain/core/commits/Commit"
 import { StoreError } from "@weft/domain/StoreError"
@@ -212,7 +212,7 @@ export class ShardStress {
         process.death.resolve()
       }
       // A dead process has no effect on Ceph any more.
-      if (process.isDead) return nextTurn(codes.denied)
+      if (process.isDead) return nextIteration(codes.denied)
       if (!isShard) return call()
       if (strikes()) {
         counts.lostResponses++

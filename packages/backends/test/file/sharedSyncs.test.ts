@@ -1,4 +1,4 @@
-/** Requests on new connections share the syncs of a slow disk, although Node accepts one connection in each turn. */
+/** Requests on new connections share the syncs of a slow disk, although Node accepts one connection in each iteration. */
 import { once } from "node:events"
 import { type AddressInfo, connect, createServer } from "node:net"
 import * as path from "node:path"
@@ -51,20 +51,20 @@ it.live("32 callers with a connection for each request share syncs", () =>
   })
 )
 
-it.live("in a process whose turns are long, a commit waits for few of them", () =>
+it.live("in a process whose iterations are long, a commit waits for few of them", () =>
   Effect.gen(function* () {
     const { disk, run } = yield* onSlowDisk()
-    let turns = 0
+    let iterations = 0
     const work = Effect.forever(
       Effect.sync(() => {
         disk.millis += 6
-        turns++
+        iterations++
       })
     )
     yield* Effect.raceFirst(
       Effect.promise(() => run(notes.set(0, "busy"))),
       work
     )
-    assert.isBelow(turns, 12)
+    assert.isBelow(iterations, 12)
   })
 )

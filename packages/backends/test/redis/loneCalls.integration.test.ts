@@ -85,7 +85,7 @@ onRedis("lone requests on Redis", ({ fresh, server }) => {
     })
   )
 
-  it.live("a commit goes to the socket without a turn of the event loop", () =>
+  it.live("a commit goes to the socket without an iteration of the event loop", () =>
     Effect.gen(function* () {
       const client = yield* open({ ...fresh(), failoverMillis: 3_600_000 })
       const base = yield* client.version

@@ -1,7 +1,7 @@
 /**
  * Starts the calls of a store, and knows how much company a request usually has.
  *
- * Concurrent requests share a call if the first one waits for a turn of the event loop. A lone request would wait for
+ * Concurrent requests share a call if the first one waits for an iteration of the event loop. A lone request would wait for
  * nothing, so its caller starts the call at once.
  *
  * Even that call has a fiber of its own. It must outlive an interrupted caller, must end when the store closes, and must

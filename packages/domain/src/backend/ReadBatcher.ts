@@ -88,7 +88,7 @@ class Batcher {
       const { queue, throttle } = this
       const result = this.isClosed ? Exit.fail(closedError()) : resultWithoutCall(this.options.cache, request)
       if (result !== undefined) return resume(result)
-      // The reads of one turn of the event loop share one look at the clock.
+      // The reads of one iteration of the event loop share one look at the clock.
       if (!this.isScheduled && throttle !== undefined) this.sinceMillis = throttle.now()
       throttle?.backlog.arrive(1)
       const read: QueuedRead = { request, sinceMillis: this.sinceMillis, resume }

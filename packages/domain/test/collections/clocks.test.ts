@@ -15,7 +15,7 @@ import * as DQueue from "../../src/collections/queue/DQueue.ts"
 import * as DJobs from "../../src/jobs/DJobs.ts"
 import * as Sessions from "../../src/sessions/Sessions.ts"
 import { Store } from "../../src/store/Store.ts"
-import { waitTurns } from "../../testing/internal/Interruptions.ts"
+import { waitIterations } from "../../testing/internal/Interruptions.ts"
 
 const queue = DQueue.make("queue", { value: Schema.String })
 
@@ -60,7 +60,7 @@ it("a simulated clock is not watched in real time, or its runs could not be repl
   Effect.gen(function* () {
     yield* queue.offer("late", { delay: "1 hour" })
     const taken = yield* Effect.forkChild(queue.take)
-    yield* waitTurns(20)
+    yield* waitIterations(20)
     expect(countWaits(yield* Clock.Clock)).toBe(0)
     yield* TestClock.adjust("1 hour")
     expect(yield* Fiber.join(taken)).toBe("late")
@@ -128,6 +128,6 @@ it("a session that nobody has removed goes on after its process was blocked for 
       expect(yield* session.longestBlock).toBeGreaterThanOrEqual(60_000)
     })
     const store = Store.layer(Layer.succeed(Backend, { ...memory, commit }))
-    const timePasses = Effect.forever(Effect.andThen(TestClock.adjust(100), waitTurns(20)))
+    const timePasses = Effect.forever(Effect.andThen(TestClock.adjust(100), waitIterations(20)))
     yield* Effect.raceFirst(Effect.provide(Effect.provideService(program, Clock.Clock, later), store), timePasses)
   }).pipe(Effect.provide(TestClock.layer()), Effect.runPromise))

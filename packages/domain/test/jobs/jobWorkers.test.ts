@@ -22,7 +22,7 @@ import * as DQueue from "../../src/collections/queue/DQueue.ts"
 import * as DJobs from "../../src/jobs/DJobs.ts"
 import * as Sessions from "../../src/sessions/Sessions.ts"
 import { Store } from "../../src/store/Store.ts"
-import { waitTurns } from "../../testing/internal/Interruptions.ts"
+import { waitIterations } from "../../testing/internal/Interruptions.ts"
 import { waitUntil } from "../../testing/jobs/jobLaws.ts"
 
 const jobs = DJobs.make("busy", { value: Schema.Int })
@@ -240,7 +240,7 @@ it("an item of a queue that keeps killing its process ends as the only dead lett
       yield* queue.offerAll([1, 2, 0, 3])
       for (let i = 0; i < 4; i++) yield* Effect.forkScoped(Effect.forever(Effect.ignore(processNext)))
       for (let deaths = 0; deaths < 5; deaths++) {
-        for (isRunning = false; !isRunning; yield* waitTurns(20)) yield* TestClock.adjust("2 seconds")
+        for (isRunning = false; !isRunning; yield* waitIterations(20)) yield* TestClock.adjust("2 seconds")
         yield* die
       }
       expect((yield* queue.deadLetters()).map(({ value }) => value)).toEqual([Option.some(0)])

@@ -15,7 +15,7 @@ const items = DQueue.make("items", { value: Schema.Int })
 const visits = DCounter.make("visits")
 
 const test = (name: string, body: () => Generator<Effect.Effect<any, any, Scope.Scope>, void, never>) =>
-  it(name, () => new Sim({ idleTurns: 1 }).run(Effect.scoped(Effect.gen(body))))
+  it(name, () => new Sim({ idleIterations: 1 }).run(Effect.scoped(Effect.gen(body))))
 
 describe("an outage in which a process uses more ids than the store remembers", () => {
   type Outcome = ReturnType<Backend["Service"]["outcome"]>

@@ -14,7 +14,7 @@ import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { StoreError } from "../../src/backend/StoreError.ts"
 import { Store } from "../../src/store/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
-import { waitTurns } from "../../testing/internal/Interruptions.ts"
+import { waitIterations } from "../../testing/internal/Interruptions.ts"
 import { raw } from "./support.ts"
 
 /** Counts points, and interrupts a fiber at one of them. */
@@ -27,7 +27,7 @@ class Points {
     this.at = at
   }
 
-  /** A suspension point: whoever waits here gives way for a turn. */
+  /** A suspension point: whoever waits here gives way for an iteration. */
   readonly pass = (name: string): Effect.Effect<void> =>
     Effect.suspend(() => {
       this.seen.push(name)
@@ -69,8 +69,8 @@ interface Seen {
   readonly after: number
 }
 
-/** A millisecond passes in each 50 turns of the event loop. So the grace is as long on a busy machine. */
-const timePasses = Effect.forever(Effect.andThen(TestClock.adjust(1), waitTurns(50)))
+/** A millisecond passes in each 50 iterations of the event loop. So the grace is as long on a busy machine. */
+const timePasses = Effect.forever(Effect.andThen(TestClock.adjust(1), waitIterations(50)))
 
 const interruptAt = (at: number, options: { readonly sync: boolean; readonly hangs: boolean }): Promise<Seen> => {
   const inner = MemoryBackend.make()
@@ -128,7 +128,7 @@ const interruptAt = (at: number, options: { readonly sync: boolean; readonly han
       )
       const seen = points.seen.slice()
       points = new Points(-1)
-      // Nothing is left behind that would hold up the next one: no turn, no waiter, no guard.
+      // Nothing is left behind that would hold up the next one: no place in a queue, no waiter, no guard.
       yield* Tx.transactWith(
         Effect.flatMap(raw.get("a"), (n) => raw.set("a", n + 100)),
         { timeout: "5 seconds" }

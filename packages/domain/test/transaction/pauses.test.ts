@@ -8,7 +8,7 @@ import * as Scheduler from "effect/Scheduler"
 import { describe, expect, it } from "vitest"
 import { Store } from "../../src/store/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
-import { atEveryMoment, waitTurns } from "../../testing/internal/Interruptions.ts"
+import { atEveryMoment, waitIterations } from "../../testing/internal/Interruptions.ts"
 import { raw, setups } from "./support.ts"
 
 /** Calls `onPause` when it first pauses a fiber. */
@@ -104,7 +104,7 @@ for (const { layer, name } of setups) {
       "an onCommit effect that outlasts the time limit does not change the result",
       Effect.gen(function* () {
         const limit = yield* Deferred.make<void>()
-        const hook = Tx.onCommit(Effect.andThen(Deferred.succeed(limit, undefined), waitTurns(10)))
+        const hook = Tx.onCommit(Effect.andThen(Deferred.succeed(limit, undefined), waitIterations(10)))
         const body = Effect.as(Effect.andThen(raw.set("c", 1), hook), "done")
         expect(yield* withLimit(body, limit)).toBe("done")
       })

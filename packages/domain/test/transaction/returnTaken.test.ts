@@ -24,7 +24,7 @@ import { attemptOf } from "../../src/transaction/run/runTransaction.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import { withoutSyncMethods } from "../../testing/CollectionSuite.ts"
 import { Faults } from "../../testing/FaultyBackend.ts"
-import { waitTurns } from "../../testing/internal/Interruptions.ts"
+import { waitIterations } from "../../testing/internal/Interruptions.ts"
 import { chooseSeed, Prng } from "../../testing/Prng.ts"
 
 const later = Store.layer(withoutSyncMethods(MemoryBackend.layer()))
@@ -189,9 +189,9 @@ describe("items of a caller that was interrupted before its result arrived", () 
       const queue = DQueue.make("slow", { value: Slow })
       yield* queue.offerAll([0, 1, 2])
       const received: Array<number> = []
-      for (let turns = 0; received.length < 3; turns++) {
+      for (let iterations = 0; received.length < 3; iterations++) {
         const taker = yield* Effect.forkChild(Effect.map(queue.take, (item) => received.push(item)))
-        yield* waitTurns(turns)
+        yield* waitIterations(iterations)
         yield* Fiber.interrupt(taker)
       }
       assert.deepStrictEqual(received, [0, 1, 2])
@@ -211,7 +211,7 @@ describe("items of a caller that was interrupted before its result arrived", () 
       while (received.length < items.length) {
         // A store that does not answer has what comes back later.
         const taker = yield* Effect.forkChild(Effect.map(sturdy(queue.take), (item) => void received.push(item)))
-        yield* waitTurns(random.below(60))
+        yield* waitIterations(random.below(60))
         yield* Fiber.interrupt(taker)
       }
       assert.deepStrictEqual(

@@ -13,11 +13,11 @@ import { number, raw, toNumber } from "./support.ts"
 
 const seed = chooseSeed()
 
-/** Calls and answers take up to `maxTurns` turns of the event loop. */
-const delayed = (random: Prng, maxTurns: number): Layer.Layer<Backend> =>
+/** Calls and answers take up to `maxIterations` iterations of the event loop. */
+const delayed = (random: Prng, maxIterations: number): Layer.Layer<Backend> =>
   Layer.sync(Backend, () => {
     const { sync: _, ...backend } = MemoryBackend.make()
-    const delay = Effect.suspend(() => Effect.repeat(Effect.yieldNow, { times: random.below(maxTurns) }))
+    const delay = Effect.suspend(() => Effect.repeat(Effect.yieldNow, { times: random.below(maxIterations) }))
     const after = <A, E>(call: Effect.Effect<A, E>) =>
       Effect.andThen(
         delay,

@@ -46,7 +46,7 @@ const make = (store: StoreKey<any>): Raw => {
 export const raw: Raw = make(Store)
 export const rawOn = make
 
-/** A backend without its synchronous methods, each call answered after a turn of the event loop. */
+/** A backend without its synchronous methods, each call answered after an iteration of the event loop. */
 export const later = (backend: Backend["Service"]): Backend["Service"] => ({
   capabilities: backend.capabilities,
   read: (request) => Effect.andThen(Effect.yieldNow, backend.read(request)),

@@ -219,7 +219,7 @@ export const archiveLaws: ReadonlyArray<Law> = [
       const writer = yield* Effect.forkChild(Effect.forever(Effect.andThen(transfer, Effect.yieldNow)))
       let linesRead = 0
       const lines = yield* Stream.runCollect(
-        // Lets others write meanwhile. A commit can take many turns.
+        // Lets others write meanwhile. A commit can take many iterations.
         Stream.tap(Archive.export([left, right]), () =>
           ++linesRead % 50 === 0 ? Effect.repeat(Effect.yieldNow, { times: 50 }) : Effect.void
         )

@@ -9,7 +9,7 @@ import { isDeepStrictEqual } from "node:util"
 import { TestClock } from "effect/testing"
 import { Store } from "../../src/store/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
-import { atEveryMoment, type ForkInterrupted, waitTurns } from "../internal/Interruptions.ts"
+import { atEveryMoment, type ForkInterrupted, waitIterations } from "../internal/Interruptions.ts"
 import * as Prng from "../Prng.ts"
 import { isFullScale } from "../scale.ts"
 import type { Law } from "./concurrentLaws.ts"
@@ -45,14 +45,14 @@ const lawOf = <C extends { readonly name: string }, M>(subject: Subject<C, M>): 
           )
         }
       })
-    const forkInterruptedAfterTurns: ForkInterrupted = (self) =>
+    const forkInterruptedAfterIterations: ForkInterrupted = (self) =>
       Effect.gen(function* () {
         const fiber = yield* Effect.forkChild(self, { startImmediately: true })
-        yield* waitTurns(random.below(12))
+        yield* waitIterations(random.below(12))
         yield* Fiber.interrupt(fiber)
         return fiber
       })
-    for (let i = 0; i < (isFullScale ? 1_000 : 25); i++) yield* runInterrupted(forkInterruptedAfterTurns)
+    for (let i = 0; i < (isFullScale ? 1_000 : 25); i++) yield* runInterrupted(forkInterruptedAfterIterations)
     // If an operation is one step of its fiber, only the scheduler can interrupt it.
     const { engine } = yield* Store
     if (engine.sync !== undefined || isFullScale) yield* atEveryMoment(runInterrupted)

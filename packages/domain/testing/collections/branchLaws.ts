@@ -40,14 +40,14 @@ interface Step {
 type Tree =
   /** One part of a transaction. */
   | { readonly _tag: "Step"; readonly step: Step }
-  | { readonly _tag: "Pause"; readonly turns: number }
+  | { readonly _tag: "Pause"; readonly iterations: number }
   | { readonly _tag: "Fail" | "Retry" }
   | { readonly _tag: "Sequential" | "Concurrent" | "Race"; readonly parts: ReadonlyArray<Tree> }
   /** A nested transaction whose failure is caught outside of it. */
   | { readonly _tag: "Nested"; readonly of: Tree }
   | { readonly _tag: "OrElse"; readonly first: Tree; readonly second: Tree }
-  /** Interrupted after some turns, unless it has ended before. */
-  | { readonly _tag: "Interrupted"; readonly of: Tree; readonly turns: number }
+  /** Interrupted after some iterations, unless it has ended before. */
+  | { readonly _tag: "Interrupted"; readonly of: Tree; readonly iterations: number }
 
 const names = ["a", "b", "c"]
 
@@ -124,7 +124,7 @@ const randomTree = (prng: Prng, depth: number, allowed: AllowedEndings): Tree =>
   if (depth === 0 || roll < 0.2) {
     if (allowed.fail && prng.chance(0.1)) return { _tag: "Fail" }
     if (allowed.retry && prng.chance(0.15)) return { _tag: "Retry" }
-    if (prng.chance(0.25)) return { _tag: "Pause", turns: prng.below(4) }
+    if (prng.chance(0.25)) return { _tag: "Pause", iterations: prng.below(4) }
     return { _tag: "Step", step: randomStep(prng, prng.between(1, 999)) }
   }
   if (roll < 0.35) return { _tag: "Sequential", parts: randomParts() }
@@ -138,7 +138,7 @@ const randomTree = (prng: Prng, depth: number, allowed: AllowedEndings): Tree =>
       parts: prng.shuffle([...randomParts({ fail: true, retry: true }), randomPart({ fail: false, retry: false })])
     }
   }
-  return { _tag: "Interrupted", of: randomPart(), turns: prng.below(6) }
+  return { _tag: "Interrupted", of: randomPart(), iterations: prng.below(6) }
 }
 
 const show = (tree: Tree): string => {
@@ -146,7 +146,7 @@ const show = (tree: Tree): string => {
     case "Step":
       return tree.step.name
     case "Pause":
-      return `pause ${tree.turns}`
+      return `pause ${tree.iterations}`
     case "Fail":
     case "Retry":
       return tree._tag
@@ -155,7 +155,7 @@ const show = (tree: Tree): string => {
     case "OrElse":
       return `OrElse(${show(tree.first)} | ${show(tree.second)})`
     case "Interrupted":
-      return `Interrupted(${tree.turns}, ${show(tree.of)})`
+      return `Interrupted(${tree.iterations}, ${show(tree.of)})`
     default:
       return `${tree._tag}(${tree.parts.map(show).join(", ")})`
   }
@@ -169,12 +169,12 @@ interface FinishedStep {
 
 type Body = Effect.Effect<ReadonlyArray<FinishedStep>, "failed" | StoreError, Store | Tx.Transaction>
 
-const pause = (turns: number): Effect.Effect<ReadonlyArray<FinishedStep>> =>
-  turns === 0
+const pause = (iterations: number): Effect.Effect<ReadonlyArray<FinishedStep>> =>
+  iterations === 0
     ? Effect.succeed([])
     : Effect.andThen(
         Effect.yieldNow,
-        Effect.suspend(() => pause(turns - 1))
+        Effect.suspend(() => pause(iterations - 1))
       )
 
 const nested = (body: Body) => Tx.transact(body) as Body
@@ -189,7 +189,7 @@ const interpret = (tree: Tree, committed: Array<FinishedStep>): Body => {
         return Effect.as(Tx.onCommit(Effect.sync(() => committed.push(done))), [done])
       })
     case "Pause":
-      return pause(tree.turns)
+      return pause(tree.iterations)
     case "Fail":
       return Effect.fail("failed")
     case "Retry":
@@ -205,7 +205,7 @@ const interpret = (tree: Tree, committed: Array<FinishedStep>): Body => {
     case "OrElse":
       return Tx.orElse(interpretPart(tree.first), () => interpretPart(tree.second))
     case "Interrupted":
-      return Effect.raceFirst(nested(interpretPart(tree.of)), pause(tree.turns))
+      return Effect.raceFirst(nested(interpretPart(tree.of)), pause(tree.iterations))
   }
 }
 

@@ -71,8 +71,8 @@ const checkEnds = (fibers: Readonly<Record<string, Fiber.Fiber<unknown, unknown>
     })
   )
 
-/** Closes a store after some turns of the event loop, in which the fibers have begun to wait or not. */
-const closeAfter = <E>(turns: number, layer: Layer.Layer<Store, E>) =>
+/** Closes a store after some iterations of the event loop, in which the fibers have begun to wait or not. */
+const closeAfter = <E>(iterations: number, layer: Layer.Layer<Store, E>) =>
   Effect.gen(function* () {
     const scope = yield* Scope.make()
     const store = yield* Layer.buildWithScope(layer, scope)
@@ -84,7 +84,7 @@ const closeAfter = <E>(turns: number, layer: Layer.Layer<Store, E>) =>
       )
     yield* Effect.provideContext(Effect.all([map.set(1, 1), handled.offer(1), jobs.add(1)]), store)
     const waiting = yield* fork(endless)
-    for (let turn = 0; turn < turns; turn++) yield* Effect.yieldNow
+    for (let iteration = 0; iteration < iterations; iteration++) yield* Effect.yieldNow
     yield* Scope.close(scope, Exit.void)
     yield* checkEnds(waiting)
     yield* checkEnds(yield* fork({ ...endless, ...short }))
@@ -94,7 +94,7 @@ export const closingLaw = {
   name: "a store that closes ends all waits with a typed error, and refuses later calls",
   /** `layer` returns a new store at each call. */
   run: <E>(layer: () => Layer.Layer<Store, E>) =>
-    Effect.forEach([1, 4, 16, 200], (turns) => closeAfter(turns, layer())).pipe(
+    Effect.forEach([1, 4, 16, 200], (iterations) => closeAfter(iterations, layer())).pipe(
       // If a session did not end by itself, closing would take as long as its lease.
       Effect.provideService(Sessions.Lease, "1 hour"),
       // Handlers that were interrupted are logged.

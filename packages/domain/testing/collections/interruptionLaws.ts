@@ -14,7 +14,7 @@ import * as DQueue from "../../src/collections/queue/DQueue.ts"
 import * as DJobs from "../../src/jobs/DJobs.ts"
 import { Store } from "../../src/store/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
-import { atEveryMoment, waitTurns } from "../internal/Interruptions.ts"
+import { atEveryMoment, waitIterations } from "../internal/Interruptions.ts"
 import * as Prng from "../Prng.ts"
 import { isFullScale } from "../scale.ts"
 import type { Law } from "./concurrentLaws.ts"
@@ -131,8 +131,8 @@ const indexedTakeMethods: ReadonlyArray<TakeMethod<Store>> = [
 
 const numbersFrom = (first: number, count: number): Numbers => Array.from({ length: count }, (_, i) => first + i)
 
-/** Maximum number of turns of the event loop before a taker is interrupted. Doubles while no taker succeeds. */
-const firstMaxTurns = 12
+/** Maximum number of iterations of the event loop before a taker is interrupted. Doubles while no taker succeeds. */
+const firstMaxIterations = 12
 const failuresUntilLongerWait = 50
 
 /**
@@ -149,7 +149,7 @@ export const checkInterruptedTakes = <R>(
     let added = 0
     let interrupted = 0
     let failures = 0
-    let maxTurns = firstMaxTurns
+    let maxIterations = firstMaxIterations
     for (let round = 0; interrupted < count && round < 16 * count; round++) {
       if (added - received.length < 4) {
         yield* addNumbers(numbersFrom(added, 32))
@@ -160,12 +160,12 @@ export const checkInterruptedTakes = <R>(
         Effect.map(take, (numbers) => void received.push(...numbers)),
         { startImmediately: true }
       )
-      yield* waitTurns(random.below(maxTurns))
+      yield* waitIterations(random.below(maxIterations))
       yield* Fiber.interrupt(taker)
       if (received.length > before) failures = 0
       else {
         interrupted++
-        if (++failures % failuresUntilLongerWait === 0) maxTurns *= 2
+        if (++failures % failuresUntilLongerWait === 0) maxIterations *= 2
       }
     }
     const rest = yield* remaining
@@ -212,7 +212,7 @@ export const checkInterruptedConcurrentTakes = (
         }),
         { startImmediately: true }
       )
-      yield* waitTurns(random.below(2 * firstMaxTurns))
+      yield* waitIterations(random.below(2 * firstMaxIterations))
       yield* Fiber.interrupt(taker)
       if (!taken.isServed) interrupted++
     })
@@ -283,7 +283,7 @@ const processing: Law = {
     )
     for (let i = 0; i < count; i++) {
       const worker = yield* Effect.forkChild(work, { startImmediately: true })
-      yield* waitTurns(random.below(2 * firstMaxTurns))
+      yield* waitIterations(random.below(2 * firstMaxIterations))
       yield* Fiber.interrupt(worker)
     }
     while ((yield* queue.size) > 0) yield* work
@@ -320,7 +320,7 @@ const runningJobs: Law = {
     yield* Tx.transact(Effect.forEach(numbersFrom(0, count), jobs.add, { discard: true }))
     for (let i = 0; i < count; i++) {
       const worker = yield* Effect.forkChild(work, { startImmediately: true })
-      yield* waitTurns(random.below(2 * firstMaxTurns))
+      yield* waitIterations(random.below(2 * firstMaxIterations))
       yield* Fiber.interrupt(worker)
     }
     while ((yield* check) > 0) yield* work

@@ -24,7 +24,7 @@ const changeSlowly = (world: World, process: Process, target: Target & Entry) =>
   // With equal ranks, the order of the changes makes no difference to an index.
   const { entry: next, value } = drawEntry(world, process, target.ranks)
   const isBlind = world.kind.layout !== "sequence" && random.chance(0.3)
-  const pause = (turns: number) => Effect.replicateEffect(Effect.yieldNow, turns, { discard: true })
+  const pause = (iterations: number) => Effect.replicateEffect(Effect.yieldNow, iterations, { discard: true })
   let seen: string | undefined
   const change = isBlind
     ? handle.write(target.key, value)

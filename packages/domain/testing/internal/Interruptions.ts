@@ -1,7 +1,7 @@
 /**
  * Interrupts an effect at every possible moment, one moment per run, to test that it always cleans up. The scheduler
  * pauses a fiber when its budget of operations is used up. So each run gets a budget that is one operation larger, and
- * is interrupted at that pause. While a fiber waits for a store, each run is interrupted one turn of the event loop
+ * is interrupted at that pause. While a fiber waits for a store, each run is interrupted one iteration of the event loop
  * later.
  */
 import * as Context from "effect/Context"
@@ -14,7 +14,7 @@ const fillOperations = 1024
 /** If so many runs in a row end before their interruption, there is no later moment. */
 const maxCompletedRuns = 3
 
-/** Distance between two moments that are tested, in operations and in turns. More than 1 saves time on slow stores. */
+/** Distance between two moments that are tested, in operations and in iterations. More than 1 saves time on slow stores. */
 export const MomentStep = Context.Reference<number>("@weft/domain/testing/MomentStep", { defaultValue: () => 1 })
 
 class InterruptingScheduler extends Scheduler.MixedScheduler {
@@ -54,18 +54,18 @@ export const atEveryMoment = <E, R>(
       countRun(scheduler.interruptions > 0)
     }
     completedRuns = 0
-    // A fiber may wait for thousands of turns, so the steps grow.
-    for (let turns = 0; completedRuns < maxCompletedRuns; turns += step + (turns >> 3)) {
+    // A fiber may wait for thousands of iterations, so the steps grow.
+    for (let iterations = 0; completedRuns < maxCompletedRuns; iterations += step + (iterations >> 3)) {
       const result = { isInterrupted: false }
-      yield* run((self) => forkInterruptedAfterTurns(self, turns, result), ++runNumber)
+      yield* run((self) => forkInterruptedAfterIterations(self, iterations, result), ++runNumber)
       countRun(result.isInterrupted)
     }
     return interruptions
   })
 
-const forkInterruptedAfterTurns = <A, E, R>(
+const forkInterruptedAfterIterations = <A, E, R>(
   self: Effect.Effect<A, E, R>,
-  turns: number,
+  iterations: number,
   result: { isInterrupted: boolean }
 ): Effect.Effect<Fiber.Fiber<A, E>, never, R> =>
   Effect.gen(function* () {
@@ -74,13 +74,13 @@ const forkInterruptedAfterTurns = <A, E, R>(
       result.isInterrupted = fiber.pollUnsafe() === undefined
       fiber.interruptUnsafe()
     })
-    yield* Effect.forkChild(Effect.andThen(waitTurns(turns), interrupt), { startImmediately: true })
+    yield* Effect.forkChild(Effect.andThen(waitIterations(iterations), interrupt), { startImmediately: true })
     return fiber
   })
 
-/** Waits for so many turns of the event loop. */
-export const waitTurns = (count: number): Effect.Effect<void> =>
-  count <= 0 ? Effect.void : Effect.flatMap(Effect.yieldNow, () => waitTurns(count - 1))
+/** Waits for so many iterations of the event loop. */
+export const waitIterations = (count: number): Effect.Effect<void> =>
+  count <= 0 ? Effect.void : Effect.flatMap(Effect.yieldNow, () => waitIterations(count - 1))
 
 const forkInterruptedAfterOperations = <A, E, R>(
   self: Effect.Effect<A, E, R>,

@@ -9,7 +9,7 @@ import type * as Scope from "effect/Scope"
 import { assert, it } from "vitest"
 import type * as Lock from "../../src/locks/LockTree.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
-import { MomentStep, waitTurns } from "../internal/Interruptions.ts"
+import { MomentStep, waitIterations } from "../internal/Interruptions.ts"
 
 /** Options of the suite of tree locks. */
 export interface Options {
@@ -43,14 +43,14 @@ export interface Client {
 /** Time limit for what must happen, in milliseconds. */
 const maxWaitMillis = 20_000
 
-/** Turns of the event loop in which a store in this process grants a lock. */
-const minTurns = 100
+/** Iterations of the event loop in which a store in this process grants a lock. */
+const minIterations = 100
 
 /** Makes the helpers for one suite. */
 export const makeHelpers = <Subject>(options: HelperOptions<Subject>) => {
   const pause = (millis: number) => Effect.promise(() => new Promise<void>((resolve) => setTimeout(resolve, millis)))
   // After a pause of the process, the time is over, and all that should have happened in it is still to do.
-  const settle = Effect.andThen(options.settle ?? Effect.void, waitTurns(minTurns))
+  const settle = Effect.andThen(options.settle ?? Effect.void, waitIterations(minIterations))
 
   const requestLock = (lock: Lock.AnyLock) =>
     Effect.gen(function* () {

@@ -153,13 +153,13 @@ export const opacity = (space: string, options: { readonly accounts: number }): 
       }
     })
 
-  /** Interrupts the transaction after some turns. */
+  /** Interrupts the transaction after some iterations. */
   const interruptAfter =
-    (turns: number): NonNullable<TransactOptions<void>["run"]> =>
+    (iterations: number): NonNullable<TransactOptions<void>["run"]> =>
     (self) =>
       Effect.gen(function* () {
         const fiber = yield* Effect.forkChild(self)
-        for (let n = turns; n > 0; n--) yield* Effect.yieldNow
+        for (let n = iterations; n > 0; n--) yield* Effect.yieldNow
         yield* Fiber.interrupt(fiber)
         return yield* Fiber.await(fiber)
       })

@@ -28,7 +28,7 @@ type Any = Effect.Effect<unknown, unknown, any>
 type Body = Effect.Effect<void>
 
 const simulate = (program: Any) =>
-  new Sim({ seed: 1, idleTurns: 1 }).run(
+  new Sim({ seed: 1, idleIterations: 1 }).run(
     // The cast is right, because each process provides its store.
     Effect.scoped(program).pipe(
       Effect.provideService(Backend, MemoryBackend.make()),

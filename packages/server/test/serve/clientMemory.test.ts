@@ -93,7 +93,7 @@ it("calls, queries and responses that have ended take no memory", () =>
     })
   ))
 
-it("a flood of messages leaves turns of the event loop to other users and addresses", () => {
+it("a flood of messages leaves iterations of the event loop to other users and addresses", () => {
   const sim = new Sim()
   const [memory, intakeOf, order] = [new Memory({}), intakes(), [] as Array<string>]
   const read = (user: string, address: string, count: number) => {

@@ -81,11 +81,11 @@ it("a list that is too long for one message arrives whole, as of one version", (
       const writer = yield* Effect.forkChild(
         Effect.forEach(
           Array.from({ length: 10_000 }, (_, i) => `${i}`),
-          (turn) =>
+          (round) =>
             Effect.andThen(
               notes.setMany([
-                ["A", turn],
-                ["z", turn]
+                ["A", round],
+                ["z", round]
               ]),
               Effect.yieldNow
             )

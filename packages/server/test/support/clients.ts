@@ -85,8 +85,8 @@ export const layerOf = (backend: Backend["Service"]) => Layer.succeed(Backend, b
  * stands still while `isPaused` holds.
  */
 export const simulated = <A, E>(test: Effect.Effect<A, E, Scope.Scope>, stepMillis = 10, isPaused = () => false) => {
-  const turn = Effect.callback<void>((resume) => void setTimeout(() => resume(Effect.void), 1))
-  const time = Effect.forever(Effect.flatMap(turn, () => (isPaused() ? Effect.void : TestClock.adjust(stepMillis))))
+  const pause = Effect.callback<void>((resume) => void setTimeout(() => resume(Effect.void), 1))
+  const time = Effect.forever(Effect.flatMap(pause, () => (isPaused() ? Effect.void : TestClock.adjust(stepMillis))))
   return run(Effect.provide(Effect.raceFirst(Effect.scoped(test), time), TestClock.layer()))
 }
 

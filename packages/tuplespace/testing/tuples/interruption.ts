@@ -4,7 +4,7 @@
  */
 import { assert, describe } from "@effect/vitest"
 import { Effect, Fiber, Option } from "effect"
-import { atEveryMoment, waitTurns, type ForkInterrupted } from "@weft/domain/testing/internal/Interruptions"
+import { atEveryMoment, waitIterations, type ForkInterrupted } from "@weft/domain/testing/internal/Interruptions"
 import { until } from "@weft/domain/testing/until"
 import * as TupleSpace from "../../src/TupleSpace.ts"
 import type { SuiteSpace } from "./suiteSpace.ts"
@@ -65,7 +65,7 @@ export const interruptionTests = ({ test }: Helpers): void => {
               Effect.map(space.take(["done", any]), ([, number]) => void received.push(number)),
               { startImmediately: true }
             )
-            yield* waitTurns((first + 7 * i) % 24)
+            yield* waitIterations((first + 7 * i) % 24)
             yield* Fiber.interrupt(taker)
           }
         })

@@ -18,7 +18,7 @@ export class SharedRun {
 
   private async begin(): Promise<void> {
     await this.running?.catch(() => {})
-    // Gives other callers of the same turn of the event loop the time to join.
+    // Gives other callers of the same iteration of the event loop the time to join.
     await undefined
     this.next = undefined
     this.running = this.work()

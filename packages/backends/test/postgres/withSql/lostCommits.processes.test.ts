@@ -120,14 +120,14 @@ onPostgres("PostgresTx with faults", (on) => {
     assert.deepStrictEqual(yield* t.written, [["a"], ["a"]])
   }, 200)
 
-  test("interrupted after any number of turns, it commits both sides with onCommit, or nothing", function* (t) {
+  test("interrupted after any number of iterations, it commits both sides with onCommit, or nothing", function* (t) {
     const hooks: Array<string> = []
-    for (let turns = 0, isDone = false; !isDone; turns += 1 + (turns >> 3)) {
-      const name = String(turns)
+    for (let iterations = 0, isDone = false; !isDone; iterations += 1 + (iterations >> 3)) {
+      const name = String(iterations)
       const hook = Tx.onCommit(Effect.sync(() => hooks.push(name)))
       const body = Effect.all([names.get(name), t.sql.withTransaction(Tx.transact(t.write(name))), hook])
       const fiber = yield* Effect.forkChild(PostgresTx.transact(body))
-      yield* Effect.replicateEffect(Effect.yieldNow, turns, { discard: true })
+      yield* Effect.replicateEffect(Effect.yieldNow, iterations, { discard: true })
       yield* Fiber.interrupt(fiber)
       isDone = Exit.isSuccess(yield* Fiber.await(fiber))
     }

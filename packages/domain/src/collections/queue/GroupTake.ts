@@ -91,8 +91,8 @@ export class GroupTake<A> {
     let isFirst = false
     const taking = Effect.suspend((): Effect.Effect<ReadonlyArray<A>, StoreError, any> => {
       if (this.isTaking) {
-        const turn = this.waitForTurn(source)
-        return Effect.flatMap(source.restore?.(turn) ?? turn, (result) => {
+        const waiting = this.waitInQueue(source)
+        return Effect.flatMap(source.restore?.(waiting) ?? waiting, (result) => {
           if (result !== "first") return Exit.succeed(result)
           isFirst = true
           return this.takeForAll(source)
@@ -102,7 +102,7 @@ export class GroupTake<A> {
       return this.takeForAll(source)
     })
     // The handler is installed before this fiber can become the first. However the fiber ends, the next fiber then gets
-    // its turn.
+    // its place.
     const ended = Effect.onExitPrimitive(taking, (exit) => {
       if (isFirst) this.handleExit(exit, source)
       return undefined
@@ -110,7 +110,7 @@ export class GroupTake<A> {
     return Effect.map(ended, (items) => items[0]!)
   }
 
-  private waitForTurn(source: Source<A>): Effect.Effect<TakeResult<A>> {
+  private waitInQueue(source: Source<A>): Effect.Effect<TakeResult<A>> {
     return Effect.callback((resume) => {
       let given: TakeResult<A> | undefined
       const position = this.waiting.push((result) => resume(Exit.succeed((given = result))))
@@ -158,7 +158,7 @@ export class GroupTake<A> {
         return this.takeForAll(source)
       }
     )
-    // The last commit served several fibers, which will probably come back within this turn of the event loop. Waiting
+    // The last commit served several fibers, which will probably come back within this iteration of the event loop. Waiting
     // for them lets them share the next commit, too.
     return this.wasGroup && this.waiting.length === 0 ? Effect.andThen(Effect.yieldNow, taking) : taking
   }

@@ -83,7 +83,7 @@ export class Looks {
       return look.ended.open
     }
     const read = Effect.suspend(() => engine.backend.read({ keys: [], ranges: [{ ...range, limit: 1 }] }))
-    // A transaction of several operations gathers its reads for a turn (`Fetcher.ts`).
+    // A transaction of several operations gathers its reads for one iteration of the event loop (`Fetcher.ts`).
     const sent = transaction.isOneOperation ? read : Effect.andThen(Effect.yieldNow, read)
     engine.fork(Effect.exit(Effect.onExit(sent, end)), true)
     // Cached reads would need a second round trip for their check.

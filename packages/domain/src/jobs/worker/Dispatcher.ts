@@ -370,7 +370,7 @@ export class Dispatcher<A, B> {
         const isByItself = isInterrupted && !this.#running.stopping.isOpen() && !job.session.isLost()
         this.#endAlone(job, isByItself ? interruptedByItself : exit)
       }
-      // The next round is triggered in a microtask, so that all handlers that end in the same turn share it.
+      // The next round is triggered in a microtask, so that all handlers that end together share it.
       if (!this.#willNotify) queueMicrotask(this.#notify)
       this.#willNotify = true
     })

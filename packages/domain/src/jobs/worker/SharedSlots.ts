@@ -80,7 +80,7 @@ export class SharedSlots {
   release(count: number): void {
     this.#free += count
     const [first] = this.#waiting
-    // The worker is told in a microtask, so that all handlers that end in the same turn free their slots for one take.
+    // The worker is told in a microtask, so that all handlers that end together free their slots for one take.
     if (first !== undefined && this.#free > 0) queueMicrotask(first)
   }
 }

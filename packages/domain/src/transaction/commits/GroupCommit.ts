@@ -55,11 +55,11 @@ const minHalfLength = 4
 const wholeBatches = 256
 
 /**
- * A file syncs on the event loop, and Node accepts only one connection in each turn. With a sync in each turn, requests on
+ * A file syncs on the event loop, and Node accepts only one connection in each iteration. With a sync in each one, requests on
  * new connections would never share one. So if batches take longer than `slowSyncMillis`, the queue waits until so many
- * turns have brought no commit. Idle turns take a few microseconds each.
+ * iterations have brought no commit. Idle ones take a few microseconds each.
  */
-const quietTurns = 24
+const quietIterations = 24
 const slowSyncMillis = 1
 
 const hasId = ({ sequence }: PendingCommit): boolean => sequence >= 0
@@ -286,7 +286,7 @@ export class GroupCommit {
 
   /**
    * Whether the queue has a lone commit, or half of the usual company. If all callers shared one batch, the store and
-   * this process would work in turns. But a second batch only pays if it needs no sync, need not wait for the first,
+   * this process would alternate. But a second batch only pays if it needs no sync, need not wait for the first,
    * and no other process keeps the store busy.
    */
   private get isComplete(): boolean {
@@ -315,11 +315,12 @@ export class GroupCommit {
   })
 
   /**
-   * Waits until a batch is due, and then until a turn of the event loop brings no further commit. So concurrent
+   * Waits until a batch is due, and then until an iteration of the event loop brings no further commit. So concurrent
    * transactions share a batch.
    */
   private readonly waitForCommits: Effect.Effect<void> = Effect.suspend(() => {
-    if (this.isDue && this.isSyncSlow) return this.waitWhileAccepting(monotonicMillis(this.engine.clock), quietTurns)
+    if (this.isDue && this.isSyncSlow)
+      return this.waitWhileAccepting(monotonicMillis(this.engine.clock), quietIterations)
     if (this.isDue) return this.waitWhileGrowing(this.queue.length)
     const woken = Effect.callback<void>((resume) => {
       this.wakeSender = () => resume(Effect.void)
@@ -353,11 +354,11 @@ export class GroupCommit {
     return this.batchMillis > slowSyncMillis && capabilities.reach === "host" && hasWriterLease !== undefined
   }
 
-  /** Turns are long in a busy process, so this also ends after the time of two batches. */
-  private waitWhileAccepting(startMillis: number, turns: number): Effect.Effect<void> {
+  /** Iterations are long in a busy process, so this also ends after the time of two batches. */
+  private waitWhileAccepting(startMillis: number, iterations: number): Effect.Effect<void> {
     const before = this.queue.length
     return Effect.flatMap(Effect.yieldNow, () => {
-      const left = this.queue.length > before ? quietTurns : turns - 1
+      const left = this.queue.length > before ? quietIterations : iterations - 1
       const isLate = monotonicMillis(this.engine.clock) - startMillis > 2 * this.batchMillis
       return left === 0 || isLate ? Effect.void : this.waitWhileAccepting(startMillis, left)
     })

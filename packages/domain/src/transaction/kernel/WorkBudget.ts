@@ -1,19 +1,19 @@
 /**
  * Keeps loops of large operations from holding the event loop. Effect's scheduler pauses a fiber after 2,048 steps, but one
- * step may read a whole page. On a store in memory or a file, nothing else makes such a loop wait: 100 pages took one turn.
+ * step may read a whole page. On a store in memory or a file, nothing else makes such a loop wait: 100 pages took one iteration.
  *
- * So operations count their entries, and the next operation yields once a turn has had two pages. The pause comes before an
+ * So operations count their entries, and the next operation yields once an iteration has had two pages. The pause comes before an
  * operation, so it never separates a take from its caller. `TimeSlices.ts` can't do this, because it stops no running fiber.
  */
 import type * as Fiber from "effect/Fiber"
 
-/** Half a page, so that a page of 1,000 entries counts as one. A turn may have this number twice. */
+/** Half a page, so that a page of 1,000 entries counts as one. An iteration may have this number twice. */
 const maxEntries = 512
 
 export class WorkBudget {
   #entries = 0
-  /** Whether the count has reached its maximum before, in this turn of the event loop. */
-  #isSameTurn = false
+  /** Whether the count has reached its maximum before, in this iteration of the event loop. */
+  #isSameIteration = false
 
   /** Counts entries that an operation has read or written. */
   spend(entries: number): void {
@@ -22,15 +22,15 @@ export class WorkBudget {
 
   /** Whether a fiber must yield before its next operation. */
   mustYield(fiber: Fiber.Fiber<unknown, unknown>): boolean {
-    return this.#entries >= maxEntries && this.#isTurnLong(fiber)
+    return this.#entries >= maxEntries && this.#isIterationLong(fiber)
   }
 
-  /** The count may be the sum of many short turns, which must not cost a pause. So a task watches for the end of this one. */
-  #isTurnLong(fiber: Fiber.Fiber<unknown, unknown>): boolean {
+  /** The count may be the sum of many short iterations, which must not cost a pause. So a task watches for the end of this one. */
+  #isIterationLong(fiber: Fiber.Fiber<unknown, unknown>): boolean {
     this.#entries = 0
-    if (this.#isSameTurn) return true
-    this.#isSameTurn = true
-    fiber.currentDispatcher.scheduleTask(() => (this.#isSameTurn = false), 0)
+    if (this.#isSameIteration) return true
+    this.#isSameIteration = true
+    fiber.currentDispatcher.scheduleTask(() => (this.#isSameIteration = false), 0)
     return false
   }
 }

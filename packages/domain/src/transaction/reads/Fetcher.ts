@@ -1,7 +1,7 @@
 /**
  * Sends the reads of attempts to the store, and moves their snapshots by the replies.
  *
- * An attempt has one request at a time. The request has all reads that the attempt's fibers ask for in one turn of the
+ * An attempt has one request at a time. The request has all reads that the attempt's fibers ask for in one iteration of the
  * scheduler, and those that the attempt is expected to make.
  *
  * A reply may move the snapshot, which is right only for the read set that the request was made for. So the attempt
@@ -91,7 +91,7 @@ export class Fetcher {
   }
 
   private gatherThenSend(attempt: AsyncAttempt, fetch: Fetch): Effect.Effect<void, StoreError> {
-    // Usually the request waits a turn, so that other fibers of the attempt can add their reads. A transaction of one
+    // Usually the request waits for one iteration, so that other fibers of the attempt can add their reads. A transaction of one
     // operation has no other fibers. A store on this host answers at once, and the wait would only let other
     // transactions run in between and cause conflicts.
     if (attempt.transaction.isOneOperation || this.engine.backend.capabilities.reach === "host")

@@ -10,7 +10,9 @@ import { Sim } from "../../../testing/Sim.ts"
 export type Service = Backend["Service"]
 
 export const simulate = <E>(test: Effect.Effect<unknown, E, Scope.Scope>, seed?: number): Promise<unknown> =>
-  new Sim({ seed, idleTurns: 1 }).run(Effect.provideService(Effect.scoped(test), References.MinimumLogLevel, "None"))
+  new Sim({ seed, idleIterations: 1 }).run(
+    Effect.provideService(Effect.scoped(test), References.MinimumLogLevel, "None")
+  )
 
 export const makePlace = (options?: MemoryBackend.Options): Service => {
   const { capabilities, sync, ...store } = MemoryBackend.make(options)

@@ -37,7 +37,7 @@ const runHistory = (first: string, seed: number) => {
   const fleet = new Fleet(random, isLarge ? random.between(1_600, 1_800) : random.between(10, 40), seed % 3 !== 0)
   const further = Array.from({ length: isLarge ? 0 : random.between(0, seed % 4) }, () => random.pick(names))
   const replay = `WEFT_SEED=${seed} WEFT_HISTORIES=1 npx vitest run rollouts.simulation -t "${first}"`
-  return new Sim({ seed, idleTurns: 1 }).run(
+  return new Sim({ seed, idleIterations: 1 }).run(
     play(fleet, [first, ...further]).pipe(
       Effect.timeout("20 minutes"),
       Effect.scoped,

@@ -33,7 +33,7 @@ it(
         Effect.provide(Logger.layer([]))
       )
       const { faults } = history.reference
-      await new Sim({ seed, idleTurns: 1 }).run(played).catch((error: unknown) => faults.push(String(error)))
+      await new Sim({ seed, idleIterations: 1 }).run(played).catch((error: unknown) => faults.push(String(error)))
       const replay = `WEFT_SEED=${seed} WEFT_HISTORIES=1 WEFT_CLOCKS=${new Conditions(seed).clocks} npx vitest run jobs/model`
       if (faults.length > 0) faulty++
       expect.soft(faults, `${history.log.join("\n")}\nreplay: ${replay}`).toEqual([])

@@ -175,7 +175,7 @@ class Steps {
   #compare() {
     return Effect.gen({ self: this }, function* () {
       const [jobs, table] = [this.#jobs, this.#table]
-      // The store is in memory, so a waiter that can end needs only a few turns.
+      // The store is in memory, so a waiter that can end needs only a few iterations.
       if (this.#waiters.length > 0) yield* Effect.replicateEffect(Effect.yieldNow, 10)
       for (const { expected, fiber } of this.#waiters)
         expect(fiber.pollUnsafe() && (yield* Fiber.join(fiber))).toBe(expected)

@@ -67,7 +67,7 @@ const open = Effect.fnUntraced(function* (setup: Setup = {}) {
       Effect.forEach(bodies, (body, i) => at(10 * i, body)),
       (fibers) => Fiber.awaitAll(fibers)
     )
-  /** Runs transactions in one turn after some milliseconds, and returns their exits. */
+  /** Runs transactions in one iteration after some milliseconds, and returns their exits. */
   const atOnce = (millis: number, bodies: ReadonlyArray<Body>) =>
     Effect.delay(
       process.run(Effect.forEach(bodies, (body) => Effect.exit(raw.run(body)), { concurrency: "unbounded" })),

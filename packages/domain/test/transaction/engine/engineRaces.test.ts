@@ -101,7 +101,7 @@ test("so does a failed look for earlier priorities", function* ({ engine, link, 
   assert.strictEqual(yield* priorityCells, 0)
 })
 
-test("so does an interruption of a fiber that has its cell, and waits for its turn", function* ({
+test("so does an interruption of a fiber that has its cell, and waits to be resumed", function* ({
   engine,
   priorityCells
 }) {

@@ -24,16 +24,16 @@ const queue = DQueue.make("queue", { value: Schema.Int })
 const warmUp = Array.range(1, 10)
 const atOnce = { concurrency: "unbounded" } as const
 
-/** Counts how often a fiber waits for a turn of the event loop. */
+/** Counts how often a fiber waits for an iteration of the event loop. */
 class CountingSim extends Sim {
-  turns = 0
+  iterations = 0
 
   override makeDispatcher(): ReturnType<Sim["makeDispatcher"]> {
     const dispatcher = super.makeDispatcher()
     return {
       ...dispatcher,
       scheduleTask: (task, priority) => {
-        this.turns++
+        this.iterations++
         dispatcher.scheduleTask(task, priority)
       }
     }
@@ -57,17 +57,17 @@ describe("a lone request", () => {
   const update = (i: number) => numbers.modifyAt(100 + i, () => Option.some(i))
 
   // Each call of the store has one fiber (`Calls.ts`).
-  it.each<readonly [string, Request, { calls: number; fibers: number; turns: number }]>([
-    ["a get", (i) => numbers.get(100 + i), { calls: 1, fibers: 1, turns: 0 }],
-    ["a cached get", () => numbers.get(1), { calls: 1, fibers: 1, turns: 0 }],
-    ["a page of an index", (i) => indexed.by.value.page({ from: i, limit: 3 }), { calls: 1, fibers: 1, turns: 0 }],
-    ["an addition", () => views.increment, { calls: 1, fibers: 1, turns: 0 }],
-    ["a new job", (i) => mails.add(i), { calls: 1, fibers: 1, turns: 0 }],
-    ["a rate limit", () => limit, { calls: 1, fibers: 1, turns: 0 }],
-    ["a lock", (i) => Lock.write(`/${i}`).withLock(Effect.void), { calls: 2, fibers: 4, turns: 1 }],
-    ["an update", update, { calls: 2, fibers: 2, turns: 0 }],
-    ["an update under a lock", (i) => Lock.write(`/${i}`).withLock(update(i)), { calls: 4, fibers: 6, turns: 1 }]
-  ])("%s runs once, and has its budget of calls, fibers and turns", (_, request, budget) =>
+  it.each<readonly [string, Request, { calls: number; fibers: number; iterations: number }]>([
+    ["a get", (i) => numbers.get(100 + i), { calls: 1, fibers: 1, iterations: 0 }],
+    ["a cached get", () => numbers.get(1), { calls: 1, fibers: 1, iterations: 0 }],
+    ["a page of an index", (i) => indexed.by.value.page({ from: i, limit: 3 }), { calls: 1, fibers: 1, iterations: 0 }],
+    ["an addition", () => views.increment, { calls: 1, fibers: 1, iterations: 0 }],
+    ["a new job", (i) => mails.add(i), { calls: 1, fibers: 1, iterations: 0 }],
+    ["a rate limit", () => limit, { calls: 1, fibers: 1, iterations: 0 }],
+    ["a lock", (i) => Lock.write(`/${i}`).withLock(Effect.void), { calls: 2, fibers: 4, iterations: 1 }],
+    ["an update", update, { calls: 2, fibers: 2, iterations: 0 }],
+    ["an update under a lock", (i) => Lock.write(`/${i}`).withLock(update(i)), { calls: 4, fibers: 6, iterations: 1 }]
+  ])("%s runs once, and has its budget of calls, fibers and iterations", (_, request, budget) =>
     simulate(function* (sim) {
       const { counts, engine, run } = yield* openLone()
       const limiter = yield* run(Layer.build(Layer.provide(RateLimiter.layer, WeftRateLimiter.layerStore())))
@@ -82,10 +82,10 @@ describe("a lone request", () => {
         stops++
         return fetch(...args)
       }
-      const [calls, turns, fiberId] = [counts.calls, sim.turns, Effect.runFork(Effect.void).id]
+      const [calls, iterations, fiberId] = [counts.calls, sim.iterations, Effect.runFork(Effect.void).id]
       yield* once(0)
       const fibers = Effect.runFork(Effect.void).id - fiberId - 1
-      expect({ calls: counts.calls - calls, fibers, turns: sim.turns - turns }).toEqual(budget)
+      expect({ calls: counts.calls - calls, fibers, iterations: sim.iterations - iterations }).toEqual(budget)
       expect(stops).toBe(0)
     })
   )

@@ -258,7 +258,7 @@ it("readers that overlap each see one state of the store", async () => {
       Effect.timeout("20 seconds"),
       Effect.provideService(References.MinimumLogLevel, "None")
     )
-    await new Sim({ seed, idleTurns: 1 }).run(history).catch((cause: unknown) => {
+    await new Sim({ seed, idleIterations: 1 }).run(history).catch((cause: unknown) => {
       throw new Error(`Replay: WEFT_SEED=${seed} npx vitest run overlappingReaders`, { cause })
     })
   }

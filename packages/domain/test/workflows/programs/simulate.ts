@@ -215,7 +215,7 @@ class World {
 /** Returns the ledger. The same scenario always gives the same one. */
 export const simulate = (scenario: Scenario): Promise<ReadonlyArray<Event>> =>
   new Promise((resolve, reject) => {
-    const sim = new LimitedSim({ seed: scenario.seed, idleTurns: 1 })
+    const sim = new LimitedSim({ seed: scenario.seed, idleIterations: 1 })
     const world = new World(scenario, sim)
     sim.onLimit = () =>
       resolve([...world.events.slice(0, 200), { what: "spins", life: "first", at: sim.elapsedMillis }])

@@ -54,7 +54,7 @@ const isFull = (pipeline: Pipeline | undefined): boolean => (pipeline?.mutations
 export interface Options {
   readonly isConnected: () => boolean
   readonly randomName: () => string
-  /** Runs a task in a later turn. */
+  /** Runs a task in a later iteration of the event loop. */
   readonly later: (task: () => void) => void
   /** Sends a probe for this window. */
   readonly probe: (window: SendWindow) => void

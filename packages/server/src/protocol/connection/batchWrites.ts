@@ -1,5 +1,5 @@
 /**
- * Makes a socket faster: all messages of one turn of the event loop are sent together. While the two sides exchange single
+ * Makes a socket faster: all messages of one iteration of the event loop are sent together. While the two sides exchange single
  * messages, there is nothing to wait for, so each is sent at once.
  */
 import type { Duplex } from "node:stream"

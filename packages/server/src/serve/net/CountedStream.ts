@@ -18,7 +18,7 @@ export class CountedStream extends Duplex {
   /** Bytes of a line whose end has not arrived. The parser keeps them. */
   #unfinished = 0
   #unsent = 0
-  /** What was unsent at the end of a turn of the event loop. */
+  /** What was unsent at the end of an iteration of the event loop. */
   #stuck = 0
   #counted = 0
   #isScheduled = false

@@ -175,7 +175,7 @@ class History implements Stage {
 /** Each violation begins with the name of its law, and a colon. */
 export const play = (plan: Plan): Promise<Pick<World, "counts" | "log" | "violations">> => {
   const prng = new Prng(plan.seed)
-  const sim = new Sim({ seed: prng.chance(0.5) ? plan.seed : undefined, idleTurns: 1 })
+  const sim = new Sim({ seed: prng.chance(0.5) ? plan.seed : undefined, idleIterations: 1 })
   const played = Effect.gen(function* () {
     const world = new World(sim, prng, yield* Effect.context<never>())
     const history = new History(world, plan)

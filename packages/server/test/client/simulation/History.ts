@@ -251,7 +251,7 @@ class History implements Stage {
 export const play = (seed: number): Promise<World> => {
   const prng = new Prng(seed)
   // With a seed, tasks that are ready run in any order. Without one, they run as Effect's own scheduler has them.
-  const sim = new Sim({ seed: prng.chance(0.5) ? seed : undefined, idleTurns: 1 })
+  const sim = new Sim({ seed: prng.chance(0.5) ? seed : undefined, idleIterations: 1 })
   const played = Effect.gen(function* () {
     const world = new World(sim, prng, yield* Effect.context<never>())
     const history = new History(world)
