@@ -121,7 +121,7 @@ const isChosen = (id: string, { goal, name }: Workload): boolean =>
   options.workload.some((text) => name.includes(text)) &&
   (!options.goals || goal !== undefined || rows.some((row) => row.benchmark === id && row.workloads.includes(name)))
 
-/** Repetitions are the outer loop, so that a shared subject takes turns with all the others. */
+/** Repetitions are the outer loop, so that a shared subject alternates with all the others. */
 const runBenchmark = async (name: string, workloads: ReadonlyArray<Workload>): Promise<boolean> => {
   const { prepare, title } = benchmarkOf(name)
   const [start, reps] = [performance.now(), Number(options.reps)]

@@ -99,15 +99,15 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "a clie
   it("takes a tuple by a lease, which goes to another page unless it is done", async () => {
     const { url } = await serveGame(MemoryBackend.make())
     const [first, second] = [await ready([url]), await ready([url])]
-    await first.run("playTurn()")
-    await second.run("addTurn(7)")
-    await first.shows("turn 7, returned 0 times")
-    await second.run("playTurn()")
+    await first.run("playMove()")
+    await second.run("addMove(7)")
+    await first.shows("move 7, returned 0 times")
+    await second.run("playMove()")
     await first.run("finish(false)")
-    await second.shows("turn 7, returned 1 times")
+    await second.shows("move 7, returned 1 times")
     await second.run("finish()")
     await second.shows("finished")
-    expect(await first.run("countTurns()")).toBe(0)
+    expect(await first.run("countMoves()")).toBe(0)
   })
 
   it("is told that its token is wrong, and does not try for ever", async () => {

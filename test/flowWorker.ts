@@ -5,22 +5,29 @@ import { DJobs, DMap, Sessions, Store, Tx } from "@weft/domain"
 
 const { Int, Struct } = Schema
 
-/** `turn` counts the jobs of a group. */
-export const parts = DJobs.make("parts", { value: Struct({ group: Int, turn: Int }), result: Int, keepCompleted: 0 })
+/** `position` counts the jobs of a group. */
+export const parts = DJobs.make("parts", {
+  value: Struct({ group: Int, position: Int }),
+  result: Int,
+  keepCompleted: 0
+})
 export const sums = DJobs.make("sums", { value: Int })
 /** For each group, how many of its results were recorded. */
-export const turns = DMap.make("turns", { key: Int, value: Int })
+export const positions = DMap.make("positions", { key: Int, value: Int })
 /** For each flow, what its parent has recorded, once for each time. */
 export const totals = DMap.make("totals", { key: Int, value: Schema.Array(Int) })
-/** Results that were recorded twice or out of turn. */
+/** Results that were recorded twice or out of order. */
 export const faults = DMap.make("faults", { key: Schema.String, value: Int })
 
-const runPart = Tx.fn("part")(function* ({ group, turn }: { group: number; turn: number }, run: DJobs.Run<number>) {
-  const expected = Option.getOrElse(yield* turns.get(group), () => 0)
-  if (turn !== expected) yield* faults.set(`turn ${turn} of group ${group}`, expected)
-  yield* turns.set(group, expected + 1)
-  yield* run.complete(group + turn)
-  return group + turn
+const runPart = Tx.fn("part")(function* (
+  { group, position }: { group: number; position: number },
+  run: DJobs.Run<number>
+) {
+  const expected = Option.getOrElse(yield* positions.get(group), () => 0)
+  if (position !== expected) yield* faults.set(`position ${position} of group ${group}`, expected)
+  yield* positions.set(group, expected + 1)
+  yield* run.complete(group + position)
+  return group + position
 })
 
 const runSum = Tx.fn("sum")(function* (flow: number, run: DJobs.Run) {

@@ -14,7 +14,7 @@ import { memoryDirectory } from "../packages/backends/test/file/support.ts"
 import { serverOf } from "../packages/backends/test/redis/support.ts"
 import { describeUnless } from "../packages/backends/test/services/describeUnless.ts"
 import { withoutRedis } from "../packages/backends/test/services/redis.ts"
-import { faults, parts, storeAt, sums, totals, turns } from "./flowWorker.ts"
+import { faults, parts, storeAt, sums, totals, positions } from "./flowWorker.ts"
 
 const seed = chooseSeed()
 const [groups, flows, children, kills] = isFullScale ? [1_000, 1_000, 100, 40] : [40, 40, 10, 3]
@@ -25,7 +25,7 @@ const upTo = (length: number) => Array.from({ length }, (_, i) => i)
 const partsOf = (flow: number) =>
   upTo(children).map((i) => ({
     group: (flow * children + i) % groups,
-    turn: Math.floor((flow * children + i) / groups)
+    position: Math.floor((flow * children + i) / groups)
   }))
 
 const addFlow = Tx.fn("addFlow")(function* (flow: number) {
@@ -57,8 +57,10 @@ const scenario = (address: string) =>
     }
     yield* untilSummed(flows)
     assert.deepStrictEqual(yield* faults.entries({ limit: 10 }), [], replay)
-    assert.deepStrictEqual(yield* turns.values(), Array(groups).fill((flows * children) / groups), replay)
-    const expected = upTo(flows).map((flow) => [partsOf(flow).reduce((sum, { group, turn }) => sum + group + turn, 0)])
+    assert.deepStrictEqual(yield* positions.values(), Array(groups).fill((flows * children) / groups), replay)
+    const expected = upTo(flows).map((flow) => [
+      partsOf(flow).reduce((sum, { group, position }) => sum + group + position, 0)
+    ])
     assert.deepStrictEqual(yield* totals.values(), expected, replay)
     const left = [yield* parts.counts, yield* sums.counts].flatMap((counts) => Object.values(counts))
     assert.deepStrictEqual(left.filter(Boolean), [], replay)

@@ -131,7 +131,7 @@ const once = async (name: Request): Promise<void> => {
 
 const api = {
   load: async () => void (await service.load()),
-  /** Makes so many requests, of these kinds in turn. */
+  /** Makes so many requests, rotating through these kinds. */
   warmUp: async (names: ReadonlyArray<Request>, times: number) => {
     for (let i = 0; i < times; i++) await once(names[i % names.length]!)
   },

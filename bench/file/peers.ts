@@ -17,7 +17,7 @@ export const TEXT = "x".repeat(VALUE_BYTES)
 /** A record with only the written data. */
 const RECORD = Buffer.alloc(200, 7)
 
-/** Number of keys that a single writer uses in turn. */
+/** Number of keys that a single writer rotates through. */
 export const KEYS = 1000
 
 export const fdatasyncAppend: Subject = {

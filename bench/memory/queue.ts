@@ -21,7 +21,7 @@ const subject = (waiting: number): Subject => ({
     let taken = 0
     const pair = Effect.gen(function* () {
       yield* queue.offer(offered++)
-      must((yield* queue.take) === taken++, "an item came out of turn")
+      must((yield* queue.take) === taken++, "an item came out of order")
     })
     const program = Effect.gen(function* () {
       for (let from = 0; from < waiting; from += ITEMS_A_TRANSACTION) {
@@ -47,7 +47,7 @@ const txQueue: Subject = {
         let taken = 0
         const pair = Effect.gen(function* () {
           yield* TxQueue.offer(queue, offered++)
-          must((yield* TxQueue.take(queue)) === taken++, "an item came out of turn")
+          must((yield* TxQueue.take(queue)) === taken++, "an item came out of order")
         })
         return { value: yield* effectRate(pair, seconds) }
       })

@@ -21,7 +21,7 @@ rate = lambda do |period, chunk|
   while spent < period
     chunk.times do
       space.write(['job', 'me', written])
-      raise 'a tuple came out of turn' unless space.take(['job', 'me', nil])[2] == written
+      raise 'a tuple came out of order' unless space.take(['job', 'me', nil])[2] == written
       written += 1
     end
     pairs += chunk

@@ -51,7 +51,7 @@ export const buckets: Subject = {
     const pair = async (): Promise<void> => {
       out(["job", "me", put])
       null
-      must(take(["job", "me", undefined])?.[2] === put++, "a tuple came out of turn")
+      must(take(["job", "me", undefined])?.[2] === put++, "a tuple came out of order")
     }
     const loop = async (until: number): Promise<number> => {
       const started = cpuMillis()

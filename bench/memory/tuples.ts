@@ -28,7 +28,7 @@ const pairIn = <R>(space: TupleSpace<typeof tuple.Type, {}, R>, name = "me") => 
   return Effect.gen(function* () {
     yield* space.out(["job", name, put])
     const taken = yield* space.take(["job", name, any])
-    must(taken[2] === put++, "a tuple came out of turn")
+    must(taken[2] === put++, "a tuple came out of order")
   })
 }
 

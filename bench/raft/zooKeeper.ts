@@ -28,7 +28,7 @@ const connect = async (port: number): Promise<Client> => {
   })
 }
 
-/** Gives `clients` sessions, which use the servers in turn. */
+/** Gives `clients` sessions, which use the servers round-robin. */
 export const onZooKeeper = <A>(clients: number, use: (clients: ReadonlyArray<Client>) => Promise<A>): Promise<A> =>
   inDirectory(async (directory) => {
     const ports = await Promise.all(

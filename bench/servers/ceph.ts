@@ -87,12 +87,12 @@ const raw: Subject = {
     })
 }
 
-/** Runs before the other one has its turn. */
+/** Runs before the other one runs. */
 const BLOCK = 20
 
-/** One fiber, in turns with guarded writes by hand on the same cluster. `ofPeer` is the ratio of their rates. */
+/** One fiber, alternating with guarded writes by hand on the same cluster. `ofPeer` is the ratio of their rates. */
 const besideRaw: Subject = {
-  name: "Tx.transact on Ceph: get and set, one fiber, in turns with one guarded write at a time",
+  name: "Tx.transact on Ceph: get and set, one fiber, alternating with one guarded write at a time",
   run: (seconds) =>
     onCluster(async (cluster) => {
       const { close, write } = await guardedWrites(cluster)

@@ -94,12 +94,12 @@ const raw = (keys: number, settings: Settings): Subject => ({
     })
 })
 
-/** Runs before the other one has its turn. */
+/** Runs before the other one runs. */
 const BLOCK = 20
 
-/** One fiber, in turns with the handwritten loop on another server. `ofPeer` is the ratio of their rates. */
+/** One fiber, alternating with the handwritten loop on another server. `ofPeer` is the ratio of their rates. */
 const besideRaw = (settings: Settings): Subject => ({
-  name: "Tx.transact on Redis: get and set, one fiber, in turns with GET and Lua compare-and-set",
+  name: "Tx.transact on Redis: get and set, one fiber, alternating with GET and Lua compare-and-set",
   run: (seconds) =>
     onServer(settings, (server) =>
       onServer(settings, async (other) => {

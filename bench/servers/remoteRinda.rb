@@ -75,7 +75,7 @@ else
       written = 0
       writer.puts(count.call do
         space.write(['job', "of #{client}", written])
-        raise 'a tuple came out of turn' unless space.take(['job', "of #{client}", nil])[2] == written
+        raise 'a tuple came out of order' unless space.take(['job', "of #{client}", nil])[2] == written
         written += 1
       end)
     end

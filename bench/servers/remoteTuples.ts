@@ -18,7 +18,9 @@ const pairs = (fibers: number): Subject => ({
     const pair = (fiber: number) => (i: number) =>
       Effect.andThen(
         space.out(["job", `of ${fiber}`, i]),
-        Effect.map(space.take(["job", `of ${fiber}`, any]), (taken) => must(taken[2] === i, "a tuple came out of turn"))
+        Effect.map(space.take(["job", `of ${fiber}`, any]), (taken) =>
+          must(taken[2] === i, "a tuple came out of order")
+        )
       )
     return onServer((cpu) => Effect.map(rateOfBoth(pair, fibers, seconds, cpu), (value) => ({ value })))
   }

@@ -106,7 +106,7 @@ const law = Effect.fnUntraced(function* <R>(place: Place<R>, mode: "under traffi
     yield* commit
     print("the first handshake", startMillis)
     const wakesUp = yield* follow(place, url, network)
-    const inTurn = Effect.gen(function* () {
+    const silenceEach = Effect.gen(function* () {
       const names = yield* settled(network, place.purposes)
       for (const name of [...names, "all"]) {
         yield* loseConnection(name)
@@ -115,7 +115,7 @@ const law = Effect.fnUntraced(function* <R>(place: Place<R>, mode: "under traffi
       }
     })
     yield* wakesUp
-    yield* desk.write("/import").withLock(Effect.replicateEffect(inTurn, isFullScale ? 3 : 1, { discard: true }))
+    yield* desk.write("/import").withLock(Effect.replicateEffect(silenceEach, isFullScale ? 3 : 1, { discard: true }))
   }).pipe(
     Effect.scoped,
     Effect.provide(Layer.provideMerge(place.layer(network.through(url)), network.logger)),

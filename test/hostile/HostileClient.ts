@@ -155,10 +155,10 @@ export const makeRequests = Effect.fnUntraced(function* (
       return !Predicate.hasProperty(exit.value, "replies") || JSON.stringify(exit.value.replies).includes("Committed")
     }
   })
-  let turn = 0
+  let position = 0
   const order = prng.shuffle(tags)
   const next = Effect.gen(function* () {
-    const [tag, payload] = prng.chance(0.5) ? raw.next() : [order[turn++ % order.length]!, undefined]
+    const [tag, payload] = prng.chance(0.5) ? raw.next() : [order[position++ % order.length]!, undefined]
     const made = request(tag, payload === undefined ? yield* generated(tag) : encoded(tag, payload))
     if (prng.chance(0.1)) return { ...made, payload: damaged(made.payload, prng) }
     return prng.chance(0.01) ? { ...made, tag: prng.pick([`${tag}s`, "", "constructor"]) } : made

@@ -93,7 +93,7 @@ const onServers = (kind: "postgres" | "redis") => {
     })
   )
 
-  it.live("an address that leads to a store and its clone in turn costs a few epochs", () =>
+  it.live("an address that alternates between a store and its clone costs a few epochs", () =>
     Effect.gen(function* () {
       const site = yield* Sites[kind]
       const { run } = yield* processOn(site.open)

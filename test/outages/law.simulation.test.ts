@@ -56,10 +56,10 @@ const setUp = Effect.fnUntraced(function* (stage: Stage, way: Way) {
     Effect.forEach(Object.entries(rows), ([name, row]) => run(row, name) ?? Effect.void)
   const other = yield* stage.healthy
   const process = yield* isRemote ? stage.client(served) : way === "locally" ? stage.local : stage.onRemoteStore
-  const turns = [...numbers, 4].map(() => Latch.makeUnsafe())
+  const releases = [...numbers, 4].map(() => Latch.makeUnsafe())
   yield* forRows(({ prepare }, name) => prepare && other.run(prepare(handles[name])))
-  for (const [i, turn] of turns.entries())
-    yield* forRows(({ hold }, name) => hold && other.fork(hold(handles[name], i + 1, turn.await)))
+  for (const [i, release] of releases.entries())
+    yield* forRows(({ hold }, name) => hold && other.fork(hold(handles[name], i + 1, release.await)))
   yield* Effect.sleep(500)
   const seen = Record.map(rows, (): Array<number> => [])
   const fibers = new Map<string, Fiber.Fiber<unknown, unknown>>()
@@ -84,7 +84,7 @@ const setUp = Effect.fnUntraced(function* (stage: Stage, way: Way) {
       forRows((row, name) => (which(row) && !fibers.has(name) ? startRow(row, name) : undefined)),
     produce: (n: number, by = other) =>
       Effect.all([
-        turns[n - 1]!.open,
+        releases[n - 1]!.open,
         forRows(({ produce }, name) => produce && by.fork(produce(handles[name], n))),
         Effect.sleep("2 seconds")
       ]),

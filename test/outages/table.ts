@@ -44,8 +44,8 @@ interface Subject<H> {
   readonly make: (name: string) => H
   /** Runs before the consumer starts. */
   readonly prepare?: (handle: H) => Step
-  /** Runs from the start for each number, and keeps the consumer waiting until its `turn` has come. */
-  readonly hold?: (handle: H, n: number, turn: Effect.Effect<void>) => Step
+  /** Runs from the start for each number, and keeps the consumer waiting until `release` ends. */
+  readonly hold?: (handle: H, n: number, release: Effect.Effect<void>) => Step
   readonly produce?: (handle: H, n: number) => Step
   /** A client of a server does not have the operation. */
   readonly isLocal?: true
@@ -65,7 +65,7 @@ const row = <H>(subject: Subject<H>, consume: Row<H>["consume"]): Row => ({ ...s
 const subject = <H>(make: (name: string) => H, rest: Omit<Subject<H>, "make">): Subject<H> => ({ make, ...rest })
 
 /** Waits for each number, and then for a fourth that never comes. */
-const inTurn = (wait: (n: number) => Step) => Effect.forEach([...numbers, 4], wait)
+const forEachNumber = (wait: (n: number) => Step) => Effect.forEach([...numbers, 4], wait)
 
 const repeating = <H>(of: Subject<H>, next: (handle: H, see: See) => Step) =>
   row(of, (handle, see) => Effect.forever(Effect.scoped(next(handle, see))))
@@ -144,19 +144,19 @@ const jobsBySql = subject((name) => DJobs.make(name, { value }), {
     }).pipe(Effect.andThen(nudge(name)))
 })
 const addedJobs = subject((name) => DJobs.make(name, { value, result: value, keepCompleted: "1 hour" }), {
-  prepare: (h) => inTurn((n) => h.add(n, { id: `${n}` })),
+  prepare: (h) => forEachNumber((n) => h.add(n, { id: `${n}` })),
   produce: (h) => h.process(Effect.succeed)
 })
 const space = subject((name) => StoreTupleSpace.make(name, { tuple: Schema.Tuple([Schema.String, value]) }), {
   produce: (h, n) => h.out(["n", n])
 })
-const tree = subject((name) => Lock.make(name), { hold: (h, n, turn) => h.write(`/${n}`).withLock(turn) })
+const tree = subject((name) => Lock.make(name), { hold: (h, n, release) => h.write(`/${n}`).withLock(release) })
 const tools = (rest: Omit<Subject<Coordination.Coordination<Store>>, "make">) =>
   subject(() => Coordination.make(), rest)
 
 const locking = (lockOf: (all: Coordination.Coordination<Store>, name: string) => Lock.AnyLock<Store>) =>
-  row(tools({ hold: (h, n, turn) => lockOf(h, `${n}`).withLock(turn) }), (h, see) =>
-    inTurn((n) => lockOf(h, `${n}`).withLock(see(n)))
+  row(tools({ hold: (h, n, release) => lockOf(h, `${n}`).withLock(release) }), (h, see) =>
+    forEachNumber((n) => lockOf(h, `${n}`).withLock(see(n)))
   )
 
 /** `subscribe` is an ordinary write, which fails in an outage. */
@@ -191,14 +191,14 @@ export const table: Readonly<Record<string, Row>> = {
   "DQueue.takeBetween": repeating(queue, (h, see) => Effect.flatMap(h.takeBetween(1, 9), Effect.forEach(see))),
   "DQueue.process": repeating(queue, (h, see) => h.process(see)),
   "DQueue.takeLeased": repeating(queue, (h, see) => Effect.flatMap(h.takeLeased, (item) => see(item.value))),
-  "DQueue.offer": row(fullQueue, (h, see) => inTurn((n) => Effect.andThen(h.offer(n), see(n)))),
-  "DQueue.offerAll": row(fullQueue, (h, see) => inTurn((n) => Effect.andThen(h.offerAll([n]), see(n)))),
+  "DQueue.offer": row(fullQueue, (h, see) => forEachNumber((n) => Effect.andThen(h.offer(n), see(n)))),
+  "DQueue.offerAll": row(fullQueue, (h, see) => forEachNumber((n) => Effect.andThen(h.offerAll([n]), see(n)))),
   "DQueue.stream": streaming(queue, (h) => h.stream, Number),
   "DQueue.changes": streaming(queue, (h) => h.changes(), valueOf),
   "DMap.changes": streaming(map, (h) => h.changes(), valueOf),
   "DMap.follow": following(map, (h) => h.follow()),
   "DMap.stream": row(map, (h, see) =>
-    inTurn((n) =>
+    forEachNumber((n) =>
       Effect.andThen(
         Effect.repeat(Effect.delay(Stream.runCollect(h.stream()), 1000), {
           until: (all) => all.some(([key]) => key === n)
@@ -246,7 +246,7 @@ export const table: Readonly<Record<string, Row>> = {
     h.batchWorker((all) => Effect.forEach(all, (job) => Effect.exit(see(job.value))), { size: 2 })
   ),
   "DJobs.process": repeating(jobs, (h, see) => h.process(see)),
-  "DJobs.awaitResult": row(addedJobs, (h, see) => inTurn((n) => Effect.flatMap(h.awaitResult(`${n}`), see))),
+  "DJobs.awaitResult": row(addedJobs, (h, see) => forEachNumber((n) => Effect.flatMap(h.awaitResult(`${n}`), see))),
   "DJobs.events": streaming(
     jobs,
     (h) => h.events(),
@@ -256,14 +256,14 @@ export const table: Readonly<Record<string, Row>> = {
   "TupleSpace.takeLeased": repeating(space, (h, see) =>
     Effect.flatMap(h.takeLeased(["n", any]), ({ done, tuple }) => Effect.andThen(see(tuple[1]), done))
   ),
-  "TupleSpace.read": row(space, (h, see) => inTurn((n) => Effect.andThen(h.read(["n", n]), see(n)))),
+  "TupleSpace.read": row(space, (h, see) => forEachNumber((n) => Effect.andThen(h.read(["n", n]), see(n)))),
   "TupleSpace.notify": streaming(
     space,
     (h) => h.notify(["n", any]),
     (notice) => notice._tag === "Out" && notice.tuple[1]
   ),
   "Tx.retry": row({ ...localRef, mustWaitFirst: true }, (h, see) =>
-    inTurn((n) =>
+    forEachNumber((n) =>
       Effect.andThen(Tx.transact(Effect.flatMap(h.get, (now) => Effect.andThen(Tx.check(now === n), h.set(0)))), see(n))
     )
   ),
@@ -280,9 +280,11 @@ export const table: Readonly<Record<string, Row>> = {
     Number
   ),
   "Query.live": streaming(query, (h) => h.live({}), Number),
-  "AnyLock.withLock": row(tree, (h, see) => inTurn((n) => h.write(`/${n}`).withLock(see(n)))),
+  "AnyLock.withLock": row(tree, (h, see) => forEachNumber((n) => h.write(`/${n}`).withLock(see(n)))),
   "AnyLock.withLock, with a timeout": row({ ...tree, mustWaitFirst: true }, (h, see) =>
-    inTurn((n) => Effect.andThen(h.request({ write: [`/${n}`] }, { timeout: "1 hour" }).withLock(Effect.void), see(n)))
+    forEachNumber((n) =>
+      Effect.andThen(h.request({ write: [`/${n}`] }, { timeout: "1 hour" }).withLock(Effect.void), see(n))
+    )
   ),
   "AnyLock.withLock, of a mutex": locking((all, name) => all.mutex(name)),
   "AnyLock.withLock, of a semaphore": locking((all, name) => all.semaphore(name, { permits: 1 }).take()),
@@ -290,27 +292,27 @@ export const table: Readonly<Record<string, Row>> = {
     all.modes(name, { alone: (held) => held.count("alone") === 0 }).lock("alone")
   ),
   "AnyLock.scoped": row(tree, (h, see) =>
-    inTurn((n) => Effect.scoped(Effect.andThen(h.write(`/${n}`).scoped, see(n))))
+    forEachNumber((n) => Effect.scoped(Effect.andThen(h.write(`/${n}`).scoped, see(n))))
   ),
   "Held.upgrade": row(tree, (h, see) =>
     Effect.flatMap(h.write("/own").scoped, (held) =>
-      inTurn((n) => Effect.andThen(held.upgrade({ write: [`/${n}`] }), see(n)))
+      forEachNumber((n) => Effect.andThen(held.upgrade({ write: [`/${n}`] }), see(n)))
     )
   ),
   "Latch.await": row(tools({ produce: (h, n) => h.latch(`${n}`, { count: 1 }).countDown() }), (h, see) =>
-    inTurn((n) => Effect.andThen(h.latch(`${n}`, { count: 1 }).await, see(n)))
+    forEachNumber((n) => Effect.andThen(h.latch(`${n}`, { count: 1 }).await, see(n)))
   ),
   "Barrier.await": repeating(tools({ produce: (h) => h.barrier("meeting", { parties: 2 }).await }), (h, see) =>
     Effect.flatMap(h.barrier("meeting", { parties: 2 }).await, ({ generation }) => see(generation + 1))
   ),
-  "Election.lead": row(tools({ hold: (h, n, turn) => h.election(`${n}`).lead(() => turn) }), (h, see) =>
-    inTurn((n) => h.election(`${n}`).lead(() => see(n)))
+  "Election.lead": row(tools({ hold: (h, n, release) => h.election(`${n}`).lead(() => release) }), (h, see) =>
+    forEachNumber((n) => h.election(`${n}`).lead(() => see(n)))
   ),
   "Election.terms": streaming(
     tools({
-      hold: (h, n, turn) =>
+      hold: (h, n, release) =>
         Effect.delay(
-          h.election("watched").lead(() => turn, { owner: `${n - 1}` }),
+          h.election("watched").lead(() => release, { owner: `${n - 1}` }),
           50 * n
         )
     }),

@@ -316,7 +316,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
 
   /**
    * Resumes those who got a tuple. They go on at once and may use the space, so call this at the end of each change.
-   * Runs in a loop, so that fibers that add and take in turns don't nest on one stack.
+   * Runs in a loop, so that fibers that alternately add and take don't nest on one stack.
    */
   private resumeWaiters(): void {
     if (this.isRunningCallbacks || this.pendingCallbacks.length === 0) return

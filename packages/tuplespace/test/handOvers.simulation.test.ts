@@ -79,12 +79,15 @@ const costWith = (processes: number) =>
     })
   )
 
-it.each([2, 8, 64])("a hand-over costs the same with %i processes, which get the tuple in turn", async (processes) => {
-  const { commits, conflicts, reads } = await costWith(processes)
-  // The `out`, the ticket and the take. This store has no read cache, which would save some of the reads.
-  expect([commits, conflicts]).toEqual([3, 0])
-  expect(reads).toBeLessThanOrEqual(8)
-})
+it.each([2, 8, 64])(
+  "a hand-over costs the same with %i processes, which get the tuple one after the other",
+  async (processes) => {
+    const { commits, conflicts, reads } = await costWith(processes)
+    // The `out`, the ticket and the take. This store has no read cache, which would save some of the reads.
+    expect([commits, conflicts]).toEqual([3, 0])
+    expect(reads).toBeLessThanOrEqual(8)
+  }
+)
 
 it("a paused taker holds back one tuple until its lease ends, and takes again afterwards", () =>
   simulate(

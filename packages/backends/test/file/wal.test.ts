@@ -36,7 +36,7 @@ const isCutWithin = (store: FileStore, commits: number): boolean => {
   return false
 }
 
-/** A thread with two connections that read in turn, so that there is always a reader. */
+/** A thread with two connections that read alternately, so that there is always a reader. */
 const overlappingReaders = `
   const { workerData, parentPort } = require("node:worker_threads")
   const { DatabaseSync } = require("node:sqlite")

@@ -209,7 +209,7 @@ const commitWithSqlAt = Effect.fnUntraced(function* (url: string) {
     )
 })
 
-/** Three processes take random turns, beside a store in memory that begins at the same version. */
+/** Three processes write in a random order, beside a store in memory that begins at the same version. */
 const compare = Effect.fnUntraced(function* (
   probe: ReturnType<typeof probed>,
   url: string,
@@ -451,7 +451,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
     })
   )
 
-  it.live("serves two processes that take turns to add jobs and to set keys", () =>
+  it.live("serves two processes that alternate, adding jobs and setting keys", () =>
     Effect.gen(function* () {
       const jobs = DJobs.make("mails", { value: Schema.Int })
       const users = DMap.make("users", { key: Schema.Int, value: Schema.Int })
@@ -460,10 +460,10 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
       const stores = yield* Effect.forEach(taps, ({ options }) =>
         Layer.build(Store.layer(PostgresBackend.layer({ ...options, schema })))
       )
-      const turn = (n: number) => Effect.provide(Effect.andThen(jobs.add(n), users.set(n % 16, n)), stores[n % 2]!)
-      for (let n = 0; n < 8; n++) yield* turn(n)
+      const step = (n: number) => Effect.provide(Effect.andThen(jobs.add(n), users.set(n % 16, n)), stores[n % 2]!)
+      for (let n = 0; n < 8; n++) yield* step(n)
       for (const { calls } of taps) calls.length = 0
-      for (let n = 8; n < 48; n++) yield* turn(n)
+      for (let n = 8; n < 48; n++) yield* step(n)
       for (const { calls } of taps)
         assert.deepStrictEqual(
           calls.filter((call) => call !== "pg_notify"),

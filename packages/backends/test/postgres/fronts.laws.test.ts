@@ -1,6 +1,6 @@
 /**
  * A process tells the server where ranges begin (`Fronts.ts`), and which values it knows. That must change no result,
- * whatever other processes have written meanwhile. So three of them take random turns, beside a store in memory.
+ * whatever other processes have written meanwhile. So three of them write in a random order, beside a store in memory.
  */
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"

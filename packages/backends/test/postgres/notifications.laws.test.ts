@@ -84,21 +84,19 @@ onPostgres("notifications", ({ fresh, url }) => {
     })
   )
 
-  it.live(
-    "while nobody listens, a quiet process sends no notification, and its calls take turns on one connection",
-    () =>
-      Effect.gen(function* () {
-        const { schema } = fresh()
-        const tapped = Effect.gen(function* () {
-          const tap = new Wiretap(url())
-          const client = new Client(yield* PostgresBackend.make({ ...tap.options, schema }))
-          yield* Effect.forEach([mails, users, "a"], (key) => client.set(key, ""), { concurrency: "unbounded" })
-          return tap
-        })
-        // On a busy machine, a call may take so long that the next one does not wait for it.
-        const { calls } = yield* until(Effect.scoped(tapped), (tap) => tap.maxConnections === 1)
-        assert.notInclude(calls, "pg_notify")
+  it.live("while nobody listens, a quiet process sends no notification, and its calls share one connection", () =>
+    Effect.gen(function* () {
+      const { schema } = fresh()
+      const tapped = Effect.gen(function* () {
+        const tap = new Wiretap(url())
+        const client = new Client(yield* PostgresBackend.make({ ...tap.options, schema }))
+        yield* Effect.forEach([mails, users, "a"], (key) => client.set(key, ""), { concurrency: "unbounded" })
+        return tap
       })
+      // On a busy machine, a call may take so long that the next one does not wait for it.
+      const { calls } = yield* until(Effect.scoped(tapped), (tap) => tap.maxConnections === 1)
+      assert.notInclude(calls, "pg_notify")
+    })
   )
 
   it.live.each([

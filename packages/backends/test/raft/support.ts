@@ -27,7 +27,7 @@ const start = ({ consistency, directory, limits, nodes }: Place, options: Partia
     path: directory === undefined ? undefined : path.join(directory, `${id}.raft`)
   }))
 
-/** A store whose calls go to all nodes in turn. The laws of a store hold across nodes, too. */
+/** A store whose calls go to all nodes, round-robin. The laws of a store hold across nodes, too. */
 export const layer = (place: Place) =>
   Layer.effect(
     Backend,

@@ -87,7 +87,7 @@ onRedis("surprises of the client", ({ fresh, server: shared }) => {
       )
   )
 
-  it.live("a server turns away clients when it has too many: a store waits for its turn to connect", () =>
+  it.live("a store waits to connect while its server refuses clients because it has too many", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const one = yield* serverOf({ maxclients: 1 })

@@ -115,7 +115,7 @@ export const repairLog = ({ directory }: RedisServer): void => {
   if (manifest !== undefined) spawnSync("redis-check-aof", ["--fix", manifest], { input: "y\n" })
 }
 
-/** Servers that form one cluster: the first `primaries` have the slots, the others follow them in turn. */
+/** Servers that form one cluster: the first `primaries` have the slots, the others follow them, round-robin. */
 export class RedisCluster {
   readonly nodes: ReadonlyArray<RedisServer>
 

@@ -82,14 +82,14 @@ const cases: Record<string, ReadonlyArray<Exchange>> = {
     [restored(v(1, 49)), "open new"],
     [restored(v(1, 49)), "accept wentBack"]
   ],
-  "two servers in turn that lack each other's commits": [
+  "two alternating servers that lack each other's commits": [
     [diverged("second", 2), "accept wentBack"],
     [diverged("first", 3), "accept wentBack"],
     [diverged("second", 4), "accept wentBack"],
     [diverged("first", 5), "Denied"],
     [diverged("second", 4), "accept wentBack"]
   ],
-  "two servers in turn that lack nothing, and then a loss on the present one": [
+  "two alternating servers that lack nothing, and then a loss on the present one": [
     ...["second", "first", "second", "first"].map((server): Exchange => [{ server }, "accept same"]),
     [diverged("first", 2), "accept wentBack"]
   ],

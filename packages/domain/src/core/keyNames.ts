@@ -107,7 +107,7 @@ const counter =
   "If it holds a sum or a count, keep that in a `DCounter`, in `DCounter.byKey` or in a total of the map, because additions don't conflict."
 
 const server =
-  "Make the transactions that change it functions of one server (`ServerFunction`). There they take turns in memory, and share their commits."
+  "Make the transactions that change it functions of one server (`ServerFunction`). There they run one after the other in memory, and share their commits."
 
 const outside = "Read it outside of the transaction that writes, if a value that is a moment old will do."
 

@@ -256,7 +256,7 @@ class LocalLock<P> implements Lock.Lock<P> {
         (request) => Effect.sync(() => tree.release(request))
       ),
       (request): Lock.Held<P> => {
-        const turn = Semaphore.makeUnsafe(1)
+        const mutex = Semaphore.makeUnsafe(1)
         return {
           get token() {
             return request.token
@@ -265,8 +265,8 @@ class LocalLock<P> implements Lock.Lock<P> {
             Effect.suspend((): Effect.Effect<A, E | Lock.LockError, R2> =>
               request.state === "ended" ? Effect.fail(lockErrors.notHeld(tree.label)) : runAsHolder(request, self)
             ),
-          upgrade: (more) => turn.withPermit(Effect.withFiber((fiber) => tree.upgrade(request, more, heldBy(fiber)))),
-          downgrade: (less) => turn.withPermit(tree.downgrade(request, less))
+          upgrade: (more) => mutex.withPermit(Effect.withFiber((fiber) => tree.upgrade(request, more, heldBy(fiber)))),
+          downgrade: (less) => mutex.withPermit(tree.downgrade(request, less))
         }
       }
     )

@@ -79,7 +79,7 @@ export interface Options<P, Id = Store> {
  * const program = Effect.gen(function* () {
  *   const archive = files.write("/reports/2026").withLock(Effect.succeed("archived"))
  *   const list = files.read("/reports").withLock(Effect.succeed("listed"))
- *   // One path lies below the other, so the two take turns.
+ *   // One path lies below the other, so one waits for the other.
  *   console.log(yield* Effect.all([archive, list], { concurrency: 2 })) // => [ 'archived', 'listed' ]
  * })
  *
@@ -175,9 +175,9 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
     return Effect.map(
       holdInScope(take, (held) => held.release),
       (held): Lock.Held<P, Id> => {
-        const turn = Semaphore.makeUnsafe(1)
+        const mutex = Semaphore.makeUnsafe(1)
         const change = (how: "upgrade" | "downgrade") => (claims: Lock.Claims<P>) =>
-          turn.withPermit(
+          mutex.withPermit(
             withNodes(
               () => this.nodesOf(claims),
               (nodes) => Effect.flatMap(onlyOutside(`The ${how} of a lock`), () => held[how](nodes))

@@ -115,7 +115,7 @@ export class Reporter {
       yield* inBackground(Effect.sleep(Math.min(reportMillis, endMillis - engine.nowMillis())))
       this.due = this.take()
       if (engine.sync === undefined && this.due !== undefined) yield* this.nextCommit
-      if (!(yield* this.sendDue) || !(yield* this.isTurnToRollUp)) continue
+      if (!(yield* this.sendDue) || !(yield* this.mustRollUp)) continue
       // All processes report at the same time, and would also roll up at the same time.
       yield* inBackground(Effect.sleep(((yield* Random.next) * reportMillis) / 2))
       yield* Effect.ignore(rollUp(engine))
@@ -136,7 +136,7 @@ export class Reporter {
     this.engine.fork(Effect.map(inBackground(Effect.sleep(this.reportMillis / 4)), end))
   })
 
-  private readonly isTurnToRollUp: Effect.Effect<boolean> = Effect.map(
+  private readonly mustRollUp: Effect.Effect<boolean> = Effect.map(
     Random.next,
     (random) => this.engine.user === undefined && random < 1 / reportsPerRollup
   )
@@ -202,7 +202,7 @@ export class Reporter {
       const isStored = report !== undefined && (yield* this.send(report))
       // The engine closes next, and would drop a report that is on its way.
       yield* this.sent.await
-      if (isStored && (yield* this.isTurnToRollUp)) yield* Effect.ignore(rollUp(this.engine))
+      if (isStored && (yield* this.mustRollUp)) yield* Effect.ignore(rollUp(this.engine))
     })
     return Effect.asVoid(this.engine.grace.waitUnlessDown(Effect.timeoutOption(finish, closeMillis)))
   })

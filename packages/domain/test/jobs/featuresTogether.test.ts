@@ -47,7 +47,7 @@ for (const owner of ["queue", "group"]) {
   })
 }
 
-simulate("a debounced job that has waited for `maxWait` keeps its turn while its group holds it", function* () {
+simulate("a debounced job that has waited for `maxWait` keeps its place while its group holds it", function* () {
   const group = { key: "g", rateLimit: { max: 1, per: "3 seconds" } } as const
   const log = yield* work()
   for (let second = 0; second < 15; second++) {

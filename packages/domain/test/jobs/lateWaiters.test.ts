@@ -14,7 +14,7 @@ describe.each([0, 100])("with keepCompleted %i", (keepCompleted) => {
   const add = (n: number) => jobs.add(n, { id: "a", keepResult: "1 hour" })
   const runOne = jobs.process(Effect.succeed)
   /** Runs job `n`, and adds the next job during that run or after it. */
-  const turn = (n: number) =>
+  const step = (n: number) =>
     n % 2 === 0 ? jobs.process((value) => Effect.as(add(n + 1), value)) : Effect.tap(runOne, add(n + 1))
 
   /** Waits for job 0 while that job and `later` others run. Returns the answer, and how many outcomes are stored. */
@@ -35,7 +35,7 @@ describe.each([0, 100])("with keepCompleted %i", (keepCompleted) => {
       Effect.forkChild
     )
     yield* Effect.andThen(isWaiting.await, isReachable.close)
-    for (let n = 0; n < later; n++) yield* worker.run(turn(n))
+    for (let n = 0; n < later; n++) yield* worker.run(step(n))
     yield* Effect.andThen(worker.run(runOne), isReachable.open)
     const [answer, stored] = [yield* Fiber.join(waiter), yield* countOutcomes]
     yield* worker.run(jobs.remove("a"))

@@ -54,7 +54,7 @@ export class Servers {
 
   #make(name: string): Backend["Service"] {
     const store = MemoryBackend.make()
-    const turn = Semaphore.makeUnsafe(1)
+    const mutex = Semaphore.makeUnsafe(1)
     const reachable: Effect.Effect<void, StoreError> = Effect.suspend(() => {
       if (this.silent.has(name)) return Effect.delay(reachable, 1000)
       return this.down.has(name) ? Effect.fail(isDown(name)) : Effect.sleep(1)
@@ -67,8 +67,8 @@ export class Servers {
           return reply!
         }
       )
-    const inTurn: typeof store.commit = (requests) => turn.withPermit(Effect.forEach(requests, commit))
-    return { ...FarStore.remote({ ...store, commit: inTurn }, { there: reachable }), raiseEpoch: store.raiseEpoch }
+    const oneAtATime: typeof store.commit = (requests) => mutex.withPermit(Effect.forEach(requests, commit))
+    return { ...FarStore.remote({ ...store, commit: oneAtATime }, { there: reachable }), raiseEpoch: store.raiseEpoch }
   }
 }
 

@@ -15,7 +15,7 @@ describe.each([
   ["a queue", jobs],
   ["a queue with maxActive", DJobs.make("limited", { value: Schema.Int, maxActive: 100 })]
 ])("%s", (_, queue) => {
-  it("has one limit of concurrency for all partitions, which take turns, and takes no job that it can't start", () => {
+  it("has one limit of concurrency for all partitions, which it serves round-robin, and takes no job that it can't start", () => {
     const Shards = new Servers().partitions(8)
     const test = Effect.gen(function* () {
       for (let index = 0; index < 8; index++) yield* Effect.provide(queue.addMany(many(15, index)), Shards.at(index))

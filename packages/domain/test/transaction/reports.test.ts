@@ -164,7 +164,7 @@ describe("a report", () => {
             isReport(each) ? Effect.succeed<Reply>(refusal) : Effect.map(server.commit([each]), ([reply]) => reply!)
           )
         }
-        // A rollup has a round trip of its own, so this process never gets its turn.
+        // A rollup has a round trip of its own, so this process never does one.
         const { run, stats } = yield* openProcess(remote({ ...server, commit }), { reportMillis: millis }).pipe(
           Effect.provideService(Random.Random, { nextDoubleUnsafe: () => 0.5, nextIntUnsafe: () => 0 })
         )

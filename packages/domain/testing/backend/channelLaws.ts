@@ -192,7 +192,7 @@ export const channelLaws: ReadonlyArray<Law> = [
             assert.deepEqual(commitToArray(yield* next), keysOnly(version, users))
             for (let i = 0; round === 0 && i < 4 * store.capabilities.limits.recentCommits; i++) {
               yield* client.write(set(mails, "1"))
-              // A stream may miss what the store forgets before the stream has had its turn.
+              // A stream may miss what the store forgets before the stream has run.
               yield* Effect.replicateEffect(Effect.yieldNow, 10, { discard: true })
             }
           }

@@ -254,7 +254,7 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
       assert.deepEqual(yield* keysOf(mended.by.email.entries({ equals: "ada" })), [530])
       assert.equal(yield* reasonOf(mended.set(1_000, { email: "ADA" })), "NotUnique")
       assert.equal(yield* indexCellsOf(name), 560)
-      // Processes with the other `of` must not miss the entry in turn.
+      // Processes with the other `of` must not miss the entry either.
       for (const old of [running, before()])
         assert.equal(yield* reasonOf(old.by.email.entries({ equals: "Ada" })), "SchemaMismatch")
     })

@@ -15,7 +15,7 @@ import { subjects } from "./subjects/subjects.ts"
 const stepsPerSubject = isFullScale ? 400 : 24
 
 /** The clock stands still, so no cleanup runs beside the steps. */
-const inTurns = Effect.fnUntraced(function* (processes: ReadonlyArray<Context.Context<Store>>, seed: number) {
+const alternate = Effect.fnUntraced(function* (processes: ReadonlyArray<Context.Context<Store>>, seed: number) {
   const prng = Prng.make(seed)
   const anywhere = <A, E>(effect: Effect.Effect<A, E, Store>) => Effect.provideContext(effect, prng.pick(processes))
   yield* TestClock.setTime(startMillis)
@@ -48,7 +48,7 @@ export const overlapLaw = {
   run: Effect.fnUntraced(function* (backend: Layer.Layer<Backend, unknown>) {
     const processes = yield* Effect.replicateEffect(Layer.build(Layer.fresh(Store.layer(backend))), 3)
     const withoutRetries = RetryPolicy.layer(RetryPolicy.times(0))
-    yield* Effect.provide(inTurns(processes, Prng.chooseSeed()), [withoutRetries, TestClock.layer()])
+    yield* Effect.provide(alternate(processes, Prng.chooseSeed()), [withoutRetries, TestClock.layer()])
     for (const process of processes) {
       const { foreignConflicts, localConflicts } = Context.get(process, Store).engine.stats
       assert.equal(foreignConflicts + localConflicts, 0)

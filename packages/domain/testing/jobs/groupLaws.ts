@@ -21,9 +21,9 @@ const addMany = (jobs: ReturnType<typeof make>, ids: string, concurrency = 1) =>
 
 export const groupLaws: ReadonlyArray<Law> = [
   {
-    name: "the jobs of a group run in their order, and groups take turns",
+    name: "the jobs of a group run in their order, and groups are served round-robin",
     run: Effect.gen(function* () {
-      const jobs = make("law-turns")
+      const jobs = make("law-round-robin")
       yield* Tx.transact(addMany(jobs, "a1 a2 a3 a4"))
       yield* addMany(jobs, "b1 b2 c1")
       assert.deepEqual(yield* jobs.counts, { ...(yield* jobs.counts), waiting: 3, blocked: 4 })

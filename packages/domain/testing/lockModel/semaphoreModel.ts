@@ -103,10 +103,10 @@ export const semaphoreModel = (demands: ReadonlyArray<Demand>, mayLeave = demand
     if (listed.some(({ granted }, i) => granted !== i < holders)) return "the status differs from the reference"
     const isThere = queue.at(-1) === own
     const isDue = isThere && holders === queue.length
-    if (waiter === "holds" && !isDue) return "the waiter holds permits before its turn"
+    if (waiter === "holds" && !isDue) return "the waiter holds permits before they are due"
     if (waiter === "lost" && isThere) return "the waiter has lost its position"
     return typeof waiter === "object" && (isDue || !isThere)
-      ? "the waiter sleeps through its turn or its end"
+      ? "the waiter sleeps through its grant or its end"
       : undefined
   }
   const key = ({ holders, queue, waiter }: State): string =>

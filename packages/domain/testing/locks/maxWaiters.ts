@@ -53,7 +53,7 @@ const makeHelpers = (limited: LimitedLock, observer: Process) => {
       assert.match(error.message, /maxWaiters is/)
     })
   /**
-   * Makes requests from the given processes in turn, of which `refusedCount` must be refused. Returns those that wait.
+   * Makes requests from the given processes, round-robin, of which `refusedCount` must be refused. Returns those that wait.
    */
   const requestMany = (requestCount: number, refusedCount: number, ...senders: ReadonlyArray<Process>) =>
     Effect.gen(function* () {

@@ -94,7 +94,7 @@ export interface RoundOptions {
   readonly restarts?: boolean
 }
 
-/** Plays `count` rounds. The parts take turns, and each round adds up to two others. */
+/** Plays `count` rounds. The rounds rotate through the parts, and each adds up to two others. */
 export const playRounds = Effect.fnUntraced(function* (
   world: World,
   parts: ReadonlyArray<Part>,

@@ -30,9 +30,9 @@ export const layerCatalogHandlers: Layer.Layer<
   Effect.map(Backend, (backend) => {
     const names = Effect.provide(readableNames, Store.layer(Layer.succeed(Backend, backend)), { local: true })
     // One at a time, because each call reads all schemas.
-    const turn = Semaphore.makeUnsafe(1)
+    const mutex = Semaphore.makeUnsafe(1)
     const target = { name: "", isWrite: false, store: undefined, waits: false }
-    const guarded = guards({}).call("Catalog.names", target, () => turn.withPermit(names))
+    const guarded = guards({}).call("Catalog.names", target, () => mutex.withPermit(names))
     // `names` needs no services.
     return CatalogRpcs.of({ "Catalog.names": (_, call) => guarded(undefined, call) as typeof names })
   })

@@ -20,7 +20,7 @@ export class LoginQueue {
   readonly #maxLogins: number
   readonly #timeoutMillis: number
   readonly #scope: Scope.Scope
-  /** The queue of each address, in the order of their turns. None is empty. */
+  /** The queue of each address, in the order in which they are served. None is empty. */
   readonly #queues = new Map<string, Set<Start>>()
   #running = 0
   /** A lookup that has timed out may still load the database, and make the next ones late. So these get more time. */
@@ -34,7 +34,7 @@ export class LoginQueue {
   }
 
   /**
-   * Runs a check when it is the turn of its address. Returns `None` if it has run for too long. A check that has begun
+   * Runs a check when its address is next. Returns `None` if it has run for too long. A check that has begun
    * keeps its slot if the caller is interrupted, because a Promise would go on, too.
    */
   run<A, E>(address: string, check: Effect.Effect<A, E>): Effect.Effect<Option.Option<A>, E> {

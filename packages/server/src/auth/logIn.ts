@@ -77,7 +77,11 @@ export const logInBy = (login: Implementation<any>, refused: Refused, queue: Log
       )
     )
 
-  const inTurn = Effect.fnUntraced(function* (request: IncomingMessage, address: string, bearer: string | undefined) {
+  const checkInQueue = Effect.fnUntraced(function* (
+    request: IncomingMessage,
+    address: string,
+    bearer: string | undefined
+  ) {
     const check = Effect.suspend(() => {
       const watchFor = watch(request.socket)
       return Effect.tap(identityOf(requestOf(request, bearer)), (found) => Effect.sync(() => watchFor(found?.user)))
@@ -91,7 +95,7 @@ export const logInBy = (login: Implementation<any>, refused: Refused, queue: Log
     { bearer, user }: Claims
   ): Effect.fn.Return<Caller, Reason> {
     // A client that began without a login stays so. Otherwise a call that it retries could take effect for two users.
-    const identity = user === "" ? undefined : yield* inTurn(request, address, bearer)
+    const identity = user === "" ? undefined : yield* checkInQueue(request, address, bearer)
     if (user !== undefined && user !== (identity?.user ?? ""))
       return yield* refusal(
         identity === undefined ? "The login has expired or ended" : "Another user has logged in since this client began"

@@ -2,7 +2,7 @@
  * Helps remote operations that take a function, such as `modify`. The function runs on the client, and its result is
  * written only if the value has not changed meanwhile. Otherwise everything is retried.
  *
- * If n callers raced for one key, they would need n² attempts. So those of one connection take turns, and a caller that
+ * If n callers raced for one key, they would need n² attempts. So those of one connection run one at a time, and a caller that
  * loses against other clients backs off.
  */
 import * as Effect from "effect/Effect"
@@ -23,26 +23,26 @@ const maxSwapAttempts = 1_000
 const attemptsWithoutBackoff = 3
 const maxBackoffMillis = 64
 
-/** For each connection and key, the callers in the order of their turns. */
+/** For each connection and key, the callers in their order. */
 const queues = sharedByCopies(
   "remoteUpdates",
   () => new WeakMap<RemoteShape, MutableHashMap.MutableHashMap<unknown, Set<Latch.Latch>>>()
 )
 
-const inTurn = <A>(key: unknown, update: Effect.Effect<A, StoreError, Remote>) =>
+const oneAtATime = <A>(key: unknown, update: Effect.Effect<A, StoreError, Remote>) =>
   Effect.acquireUseRelease(
     Effect.map(Remote, (remote) => {
       const all = queues.get(remote) ?? MutableHashMap.empty()
       queues.set(remote, all)
       const queue = Option.getOrElse(MutableHashMap.get(all, key), () => new Set<Latch.Latch>())
       MutableHashMap.set(all, key, queue)
-      const turn = Latch.makeUnsafe(queue.size === 0)
-      return { all, queue: queue.add(turn), turn }
+      const isFirst = Latch.makeUnsafe(queue.size === 0)
+      return { all, queue: queue.add(isFirst), isFirst }
     }),
-    ({ turn }) => Effect.andThen(turn.await, update),
-    ({ all, queue, turn }, exit) =>
+    ({ isFirst }) => Effect.andThen(isFirst.await, update),
+    ({ all, queue, isFirst }, exit) =>
       Effect.suspend(() => {
-        queue.delete(turn)
+        queue.delete(isFirst)
         if (queue.size === 0) MutableHashMap.remove(all, key)
         // In an outage, each caller would wait for the time limits of all before it.
         const wakesAll = Option.exists(Exit.findErrorOption(exit), isOutage)
@@ -61,7 +61,7 @@ export const retryUntilWritten = <A>(
   write: (seen: A) => Effect.Effect<boolean, StoreError, Remote>,
   key?: unknown
 ): Effect.Effect<A, StoreError, Remote> =>
-  inTurn(
+  oneAtATime(
     [name, key],
     Effect.gen(function* () {
       for (let i = 0; i < maxSwapAttempts; i++) {

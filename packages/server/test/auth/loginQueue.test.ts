@@ -41,7 +41,7 @@ it.for([
   })
 })
 
-it("addresses take turns, a page that has left costs no lookup, and a service does not ask twice", () => {
+it("addresses are served round-robin, a page that has left costs no lookup, and a service does not ask twice", () => {
   const { lookUp, users } = poolOf(10, 3000)
   return onSite(lookUp, function* ({ page, serve }) {
     yield* serve("one", { maxLogins: 1 })

@@ -295,8 +295,8 @@ describe("a user", () => {
           Coordination.semaphore("shop", { permits: 1 }).take().withLock(alone)
         ]
         for (const guarded of guards) {
-          const turns = [ada, bob, admin, ada, bob].map(({ does }) => does(Effect.repeat(guarded, { times: 2 })))
-          yield* Effect.all(turns, { concurrency: "unbounded" })
+          const writers = [ada, bob, admin, ada, bob].map(({ does }) => does(Effect.repeat(guarded, { times: 2 })))
+          yield* Effect.all(writers, { concurrency: "unbounded" })
         }
         // An upgrade waits for Bob who holds, and not for the administrator who waits for Ada.
         const held = yield* ada.does(Lock.read("/shop").scoped)

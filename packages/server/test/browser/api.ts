@@ -8,5 +8,5 @@ export const api = {
   players: Api.map("players", { key: Schema.String, value: Player, indexes: { points: { key: Schema.Int } } }),
   leaders: Api.query("leaders", { payload: { limit: Schema.Int }, success: Schema.Array(Schema.String) }),
   boards: Api.locks("boards"),
-  turns: Api.tupleSpace("turns", { tuple: Schema.Tuple([Schema.Literal("turn"), Schema.Int]) })
+  moves: Api.tupleSpace("moves", { tuple: Schema.Tuple([Schema.Literal("move"), Schema.Int]) })
 }

@@ -10,7 +10,7 @@ import * as BrowserClient from "../../src/BrowserClient.ts"
 import type { Remote } from "../../src/client/Remote.ts"
 import { api } from "./api.ts"
 
-const { boards, leaders, players, turns } = Api.remote(api)
+const { boards, leaders, players, moves } = Api.remote(api)
 
 /** Shows the leaders from now on. Returns what the page's buttons do. */
 export const start = (urls: ReadonlyArray<string>, token: string, show: (text: string) => void) => {
@@ -28,9 +28,9 @@ export const start = (urls: ReadonlyArray<string>, token: string, show: (text: s
       show(text)
       return Deferred.await(finished)
     })
-  const playTurn = Effect.gen(function* () {
-    const { done, returns, tuple } = yield* turns.takeLeased(["turn", any])
-    if (yield* showUntilFinished(`turn ${tuple[1]}, returned ${returns} times`)) yield* done
+  const playMove = Effect.gen(function* () {
+    const { done, returns, tuple } = yield* moves.takeLeased(["move", any])
+    if (yield* showUntilFinished(`move ${tuple[1]}, returned ${returns} times`)) yield* done
   })
   const run = <E>(effect: Effect.Effect<unknown, E, Remote>) =>
     void runtime.runFork(
@@ -43,9 +43,9 @@ export const start = (urls: ReadonlyArray<string>, token: string, show: (text: s
     lock: (path: string) => run(boards.write(path).withLock(showUntilFinished(`locked ${path}`))),
     isAnyWaiting: () =>
       runtime.runPromise(Effect.map(boards.status, (requests) => requests.some(({ state }) => state === "waits"))),
-    addTurn: (number: number) => runtime.runPromise(turns.out(["turn", number])),
-    playTurn: () => run(Effect.scoped(playTurn)),
-    countTurns: () => runtime.runPromise(turns.count(["turn", any])),
+    addMove: (number: number) => runtime.runPromise(moves.out(["move", number])),
+    playMove: () => run(Effect.scoped(playMove)),
+    countMoves: () => runtime.runPromise(moves.count(["move", any])),
     finish: (isDone = true) => void Deferred.doneUnsafe(finished, Effect.succeed(isDone)),
     score: (name: string, points: number) => runtime.runPromise(players.set(name, { points, seen: new Date(0) }))
   }

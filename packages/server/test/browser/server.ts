@@ -23,5 +23,5 @@ export const game = Api.implement(api, {
   players,
   leaders,
   boards: Lock.make("boards"),
-  turns: StoreTupleSpace.make("turns", api.turns.options)
+  moves: StoreTupleSpace.make("moves", api.moves.options)
 })

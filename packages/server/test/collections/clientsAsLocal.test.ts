@@ -24,7 +24,7 @@ import { protocol, serve } from "../support/connection.ts"
 import { run } from "../support/served.ts"
 import { twoServers } from "../support/twoServers.ts"
 
-it("callers of one client take turns on a key, and an interrupted one passes its turn on", () =>
+it("callers of one client change a key one at a time, and an interrupted one holds up no other", () =>
   run(
     Effect.gen(function* () {
       const shop = {

@@ -45,7 +45,7 @@ const setClocksAhead = (millis: number) => {
   fs.renameSync(`${file}.next`, `${file}.ahead`)
 }
 
-/** By TCP and by WebSockets in turn. */
+/** Alternately by TCP and by WebSockets. */
 const connect = Effect.fnUntraced(function* () {
   const urls = servers.map(({ port }) => `${kills % 2 === 0 ? "weft" : "ws"}://127.0.0.1:${port}`)
   // A busy machine must not make it leave a server that lives, or lose its session.

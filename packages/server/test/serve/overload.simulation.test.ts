@@ -211,7 +211,7 @@ describe("typed calls", () => {
       })
     ))
 
-  it("calls that block the event loop take turns with those of other users", () =>
+  it("calls that block the event loop alternate with those of other users", () =>
     simulate(
       Effect.fnUntraced(function* (sim) {
         const order: Array<unknown> = []

@@ -35,7 +35,7 @@ export interface Opened extends StoreIdentity.Found {
 }
 
 /**
- * If an address leads to two running servers in turn, each lacks the commits of the other, and each change would cost an
+ * If an address alternates between two running servers, each lacks the commits of the other, and each change would cost an
  * epoch. So a process leaves a server only so often, and then refuses it. That allows one switch to be taken back.
  * A server that lacks no commit is never refused: a Redis Cluster may move a slot back and forth.
  */

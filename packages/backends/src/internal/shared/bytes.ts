@@ -114,7 +114,7 @@ export class ByteWriter {
   }
 }
 
-/** The last key that any reader has read. So two readers must not read keys in turn. */
+/** The last key that any reader has read. So two readers must not interleave their reads of keys. */
 let lastKey = Buffer.allocUnsafeSlow(256)
 
 /** Reads bytes whose checksum was verified. */

@@ -72,8 +72,8 @@ withPostgres("cut connections to PostgreSQL", () => {
       network.cutsAt = () => responses++ === 0
       assert.isUndefined(yield* client.get("a"))
       const calls = new QuietCalls()
-      yield* Effect.forkChild(calls.inTurn(Effect.never))
-      yield* calls.inTurn(Effect.void)
+      yield* Effect.forkChild(calls.afterOthers(Effect.never))
+      yield* calls.afterOthers(Effect.void)
     })
   )
 

@@ -12,7 +12,7 @@ import type { Key } from "../../core/keys/Key.ts"
 import type { Engine } from "../../transaction/engine/Engine.ts"
 import { OnWait } from "../../transaction/waiting/OnWait.ts"
 
-/** Requests of a process that read ahead of their turn, beyond the permits. */
+/** Requests of a process that read ahead, beyond the permits. */
 const maxReadingAhead = 6
 
 interface LocalWaiters {

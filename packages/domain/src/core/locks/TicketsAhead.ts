@@ -41,7 +41,7 @@ export const maxTicketsRead = ({ permits }: Demand): number => Math.min(2 * perm
 
 /**
  * A waiter that has not read all tickets reads again when only this part of those that it knows is left. These still take
- * more than its permits, so the read ends before its turn.
+ * more than its permits, so the read ends before it can be granted.
  */
 const readAgainAt = 3 / 4
 

@@ -35,7 +35,7 @@ interface Known {
 
 /** The callers of an engine share their relays, which would only conflict. */
 interface Rounds {
-  readonly turn: Semaphore.Semaphore
+  readonly mutex: Semaphore.Semaphore
   begun: number
   /** The number of the last round that has succeeded. */
   succeeded: number
@@ -121,10 +121,10 @@ export class CatchUp implements CatchesUp {
 
   /** Waits for a relay that begins after this call. */
   #round(engine: object): Effect.Effect<void, StoreError, any> {
-    const rounds = this.#rounds.get(engine) ?? { turn: Semaphore.makeUnsafe(1), begun: 0, succeeded: 0 }
+    const rounds = this.#rounds.get(engine) ?? { mutex: Semaphore.makeUnsafe(1), begun: 0, succeeded: 0 }
     this.#rounds.set(engine, rounds)
     const needed = rounds.begun + 1
-    return rounds.turn.withPermit(
+    return rounds.mutex.withPermit(
       Effect.suspend(() => {
         if (rounds.succeeded >= needed) return Effect.void
         const number = ++rounds.begun

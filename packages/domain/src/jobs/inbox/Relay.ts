@@ -30,7 +30,7 @@ const takePatienceMillis = 50
 /** What the relays of a queue in one engine share. */
 interface Local {
   /** Only one of them listens. */
-  readonly turn: Semaphore.Semaphore
+  readonly mutex: Semaphore.Semaphore
   /** Open when rows may have come. */
   readonly woken: Latch.Latch
   /** The next try of refused rows: its time by the monotonic clock, and the key at which it goes on. */
@@ -61,7 +61,7 @@ export class Relay {
   #with<B>(use: (local: Local, store: StoreShape) => Effect.Effect<B, StoreError, any>) {
     return Effect.flatMap(this.#inbox.store, (store: StoreShape) => {
       const local = this.#byEngine.get(store.engine) ?? {
-        turn: Semaphore.makeUnsafe(1),
+        mutex: Semaphore.makeUnsafe(1),
         woken: Latch.makeUnsafe(),
         retryAtMillis: Number.NEGATIVE_INFINITY,
         retryFrom: undefined,
@@ -88,7 +88,7 @@ export class Relay {
   /** Relays rows as they come, until it is interrupted. Calls `expectJobs` just before it commits jobs that may start. */
   run(expectJobs?: () => void): Effect.Effect<never, StoreError, any> {
     return this.#with((local, { engine }) => {
-      const { turn, woken } = local
+      const { mutex, woken } = local
       const once = Effect.gen({ self: this }, function* () {
         yield* woken.await
         woken.closeUnsafe()
@@ -104,7 +104,7 @@ export class Relay {
         woken.openUnsafe()
       })
       const watching = Effect.forkScoped(Effect.forever(Effect.scoped(watch)), { startImmediately: true })
-      return turn.withPermit(Effect.scoped(Effect.andThen(watching, Effect.forever(once))))
+      return mutex.withPermit(Effect.scoped(Effect.andThen(watching, Effect.forever(once))))
     })
   }
 

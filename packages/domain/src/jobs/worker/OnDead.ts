@@ -66,7 +66,7 @@ export class OnDead<A> {
   readonly #deaths: Deaths
   readonly #handler: DeathHandler<A, any>
   /** For each engine. Concurrent calls of `process` would otherwise all run the handler, and all but one in vain. */
-  readonly #turns = new WeakMap<object, Semaphore.Semaphore>()
+  readonly #mutexes = new WeakMap<object, Semaphore.Semaphore>()
 
   constructor(base: Collection<A>, deaths: Deaths, handler: DeathHandler<A, any>) {
     this.#base = base
@@ -82,9 +82,9 @@ export class OnDead<A> {
     })
     const handleAll = Effect.flatMap(due, (all) => Effect.forEach(all, (death) => this.#handle(death)))
     return Effect.flatMap(this.#base.store, ({ engine }) => {
-      if (!this.#turns.has(engine)) this.#turns.set(engine, Semaphore.makeUnsafe(1))
-      const inTurn = this.#turns.get(engine)!.withPermit(outsideLocks(outsideTransactions(handleAll)))
-      return Effect.map(inTurn, ({ length }) => length === maxDeaths)
+      if (!this.#mutexes.has(engine)) this.#mutexes.set(engine, Semaphore.makeUnsafe(1))
+      const oneAtATime = this.#mutexes.get(engine)!.withPermit(outsideLocks(outsideTransactions(handleAll)))
+      return Effect.map(oneAtATime, ({ length }) => length === maxDeaths)
     })
   }
 

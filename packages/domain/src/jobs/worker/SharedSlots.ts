@@ -1,7 +1,7 @@
 /**
  * One limit of concurrency for the workers of several stores, or for the calls of `Batches`. A worker must not take jobs that this process can't
  * start, because other processes could run them. So a worker reserves *slots* before it takes jobs. Workers that wait
- * for slots get their turns in order.
+ * for slots get them in order.
  */
 import * as Effect from "effect/Effect"
 import * as Semaphore from "effect/Semaphore"

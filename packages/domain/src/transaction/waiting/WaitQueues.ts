@@ -76,7 +76,7 @@ export class WaitQueues {
       return
     }
     // The next transaction becomes the first now, before it resumes. If it is interrupted in between, its own `leave`
-    // then passes the turn on, and the queue does not get stuck.
+    // then wakes the next one, and the queue does not get stuck.
     queue.first = next.transaction
     queueMicrotask(next.resume)
   }

@@ -48,7 +48,7 @@ const answerOf = ({ isGone, keepsResult, phase, value }: Job): Answer => {
 export class Table {
   /** For each id, its job and perhaps a next one. */
   readonly #byId = new Map<string, Array<Job>>()
-  /** The jobs that have joined a group, in their order. The first of each group has its turn. */
+  /** The jobs that have joined a group, in their order. The first of each group has the group's slot. */
   #joined: Array<Job> = []
   #links: Array<Link> = []
   readonly #keepsCompleted: boolean
@@ -61,7 +61,7 @@ export class Table {
   newest = (id: string): Job | undefined => this.#jobsOf(id).at(-1)
   first = (id: string): Job | undefined => this.#jobsOf(id)[0]
   #isPending = (job: Job) => this.#links.some(({ parent, seen }) => parent === job && seen === "pending")
-  #hasTurn = (job: Job) => this.#joined.find(({ group }) => group === job.group) === job
+  #hasSlot = (job: Job) => this.#joined.find(({ group }) => group === job.group) === job
 
   get jobs(): ReadonlyArray<Job> {
     return [...this.#byId.values()].flat().filter(({ isGone }) => !isGone)
@@ -70,7 +70,7 @@ export class Table {
   stateOf(job: Job): State {
     if (this.first(job.id) !== job) return "blocked"
     if (job.phase !== "ready") return job.phase as State
-    return this.#isPending(job) || (job.group !== undefined && !this.#hasTurn(job)) ? "blocked" : "waiting"
+    return this.#isPending(job) || (job.group !== undefined && !this.#hasSlot(job)) ? "blocked" : "waiting"
   }
 
   seenBy = (id: string) => this.#links.filter(({ parent }) => parent === this.first(id)).map(({ seen }) => seen)
@@ -251,7 +251,7 @@ export class Table {
 
   #hasGoneOn(job: Job): boolean {
     const isFollowed = this.newest(job.id) !== job
-    return ["waiting", "active", "completed"].includes(this.stateOf(job)) || this.#hasTurn(job) || isFollowed
+    return ["waiting", "active", "completed"].includes(this.stateOf(job)) || this.#hasSlot(job) || isFollowed
   }
 
   awaitResult(id: string, answer: (answer: Answer) => void): void {

@@ -158,7 +158,7 @@ describe("a body that sleeps for an hour while it holds a key that others need",
           )
           const all = Effect.gen(function* () {
             yield* fight
-            // Comes into the queue for the key among others, so that it holds the turn when it rests.
+            // Comes into the queue for the key among others, so that it holds the key when it rests.
             const before = yield* Effect.forkChild(fight)
             yield* Effect.forkChild(increment(Effect.sleep("1 hour")))
             yield* Effect.yieldNow

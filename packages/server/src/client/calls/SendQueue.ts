@@ -33,7 +33,7 @@ export interface QueuedCall {
   sentUpTo: number
   /** `idle`: before its first copy, or in a backoff. `starting`: its payload is being encoded. */
   state: "idle" | "queued" | "starting" | "sent"
-  resume: ((turn: Effect.Effect<void, RpcClientError>) => void) | undefined
+  resume: ((admission: Effect.Effect<void, RpcClientError>) => void) | undefined
 }
 
 /** Returns the last call before this one that is still in the pipeline. */
@@ -103,7 +103,7 @@ export class SendQueue {
     return call
   }
 
-  /** Returns whether a call may be sent at once. If not, wait for its `turn`. */
+  /** Returns whether a call may be sent at once. If not, wait for its `admission`. */
   mayStart(call: QueuedCall): boolean {
     if (this.#failure !== undefined || !this.#options.isConnected() || isFull(call.pipeline)) return false
     const isFirst = this.#unsent.size === 0 || (this.#unsent.size === 1 && this.#unsent.has(call))
@@ -111,7 +111,7 @@ export class SendQueue {
   }
 
   /**
-   * Makes the later calls of a pipeline wait for this one. Call it as soon as a call is known to need a `turn`. Returns
+   * Makes the later calls of a pipeline wait for this one. Call it as soon as a call is known to need an `admission`. Returns
    * whether its last copy was sent.
    */
   hold(call: QueuedCall): boolean {
@@ -123,7 +123,7 @@ export class SendQueue {
   }
 
   /** Waits until a call may be sent. Fails if an attempt to connect has failed. */
-  turn(call: QueuedCall): Effect.Effect<void, RpcClientError> {
+  admission(call: QueuedCall): Effect.Effect<void, RpcClientError> {
     return Effect.callback((resume) => {
       if (this.#failure !== undefined && this.#endsAtFailure(call)) return resume(Effect.fail(this.#failure))
       if (this.mayStart(call)) return resume(Effect.void)

@@ -252,7 +252,7 @@ const asking = (opened: Opened) => {
     const millis = (waits.has(tag) || isMutation ? maxMillis : Math.min(timeoutMillis(), maxMillis)) - spentMillis
     // A call behind a long burst would be sent just before its time is over, and its outcome would then be unknown.
     let latestMillis = first === undefined ? steadyMillis(clock) + millis * maxQueuedShare : Number.POSITIVE_INFINITY
-    const copy = Effect.flatMap(sendQueue.turn(queued), (): Effect.Effect<A, E | StoreError> =>
+    const copy = Effect.flatMap(sendQueue.admission(queued), (): Effect.Effect<A, E | StoreError> =>
       queued.bytes > 0 && steadyMillis(clock) > latestMillis
         ? Effect.fail(behindBurst(tag, millis))
         : withoutYields(start(call, queued, send))
@@ -322,7 +322,7 @@ const listening =
     const opened = (next: P) =>
       Effect.suspend(() => {
         const queued = sendQueue.add()
-        const started = Effect.map(sendQueue.turn(queued), () => start(call, queued, (sent) => send(next, sent)))
+        const started = Effect.map(sendQueue.admission(queued), () => start(call, queued, (sent) => send(next, sent)))
         return Effect.onExitPrimitive(started, () => void sendQueue.remove(queued, "failed"))
       }).pipe(Stream.unwrap)
     const stream =

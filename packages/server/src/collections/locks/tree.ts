@@ -73,7 +73,7 @@ class Changes {
   token: number
   readonly #held: RemoteHold
   readonly #send: Stub<TreeTable>["send"]
-  readonly #turn = Semaphore.makeUnsafe(1)
+  readonly #mutex = Semaphore.makeUnsafe(1)
   /** What the holder relies on. */
   #claims: WirePaths
   /** The last downgrade. It goes on if its caller is interrupted. */
@@ -88,7 +88,7 @@ class Changes {
 
   upgrade(more: WirePaths): Effect.Effect<void, Failure, Remote> {
     const { name, queue, requester, session } = this.#held
-    return this.#inTurn((fiber, restore) => {
+    return this.#exclusively((fiber, restore) => {
       const id = session.requests.next()
       const sent = beginWait(
         this.#send("upgrade", { ...more, stamp: name.stamp, id, holding: holdingOf(fiber, session, queue) })
@@ -106,10 +106,10 @@ class Changes {
   }
 
   downgrade(less: WirePaths): Effect.Effect<void, Failure, Remote> {
-    return this.#inTurn((_, restore) => restore(Fiber.join(this.#reduce(less))))
+    return this.#exclusively((_, restore) => restore(Fiber.join(this.#reduce(less))))
   }
 
-  #inTurn(
+  #exclusively(
     change: (fiber: Fiber.Fiber<unknown, unknown>, restore: Restore) => Effect.Effect<void, Failure | SessionLost>
   ): Effect.Effect<void, Failure> {
     const held = this.#held
@@ -117,7 +117,7 @@ class Changes {
       Effect.withFiber((fiber) => (held.isHeld() ? change(fiber, restore) : held.failAsLost()))
     )
     const afterLast = Effect.suspend(() => Effect.andThen(this.#last, run))
-    return asLockLost(held.queue, this.#turn.withPermit(afterLast))
+    return asLockLost(held.queue, this.#mutex.withPermit(afterLast))
   }
 
   /** Reduces the lock in the background. The same commit ends an upgrade that was `abandoned`. */

@@ -51,7 +51,7 @@ export const FromServer = Schema.fromJsonString(
     /** The protocol that the server has chosen. It comes with the challenge. */
     protocol: Schema.optionalKey(Schema.Number),
     challenge: Schema.optionalKey(Schema.String),
-    /** The login waits for its turn, or is being checked. Another line follows. */
+    /** The login waits in the queue, or is being checked. Another line follows. */
     isWaiting: Schema.optionalKey(Schema.Boolean),
     refused: Schema.optionalKey(Schema.toCodecJson(StoreError.Reason))
   })

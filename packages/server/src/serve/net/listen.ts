@@ -41,7 +41,7 @@ export interface LoginOptions<R = unknown> {
   readonly login?: AnyLogin<R> | undefined
   /** Most bytes of one call of an end user, as JSON. A longer one fails with `LimitExceeded`. Default 1 MiB. */
   readonly maxRequestBytes?: number | undefined
-  /** Runs of `authenticate` at once. Other clients wait for their turn, however long that takes. Default 32. */
+  /** Runs of `authenticate` at once. Other clients wait in a queue, however long that takes. Default 32. */
   readonly maxLogins?: number | undefined
 }
 

@@ -110,7 +110,7 @@ function* queries({ queries, writes }: Ledger): Generator<string> {
   for (const [client, shown] of queries) {
     let at = 0
     for (const op of shown)
-      if ((at = states.indexOf(op, at)) < 0) return yield `stream: the query of ${client} shows "${op}" out of turn`
+      if ((at = states.indexOf(op, at)) < 0) return yield `stream: the query of ${client} shows "${op}" out of order`
     if (shown.at(-1) !== states.at(-1)) yield `stream: the query of ${client} ends without ${states.at(-1)}`
   }
 }

@@ -1,5 +1,5 @@
 /**
- * Lets the calls of a quiet process take turns, so that they need few connections. A heartbeat that happens to meet a poll
+ * Lets the calls of a quiet process run one at a time, so that they need few connections. A heartbeat that happens to meet a poll
  * would otherwise open a second one, and a server admits only about a hundred.
  *
  * Two calls run at once only while calls often meet another one, and three while they often meet two. A process whose calls
@@ -11,7 +11,7 @@ import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
 
 /** A call holds up later ones for at most so long, in milliseconds. It may wait for a lock, or be lost. */
-const maxTurnMillis = 250
+const maxWaitMillis = 250
 
 /** A leaky bucket that tells whether something happens more than ten times a second, or twenty times at once. */
 class Frequency {
@@ -42,19 +42,19 @@ export class QuietCalls {
   private newest: ReadonlyArray<Call> = []
 
   /** Counts a call. The caller must run the result at once. */
-  inTurn<A, E>(self: Effect.Effect<A, E>): Effect.Effect<A, E> {
+  afterOthers<A, E>(self: Effect.Effect<A, E>): Effect.Effect<A, E> {
     const now = performance.now()
     const own: Call = { sinceMillis: now, hasEnded: false, end: undefined }
     const newest = [own]
     let before: Call | undefined
     for (const other of this.newest) {
-      if (other.hasEnded || now - other.sinceMillis >= maxTurnMillis) continue
+      if (other.hasEnded || now - other.sinceMillis >= maxWaitMillis) continue
       if (!this.meetings[newest.length - 1]!.add(now)) before ??= other
       newest.push(other)
     }
     if (newest.length > this.meetings.length) newest.pop()
     this.newest = newest
-    return Effect.onExitPrimitive(before === undefined ? self : Effect.andThen(endOfTurn(before), self), () => {
+    return Effect.onExitPrimitive(before === undefined ? self : Effect.andThen(waitFor(before), self), () => {
       own.hasEnded = true
       return own.end && Effect.asVoid(own.end.open)
     })
@@ -62,7 +62,7 @@ export class QuietCalls {
 }
 
 /** A server does not wait for the clock of a test. */
-const endOfTurn = (call: Call): Effect.Effect<void> => {
+const waitFor = (call: Call): Effect.Effect<void> => {
   call.end ??= Latch.makeUnsafe()
-  return Effect.raceFirst(call.end.await, Clock.Clock.defaultValue().sleep(Duration.millis(maxTurnMillis)))
+  return Effect.raceFirst(call.end.await, Clock.Clock.defaultValue().sleep(Duration.millis(maxWaitMillis)))
 }

@@ -264,7 +264,10 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   const waits = Semaphore.makeUnsafe(maxWaitsOf(options))
   const server: Server = {
     query: (sql, params = [], isOpening = newest === undefined, behind) =>
-      retrying(() => quietCalls.inTurn(pool.use((connection) => sendOn(connection, sql, params, behind))), isOpening),
+      retrying(
+        () => quietCalls.afterOthers(pool.use((connection) => sendOn(connection, sql, params, behind))),
+        isOpening
+      ),
     wait: (sql, params) =>
       waits.withPermitsIfAvailable(1)(retrying(() => pool.use((connection) => sendOn(connection, sql, params)), false)),
     session: () => newest,

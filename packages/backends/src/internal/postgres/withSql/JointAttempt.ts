@@ -1,6 +1,6 @@
 /**
  * One attempt of a transaction on the user's connection, whichever client that belongs to. It lets the body's statements
- * take turns, gives each branch its savepoint (`Savepoints.ts`), and commits both sides.
+ * run one at a time, gives each branch its savepoint (`Savepoints.ts`), and commits both sides.
  */
 import { type Attempt, attemptOf, type ExternalCommit } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -35,7 +35,7 @@ export class JointAttempt {
   readonly commit: ExternalCommit
   readonly store: StoreInDatabase
   /**
-   * Closed while a stream or a promise has the connection beyond its turn. The time limit of a savepoint must not run
+   * Closed while a stream or a promise has the connection beyond its statement. The time limit of a savepoint must not run
    * meanwhile.
    */
   readonly idle = Latch.makeUnsafe(true)
@@ -57,7 +57,7 @@ export class JointAttempt {
 
   /** Runs a statement of the body, in the savepoint of the caller's branch. */
   run<A>(statement: Effect.Effect<A, SqlError>): Effect.Effect<A, SqlError> {
-    return Effect.tapError(this.inTurn(statement), (error) => Effect.sync(() => this.notice(error)))
+    return Effect.tapError(this.exclusively(statement), (error) => Effect.sync(() => this.notice(error)))
   }
 
   notice(error: SqlError): void {
@@ -97,9 +97,9 @@ export class JointAttempt {
       : commit.conflict(conflict)
   }
 
-  private inTurn<A>(self: Effect.Effect<A, SqlError>): Effect.Effect<A, SqlError> {
+  private exclusively<A>(self: Effect.Effect<A, SqlError>): Effect.Effect<A, SqlError> {
     const { idle, lock, savepoints, sender } = this
-    const turn = Effect.withFiber((fiber): Effect.Effect<Effect.Effect<A, SqlError>, SqlError> => {
+    const locked = Effect.withFiber((fiber): Effect.Effect<Effect.Effect<A, SqlError>, SqlError> => {
       if (this.hasEnded) return Effect.fail(refusal("The transaction has already ended. The statement was not sent."))
       if (this.lost !== undefined) return Effect.fail(this.lost)
       const attempt = attemptOf(fiber)
@@ -107,7 +107,7 @@ export class JointAttempt {
       const isOurs = attempt?.root === this.commit.attempt
       if (isOurs) attempt.check()
       const obstacle = !idle.isOpen() ? idle : isOurs ? savepoints.obstacleOf(attempt) : undefined
-      if (obstacle !== undefined) return Effect.succeed(Effect.andThen(obstacle.await, () => this.inTurn(self)))
+      if (obstacle !== undefined) return Effect.succeed(Effect.andThen(obstacle.await, () => this.exclusively(self)))
       const before = this.send(() =>
         isOurs
           ? sender.beforeStatement(savepoints.enter(attempt), attempt)
@@ -115,7 +115,7 @@ export class JointAttempt {
       )
       return Effect.map(Effect.andThen(before, self), Effect.succeed)
     })
-    return Effect.flatten(lock.withPermit(turn))
+    return Effect.flatten(lock.withPermit(locked))
   }
 
   /** The stack of savepoints has changed when `statements` returns, so they are sent in any case. */

@@ -4,9 +4,9 @@
  * The other jobs are blocked in the group's wait queue, in the order of their commits.
  *
  * A job keeps its slot until it is done, also between its attempts. Then it hands the slot to the first blocked job, which
- * goes to the end of the waiting list. So groups take turns.
+ * goes to the end of the waiting list. So groups are served round-robin.
  *
- * A next job joins its group when it is added. If its turn comes while the job with its id is not done, it has the slot
+ * A next job joins its group when it is added. If it is next while the job with its id is not done, it has the slot
  * and stays blocked.
  *
  * A job with a slot must still pass the group's gate, which pauses it and limits its rate (`gates.ts`).
