@@ -35,7 +35,7 @@ import { readScriptText } from "./internal/redis/lua/luaRead.ts"
 import { readCacheUpdate, readReply, writeRead } from "./internal/redis/lua/readCodec.ts"
 import { toStoreError, failureOf, isTransient } from "./internal/redis/redisError.ts"
 import { type Call, CallFailed, type ScriptResponse, Server } from "./internal/redis/Server.ts"
-import { Turns } from "./internal/redis/Turns.ts"
+import { TurnReader } from "./internal/redis/TurnReader.ts"
 import { discover } from "./internal/redis/topology/topology.ts"
 import * as ChangeReader from "./internal/shared/ChangeReader.ts"
 import { MayCreate, noStore } from "./internal/shared/creation.ts"
@@ -136,7 +136,7 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
   const changes = yield* ChangeReader.make(changeSource(connection, server, storeLabel))
   const commit = (requests: ReadonlyArray<CommitRequest>) =>
     commitBatch({ server, cache, limits, script, storeLabel }, requests)
-  const turns = new Turns({
+  const turns = new TurnReader({
     connection,
     server,
     read: (given, asked) => read(server, given, asked),

@@ -25,7 +25,7 @@ interface Waiter {
   timer: Fiber.Fiber<void> | undefined
 }
 
-class Turns {
+class TurnGranter {
   readonly #store: Store
   readonly #fork: Fork
   readonly #queue = new TurnQueue<Waiter>()
@@ -110,6 +110,6 @@ class Turns {
 /** Returns a store whose `read` and `commit` know turns. The caller announces them by `Capabilities.hasKeyTurns`. */
 export const withTurns = <S extends Store>(store: S): Effect.Effect<S, never, Scope.Scope> =>
   Effect.map(FiberSet.makeRuntime(), (fork) => {
-    const { commit, read } = new Turns(store, fork)
+    const { commit, read } = new TurnGranter(store, fork)
     return { ...store, read, commit }
   })

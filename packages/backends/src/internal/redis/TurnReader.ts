@@ -37,7 +37,7 @@ export interface Options {
   readonly toError: (error: unknown) => StoreError
 }
 
-export class Turns {
+export class TurnReader {
   private readonly options: Options
   /** The end of the name of the channel. */
   private readonly name = `:t${randomBytes(9).toString("hex")}`
