@@ -2,7 +2,7 @@
  * `DMap` with a thousand and with a million entries. The cost of an operation on one key must not depend on the number
  * of entries.
  *
- * The main workloads reuse a limited set of keys, spread over the whole map. With one key after the other, the
+ * The main workloads reuse a limited set of keys, spread over the whole map. With all million keys in sequence, the
  * processor's caches dominate: a plain JavaScript `Map` is then 15 to 20 times slower than with a thousand keys. So
  * that workload is compared with the plain `Map` as its limit.
  */
@@ -84,7 +84,7 @@ export const workloads: ReadonlyArray<Workload> = [
   workload("set"),
   workload("insert and remove"),
   {
-    name: "get at a million entries, one key after the other",
+    name: "get at a million entries, every key in sequence",
     unit: "perSecond",
     ours: subject("get", MANY, "every key"),
     peer: subject("get", FEW, "every key"),

@@ -87,7 +87,7 @@ const raw: Subject = {
     })
 }
 
-/** Runs before the other one runs. */
+/** Runs before the other one begins. */
 const BLOCK = 20
 
 /** One fiber, alternating with guarded writes by hand on the same cluster. `ofPeer` is the ratio of their rates. */

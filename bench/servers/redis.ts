@@ -94,7 +94,7 @@ const raw = (keys: number, settings: Settings): Subject => ({
     })
 })
 
-/** Runs before the other one runs. */
+/** Runs before the other one begins. */
 const BLOCK = 20
 
 /** One fiber, alternating with the handwritten loop on another server. `ofPeer` is the ratio of their rates. */

@@ -27,7 +27,7 @@ export class StaleToken extends Schema.TaggedError<StaleToken>()("StaleToken", {
  */
 export interface FenceVerifier {
   /**
-   * Accepts and records the token, or fails with `StaleToken`. Synchronous: call it in the same synchronous step as the use of the
+   * Accepts and records the token, or fails with `StaleToken`. Call it in the same synchronous step as the use of the
    * resource, or while nothing else can use it. Fails with `InvalidInput` if the token is not a safe integer, and with
    * `LimitExceeded` if there are too many resources.
    *

@@ -210,7 +210,7 @@ describe("beside handlers that compute, a take that loses a race has taken nothi
 })
 
 it.each([1, 2])(
-  "a take that is interrupted before it goes on passes on its item, or its place in the queue (%i items)",
+  "a take that is interrupted while it waits for a time slice passes on its item or its place (%i items)",
   async (count) => {
     const world = new World()
     const items = DQueue.make("items", { value: Schema.Int })

@@ -108,11 +108,11 @@ describe("SimCluster", () => {
     const node = () => Effect.forever(Effect.map(Effect.sleep("1 second"), () => steps++))
     const failed = SimCluster.run({ node, check: Effect.void, seed: 1, maxMillis: 60_000 })
     await expect(failed).rejects.toThrow("a node still runs after 60 simulated seconds")
-    const order = async () => {
+    const sequence = async () => {
       for (let i = 0; i < 100; i++) await new Promise((resolve) => setImmediate(resolve))
       return steps
     }
-    const before = await order()
-    expect(await order()).toBe(before)
+    const before = await sequence()
+    expect(await sequence()).toBe(before)
   })
 })

@@ -1,6 +1,6 @@
 /**
  * Remote handles are a second implementation of each collection. This file makes each call below on a local and on a
- * remote handle, as it is and with one argument after the other spoilt. Both must end alike, call the same callbacks, and leave
+ * remote handle, as it is and with one spoilt argument at a time. Both must end alike, call the same callbacks, and leave
  * the same content.
  */
 import * as Effect from "effect/Effect"

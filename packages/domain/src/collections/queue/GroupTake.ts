@@ -91,8 +91,8 @@ export class GroupTake<A> {
     let isFirst = false
     const taking = Effect.suspend((): Effect.Effect<ReadonlyArray<A>, StoreError, any> => {
       if (this.isTaking) {
-        const waiting = this.waitInQueue(source)
-        return Effect.flatMap(source.restore?.(waiting) ?? waiting, (result) => {
+        const queued = this.waitInQueue(source)
+        return Effect.flatMap(source.restore?.(queued) ?? queued, (result) => {
           if (result !== "first") return Exit.succeed(result)
           isFirst = true
           return this.takeForAll(source)

@@ -78,8 +78,8 @@ export interface QueueControls<out R> {
  * during a hold or at the rate limit.
  *
  * - Errors: those of `DJobs`. `InvalidInput` or `LimitExceeded` for a key that `add` would refuse.
- * - Conflicts: changes of the group's controls, and of the jobs that are first in it.
- * - Cost: a change of the controls reads and moves the jobs that are first in the group, at most `concurrency`.
+ * - Conflicts: changes of the group's controls, and of the jobs that have one of its slots.
+ * - Cost: a change of the controls reads and moves the jobs that have a slot, at most `concurrency`.
  */
 export interface JobGroup<out R = Store> {
   /**
@@ -117,7 +117,7 @@ export interface JobGroup<out R = Store> {
    * Returns how many jobs of the group are in each state, for the jobs that are not done.
    *
    * - Conflicts: every change of the state of such a job.
-   * - Cost: 3 ranges. It reads a cell for each job that is first in the group, has a delay, or waits for children.
+   * - Cost: 3 ranges. It reads a cell for each job that has a slot, has a delay, or waits for children.
    */
   readonly counts: Effect.Effect<typeof GroupCounts.Type, StoreError, R>
 }

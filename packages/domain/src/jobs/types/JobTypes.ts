@@ -545,7 +545,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
   /**
    * Returns for how many milliseconds the oldest job has waited that could start, or 0. Delayed jobs that are due
    * count, and so do jobs that wait for a group that is not paused. A view does not follow it. It looks only at the first 16 priorities
-   * that have jobs, and at the 128 groups with the oldest jobs among 2,048 that are first in their groups.
+   * that have jobs, and at the 128 groups with the oldest jobs among 2,048 that have a slot of their group.
    *
    * - Conflicts: none.
    * - Cost: 1 round trip for the delayed jobs, 1 for each priority, and 1 for groups.

@@ -286,7 +286,7 @@ export class GroupCommit {
 
   /**
    * Whether the queue has a lone commit, or half of the usual company. If all callers shared one batch, the store and
-   * this process would alternate. But a second batch only pays if it needs no sync, need not wait for the first,
+   * this process would wait for each other. But a second batch only pays if it needs no sync, need not wait for the first,
    * and no other process keeps the store busy.
    */
   private get isComplete(): boolean {

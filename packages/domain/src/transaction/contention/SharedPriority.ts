@@ -228,7 +228,7 @@ export class SharedPriority {
       this.engine.fork(Effect.onExit(writing, end), true)
       return Effect.sync(() => {
         isAbandoned = true
-        // The fiber of a handler may be resumed, and then be interrupted before it goes on (`Turns.ts`).
+        // The fiber of a handler may be resumed, and then be interrupted before it goes on (`TimeSlices.ts`).
         if (written !== undefined) this.release(written)
       })
     })

@@ -48,7 +48,7 @@ const answerOf = ({ isGone, keepsResult, phase, value }: Job): Answer => {
 export class Table {
   /** For each id, its job and perhaps a next one. */
   readonly #byId = new Map<string, Array<Job>>()
-  /** The jobs that have joined a group, in their order. The first of each group has the group's slot. */
+  /** The jobs that have joined a group, in their order. The first of each group has its slot. */
   #joined: Array<Job> = []
   #links: Array<Link> = []
   readonly #keepsCompleted: boolean

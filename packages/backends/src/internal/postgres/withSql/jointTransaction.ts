@@ -38,7 +38,7 @@ export const jointTransaction = (body: AnyEffect, options: Tx.Options): AnyEffec
     const run = Effect.flatMap(Effect.andThen(checkOutermost(fiber, options), nestingKeyOf(client)), (nesting) => {
       const withOwnNesting = (context: Context.Context<never>) => Context.add(context, nesting, Semaphore.makeUnsafe(1))
       const external = {
-        // Concurrent branches wait for each other in `Savepoints`. With one semaphore for all, each could wait for the other.
+        // `Savepoints` orders concurrent branches. With one semaphore for all, each could wait for the other.
         contextOfBranch: (context: Context.Context<never>, branch: Pick<Attempt, "onCommit">) =>
           withOwnAfterCommit(client, withOwnNesting(context), branch),
         contextAfterCommit: outside,
