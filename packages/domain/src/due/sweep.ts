@@ -54,16 +54,16 @@ const sweepMap: Sweep = (tx, { index, items, meta, name }, limit) => {
     indexCells: indexCellsPrefix(meta),
     itemOf: (cell) => items + splitIndexCell(cell, decodePart(cell.key, meta.length).next).entrySuffix
   })
-  return generations.some((each) => removeMarksIfEmpty(tx, meta, each, limit)) ? tx.nowMillis() : next
+  return generations.some((each) => removeStaleFlagsIfEmpty(tx, meta, each, limit)) ? tx.nowMillis() : next
 }
 
-/** An index without cells has no stale ones, so it needs no marks. Returns whether some may be left. */
-const removeMarksIfEmpty = (tx: TxView, meta: Key, generation: Generation, limit: number): boolean => {
+/** An index without cells has no stale ones, so it needs no stale flags. Returns whether some may be left. */
+const removeStaleFlagsIfEmpty = (tx: TxView, meta: Key, generation: Generation, limit: number): boolean => {
   const first = (kind: "by" | "stale", limit: number) => ({ ...rangeWithin(cellPrefix(meta, kind, generation)), limit })
   if (generation.state !== "ready" || tx.range(first("by", 1)).length > 0) return false
-  const marks = tx.range(first("stale", limit))
-  for (const { key } of marks) tx.delete(key)
-  return marks.length === limit
+  const staleFlags = tx.range(first("stale", limit))
+  for (const { key } of staleFlags) tx.delete(key)
+  return staleFlags.length === limit
 }
 
 /** An item in flight may come back, and has then kept its expiry time. Returns when to look for such items. */

@@ -130,7 +130,7 @@ it("many entries that another release has changed cost a unique index only a few
       const ids = (from: number) => Array.from({ length: 200 }, (_, i) => from + i)
       const from = (first: number) => ids(first).map((id) => [id, { email: `${id % 1_000}`, plan: "free" }] as const)
       const steps: Record<string, Effect.Effect<unknown, StoreError, Store>> = {
-        "remove entries with notes": Effect.andThen(plain.setMany(from(0)), users.removeMany(ids(0))),
+        "remove pending entries": Effect.andThen(plain.setMany(from(0)), users.removeMany(ids(0))),
         "take over stale keys": Effect.all([
           users.setMany(from(0)),
           plain.removeMany(ids(0)),

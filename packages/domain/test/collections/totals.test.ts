@@ -100,7 +100,7 @@ it("a total can't have the name of an index, but can replace one", async () => {
   }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
 })
 
-it("a process that ends right after a read in a transaction removes the notes of an older release", async () => {
+it("a process that ends right after a read in a transaction counts the pending entries of an older release", async () => {
   const backend = FarStore.remote(MemoryBackend.make(), { there: Effect.yieldNow, back: Effect.yieldNow })
   const inProcess = <A, E>(self: Effect.Effect<A, E, Store>) =>
     Effect.runPromise(Effect.provide(self, Store.layer(Layer.succeed(Backend, backend))))

@@ -27,7 +27,7 @@ const collectionsOf = (name: string) => ({
     indexes: { email: { fields: ["email"], unique: true }, tag: { fields: ["tags"] } },
     totals: { cents: { key: Schema.Int, of: () => [0], sum: ({ cents }) => cents } }
   }),
-  /** Another release, whose writes leave notes and duplicates. */
+  /** Another release, whose writes leave pending entries and duplicates. */
   withoutIndexes: DMap.make(name, { key: Schema.Int, value: Account }),
   set: DSet.make(`${name} set`, { value: Schema.Int })
 })

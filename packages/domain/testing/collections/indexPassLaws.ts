@@ -164,7 +164,7 @@ export const indexPassLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "index pass: removing a duplicate that has only a note leaves the key to its owner",
+    name: "index pass: removing a duplicate that is only pending leaves the key to its owner",
     run: Effect.gen(function* () {
       const map = textsOf("pass-owner")
       yield* map.set(1, "ada")

@@ -61,9 +61,9 @@ export const indexesOf = (map: object): Effect.Effect<ReadonlyArray<Index>, Stor
         const page: Index["page"] = (options) =>
           base.operation("index", (inner) => {
             const { cells, pageOf } = planPage({ label, prefix }, rangeOf(prefix, indexKey, options), options)
-            const notes = { ...rangeWithin(cellPrefix(base.meta, "todo", generation)), limit: 1 }
-            inner.prefetch([records.listKey], [notes, cells])
-            if (records.stateOf(inner, id) !== "ready" || inner.range(notes).length > 0)
+            const pending = { ...rangeWithin(cellPrefix(base.meta, "todo", generation)), limit: 1 }
+            inner.prefetch([records.listKey], [pending, cells])
+            if (records.stateOf(inner, id) !== "ready" || inner.range(pending).length > 0)
               throw isBehind(base.name, label)
             const found = pageOf(inner.range(cells))
             const rows = found.entries.map((cell) => ({ cell: cell.key, ...splitIndexCell(cell, prefix.length) }))

@@ -171,7 +171,7 @@ export interface IndexedOptions<
  * only the wait. `Migrations.layerCheck` waits for the builds before a process serves.
  *
  * **Rolling deploys.** The earlier index stays beside the new one, so old and new processes both read and write, and
- * you can roll back. A process that can't update an index notes which entries it changes, and the next reader catches
+ * you can roll back. A process that can't update an index records which entries it changes, and the next reader catches
  * up. When no old process is left, call `dropUnusedIndexes`. After a migration, `Migrations.migrate` does that for the
  * indexes of the old Schema.
  *

@@ -3,7 +3,7 @@
  * belong to any result, and would fail all reads.
  *
  * A later release knows these keys if it declares the index alike, and its migrations change the keys of no entry. Its build
- * tests that. Its writers then leave a *hint* beside each note: a cell with the index keys of the new value.
+ * tests that. Its writers then leave a *hint* for each pending entry: a cell with the index keys of the new value.
  *
  * The invariant: a hint belongs to the entry's current value. So every other writer removes it.
  */

@@ -4,8 +4,9 @@
  * key. Only a duplicate has the longer form there, and a record of its flaw. A key with a null field is not unique, so it
  * always has the longer form.
  *
- * The invariants: each entry has all its index cells, or a *note* that it has changed. A writer that can't compute the
- * cells of the old value leaves them. Such cells are *stale*, and the entry of each has a *mark* (`Generations.ts`).
+ * The invariants: each entry has all its index cells, or is *pending*: a `todo` cell says that it has changed. A writer
+ * that can't compute the cells of the old value leaves them. Such cells are *stale*, and the entry of each has a *stale flag*
+ * (`Generations.ts`).
  */
 import * as Result from "effect/Result"
 import { notUnique, schemaMismatch, undecodable } from "../../backend/errors.ts"
@@ -15,8 +16,8 @@ import {
   cellPrefix,
   type Generation,
   labelOf,
-  markOf,
-  markStale,
+  staleFlagOf,
+  flagAsStale,
   ownerIn,
   ownerValue,
   splitIndexCell
@@ -49,8 +50,8 @@ const holdersPerRead = 4
 /** Most index cells of one entry that `compare` looks for. */
 const maxComparedCells = 4
 
-/** Most marks that a read fetches. If there are more, it compares all its cells with their entries. */
-const maxReadMarks = 256
+/** Most stale flags that a read fetches. If there are more, it compares all its cells with their entries. */
+const maxReadStaleFlags = 256
 
 /** How far the clocks of two processes may differ before a comparison takes that for a missing unique key. */
 const maxSkewMillis = 1_000
@@ -105,12 +106,12 @@ export class IndexCells<K, V> {
   /** Prefix of the index cells. The index key follows it. */
   readonly cells: Key
   /**
-   * Prefix of the notes. The suffix of an entry follows it, which another process has changed or which could not be
+   * Prefix of the `todo` cells of pending entries. The suffix of an entry follows it, which another process has changed or which could not be
    * indexed.
    */
   readonly changedEntries: Key
-  /** Prefix of the marks. */
-  readonly marks: Key
+  /** Prefix of the stale flags. */
+  readonly staleFlags: Key
   /**
    * Prefix of the records of flaws. The suffix of an entry follows it, which shared a unique key when it was indexed.
    */
@@ -130,9 +131,9 @@ export class IndexCells<K, V> {
    * nor updates the cells.
    */
   verified: "none" | "sample" | "all" = "none"
-  /** Called by a read that marks make slower, to have the stale cells removed. */
-  onMarks: (tx: TxView) => void = () => {}
-  /** Called by a request that meets many notes. Its time limit may end it before it has indexed them. */
+  /** Called by a read that stale flags make slower, to have the stale cells removed. */
+  onStaleFlags: (tx: TxView) => void = () => {}
+  /** Called by a request that meets many pending entries. Its time limit may end it before it has indexed them. */
   onBacklog: (tx: TxView) => void = () => {}
   readonly #entryKey: KeyOf<K>
   readonly #options: Keyed<K, V>
@@ -152,7 +153,7 @@ export class IndexCells<K, V> {
     this.changedEntries = cellPrefix(base.meta, "todo", generation)
     this.flawedEntries = cellPrefix(base.meta, "flaw", generation)
     this.firstFlaw = { ...rangeWithin(this.flawedEntries), limit: 1 }
-    this.marks = cellPrefix(base.meta, "stale", generation)
+    this.staleFlags = cellPrefix(base.meta, "stale", generation)
     this.progress = cellPrefix(base.meta, "build", generation)
     this.hints = new Hints(base, generation, this.cells)
     this.#entryKey = entryKey
@@ -317,12 +318,12 @@ export class IndexCells<K, V> {
   ): void {
     const entrySuffix = this.suffixOf(cellKey)
     const known = this.isUnique ? this.cellsToRead(tx, cellKey, old) : this.cellsOf(tx, cellKey, old)
-    // This process can't index the old value, so the entry may have a note instead of index cells. The note is deleted with
+    // This process can't index the old value, so the entry may be pending, without index cells. Its `todo` cell is deleted with
     // its value, so that an interrupted take can write it back.
     if (Result.isFailure(known)) tx.delete(this.changedEntries + entrySuffix, presenceMarker)
     const before = Result.getOrElse(known, () => noCells)
     const isKnown = old === undefined || (Result.isSuccess(known) && !this.#isNewer(tx, old))
-    if (!isKnown) markStale(tx, this.marks, entrySuffix)
+    if (!isKnown) flagAsStale(tx, this.staleFlags, entrySuffix)
     // If the old value has expired, another entry may have taken its unique keys since.
     const hasCells = isKnown && !(this.isUnique && old !== undefined && next !== undefined && isExpiredNow(tx, old))
     const added = [...after].filter((cell) => !hasCells || !before.has(cell))
@@ -343,7 +344,7 @@ export class IndexCells<K, V> {
     if (!this.isUniqueCell(cell)) return tx.delete(cell + entrySuffix, presenceMarker)
     const owner = tx.get(cell)
     if (owner !== undefined && ownerIn(owner) === entrySuffix) return tx.delete(cell, owner)
-    // The entry is a duplicate, or has only a note, or has lost the key when it expired. If it comes back, it needs a note.
+    // The entry is a duplicate, or is only pending, or has lost the key when it expired. If it comes back, it must be pending.
     if (isEntryRemoved) tx.delete(this.changedEntries + entrySuffix, presenceMarker)
     if (this.#hasDuplicates(tx) && tx.get(cell + entrySuffix) !== undefined)
       tx.delete(cell + entrySuffix, presenceMarker)
@@ -459,7 +460,7 @@ export class IndexCells<K, V> {
     return [record.slice(0, next), record.slice(next)]
   }
 
-  /** Writes records while the generation is `building`. Their entries may have changed since, and then have notes and marks. */
+  /** Writes records while the generation is `building`. Their entries may have changed since, and then are pending and flagged. */
   addRecords(tx: TxView, records: ReadonlyArray<Key>): void {
     const pairs = this.uniqueAmong(records).map((record) => this.splitRecord(record))
     tx.prefetch(
@@ -495,7 +496,7 @@ export class IndexCells<K, V> {
   }
 
   /**
-   * Returns those of some entries that lack an index cell and have no note. By the invariant, a different `of` must have
+   * Returns those of some entries that lack an index cell and are not pending. By the invariant, a different `of` must have
    * indexed them. It looks for at most `maxCells` cells of each.
    */
   missingAmong(tx: TxView, entrySuffixes: ReadonlyArray<Key>, maxCells = Infinity): ReadonlyArray<Key> {
@@ -593,32 +594,33 @@ export class IndexCells<K, V> {
     }))
   }
 
-  /** The ranges that `rows` reads besides its own: the marks, and the first expiry time of the map. */
-  get doubts(): readonly [marks: CellRange, firstExpiry: CellRange] {
+  /** The ranges that `rows` reads besides its own: the stale flags, and the first expiry time of the map. */
+  get doubts(): readonly [staleFlags: CellRange, firstExpiry: CellRange] {
     return [
-      { ...rangeWithin(this.marks), limit: maxReadMarks },
+      { ...rangeWithin(this.staleFlags), limit: maxReadStaleFlags },
       { ...rangeWithin(this.base.index), limit: 1 }
     ]
   }
 
   /**
-   * Like `matches`, without the entries. It decodes only those that have a mark. It reads the others only while an expired
+   * Like `matches`, without the entries. It decodes only those that have a stale flag. It reads the others only while an expired
    * entry waits for its removal.
    */
   rows(tx: TxView, range: CellRange): ReadonlyArray<Row> {
     const { doubts } = this
     tx.prefetch([], [...doubts, range])
-    const marks = new Set(tx.range(doubts[0]).map(({ key }) => key.slice(this.marks.length)))
-    if (marks.size > 0) this.onMarks(tx)
-    const isMarked = (row: Row) => marks.size === maxReadMarks || (marks.size > 0 && marks.has(markOf(row.entrySuffix)))
+    const staleFlags = new Set(tx.range(doubts[0]).map(({ key }) => key.slice(this.staleFlags.length)))
+    if (staleFlags.size > 0) this.onStaleFlags(tx)
+    const isFlagged = (row: Row) =>
+      staleFlags.size === maxReadStaleFlags || (staleFlags.size > 0 && staleFlags.has(staleFlagOf(row.entrySuffix)))
     const [first] = tx.range(doubts[1])
     const hasExpiredEntry =
       first !== undefined && hasExpired(tx, decodePart(first.key, this.base.index.length).part as number)
     const statusOf = (row: Row): Status => {
-      if (isMarked(row)) return this.#statusOf(tx, row)
+      if (isFlagged(row)) return this.#statusOf(tx, row)
       return hasExpiredEntry && this.base.getLive(tx, row.cellKey) === undefined ? "expired" : "current"
     }
-    return this.#find(tx, range, (row) => hasExpiredEntry || isMarked(row), statusOf)
+    return this.#find(tx, range, (row) => hasExpiredEntry || isFlagged(row), statusOf)
   }
 
   /** Returns the rows of a range that count. Removes some of the stale cells that it passes, so that they don't pile up. */
@@ -646,18 +648,18 @@ export class IndexCells<K, V> {
 
   #removeStale(tx: TxView, stale: ReadonlyArray<Row>): void {
     if (stale.length === 0) return
-    const [surplus] = this.#unmarked(tx, stale)
+    const [surplus] = this.#unflagged(tx, stale)
     const suffixes = stale.map(({ entrySuffix }) => entrySuffix)
     const mismatch = surplus === undefined ? this.compare(tx, suffixes) : this.differsAt(surplus)
     if (mismatch !== undefined) throw mismatch
     for (const { key } of stale) tx.delete(key)
   }
 
-  /** Returns the suffixes of those stale cells that have no mark. By the invariant, a different `of` has written them. */
-  #unmarked(tx: TxView, stale: ReadonlyArray<Row>): ReadonlyArray<Key> {
-    const marks = stale.map(({ entrySuffix }) => this.marks + markOf(entrySuffix))
-    tx.prefetch(marks, [])
-    return stale.filter((_, i) => tx.get(marks[i]!) === undefined).map(({ entrySuffix }) => entrySuffix)
+  /** Returns the suffixes of those stale cells that have no stale flag. By the invariant, a different `of` has written them. */
+  #unflagged(tx: TxView, stale: ReadonlyArray<Row>): ReadonlyArray<Key> {
+    const staleFlags = stale.map(({ entrySuffix }) => this.staleFlags + staleFlagOf(entrySuffix))
+    tx.prefetch(staleFlags, [])
+    return stale.filter((_, i) => tx.get(staleFlags[i]!) === undefined).map(({ entrySuffix }) => entrySuffix)
   }
 
   /** Compares cells with their entries. The transaction has only peeked at them, so this reads them again. */
@@ -672,20 +674,20 @@ export class IndexCells<K, V> {
     return Object.groupBy(rows, (row) => this.#statusOf(tx, row))
   }
 
-  /** Returns the suffixes of those cells that this process's `of` does not give, and that no mark explains. */
+  /** Returns the suffixes of those cells that this process's `of` does not give, and that no stale flag explains. */
   surplusAmong(tx: TxView, cells: ReadonlyArray<Item>): ReadonlyArray<Key> {
-    return this.#unmarked(tx, this.#byStatus(tx, cells).stale ?? [])
+    return this.#unflagged(tx, this.#byStatus(tx, cells).stale ?? [])
   }
 
   /**
-   * Removes the stale ones among some cells, as far as their entries have one of the `marks`. Returns the marks that must
+   * Removes the stale ones among some cells, as far as their entries have one of the `staleFlags`. Returns the stale flags that must
    * stay, because this process can't tell whether a cell is stale.
    */
-  removeMarked(tx: TxView, cells: ReadonlyArray<Item>, marks: ReadonlyMap<Key, unknown>): ReadonlyArray<Key> {
-    const marked = cells.filter((cell) => marks.has(markOf(this.#rowOf(cell).entrySuffix)))
-    const { expired = [], hidden = [], stale = [], trusted = [] } = this.#byStatus(tx, marked)
+  removeFlagged(tx: TxView, cells: ReadonlyArray<Item>, staleFlags: ReadonlyMap<Key, unknown>): ReadonlyArray<Key> {
+    const flagged = cells.filter((cell) => staleFlags.has(staleFlagOf(this.#rowOf(cell).entrySuffix)))
+    const { expired = [], hidden = [], stale = [], trusted = [] } = this.#byStatus(tx, flagged)
     this.#removeStale(tx, stale)
-    return [...expired, ...hidden, ...trusted].map(({ entrySuffix }) => markOf(entrySuffix))
+    return [...expired, ...hidden, ...trusted].map(({ entrySuffix }) => staleFlagOf(entrySuffix))
   }
 }
 

@@ -221,7 +221,7 @@ export class IndexRecords {
     return { generation, definition: own }
   }
 
-  /** Adds a generation. From this commit on, each writer updates the generation or leaves notes in it. */
+  /** Adds a generation. From this commit on, each writer updates the generation or leaves pending entries in it. */
   add(tx: TxView, declared: DeclaredDefinition, code: number, mends?: Mending): Generation {
     const { definition, generation } = this.plan(tx, declared, code, mends)
     for (const { hintsFrom = [], id } of this.predecessorsOf(tx, declared))

@@ -3,8 +3,8 @@
  *
  * Processes of different releases may declare different indexes. So every writer reads the list of generations
  * (`IndexRecords.ts`), and updates the generations that it uses. For all others it can't compute the index keys. It
- * only leaves a *note* that the entry has changed, and the next reader of that generation indexes the entry. If the entry
- * was there before, it also leaves a *mark* that its cells may be stale. For a release that can't read the value, it leaves
+ * only records the entry as *pending*, and the next reader of that generation indexes the entry. If the entry
+ * was there before, it also sets a *stale flag*, because its old cells may be left. For a release that can't read the value, it leaves
  * a *hint* with the index keys, if it knows them (`Hints.ts`).
  *
  * A total counts as an index here. Only its cells are different (`TotalCells.ts`).
@@ -19,7 +19,7 @@ import {
   cellPrefix,
   type Generation,
   entryCellPrefixes,
-  markStale
+  flagAsStale
 } from "../../core/commits/Generations.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import * as Shape from "../../core/values/Shape.ts"
@@ -228,10 +228,10 @@ export class MapIndexes<K, V> {
 
   /**
    * Updates all indexes for the change of one entry. `by` is set if the change is not an operation of the user:
-   * - An import only leaves notes for the next reader. An export may contain duplicates in a unique index, which an
+   * - An import only leaves pending entries for the next reader. An export may contain duplicates in a unique index, which an
    *   update would refuse.
    * - `migrate` doesn't change a value as this process reads it, so the indexes that this process uses stay as they
-   *   are. So do those of the release before, which it drops at its end (`IndexUpkeep.prepare`). The others get notes.
+   *   are. So do those of the release before, which it drops at its end (`IndexUpkeep.prepare`). The others get pending entries.
    */
   update(tx: TxView, cellKey: Key, before: Value | undefined, after: Value | undefined, by?: ChangedBy): void {
     for (const update of this.#updatesIn(tx, after !== undefined, by)) update(cellKey, before, after)
@@ -251,7 +251,7 @@ export class MapIndexes<K, V> {
       if (by === "migrate" && (isUsed || this.records.isBeforeMigration(tx, generation.id))) continue
       if (isUsed && index.verified !== "none" && generation.state === "ready")
         updates.push(this.#updateOf(tx, index, prepared))
-      else updates.push((cellKey, before, after) => this.#noteChange(tx, generation, cellKey, before, after))
+      else updates.push((cellKey, before, after) => this.#setPending(tx, generation, cellKey, before, after))
       if (generation.hintsFrom !== undefined)
         updates.push((cellKey, before, after) => this.#updateHint(tx, generation, index, cellKey, before, after))
     }
@@ -259,15 +259,15 @@ export class MapIndexes<K, V> {
   }
 
   #updateOf(tx: TxView, index: IndexCells<K, V>, prepared: Prepared<K, V> | undefined): Update {
-    // An operation leaves no notes in an index that it updates. So once it has seen none, it need not look again.
-    let mayHaveNotes = true
+    // An operation leaves no pending entries in an index that it updates. So once it has seen none, it need not look again.
+    let mayHavePending = true
     const beforeClaim = (cellKey: Key, cells: ReadonlyArray<Key>) => {
       if (prepared === undefined) {
         assumeNew(tx, this.base.items, cells)
-        tx.prefetch(cells, [Entries.firstNotes(index), index.firstFlaw])
+        tx.prefetch(cells, [Entries.firstPending(index), index.firstFlaw])
       }
-      mayHaveNotes &&= tx.range(Entries.firstNotes(index)).length > 0
-      if (mayHaveNotes) this.#catchUpExcept(tx, index, cellKey, cells)
+      mayHavePending &&= tx.range(Entries.firstPending(index)).length > 0
+      if (mayHavePending) this.#catchUpExcept(tx, index, cellKey, cells)
     }
     return (cellKey, before, after) => {
       const cells = prepared?.(index) ?? index.newCellsOf(tx, cellKey, after)
@@ -374,7 +374,7 @@ export class MapIndexes<K, V> {
     const found = unique.map((index) => writes.map(([cellKey, value]) => index.newCellsOf(tx, cellKey, value)))
     const claimed = unique.map((index, i) => found[i]!.flatMap((cells) => index.uniqueAmong(cells)))
     const own = this.#keysOfEntries(tx, keys).concat(...claimed)
-    const ranges = unique.flatMap((index) => [Entries.firstNotes(index), index.firstFlaw])
+    const ranges = unique.flatMap((index) => [Entries.firstPending(index), index.firstFlaw])
     assumeNew(tx, this.base.items, own)
     tx.prefetch(this.declared.length === 0 ? own : [...own, this.records.listKey], ranges)
     for (const [i, index] of writes.length === 1 ? [] : unique.entries()) {
@@ -403,18 +403,18 @@ export class MapIndexes<K, V> {
     })
   }
 
-  #noteChange(tx: TxView, generation: Generation, cellKey: Key, before?: Value, after?: Value): void {
+  #setPending(tx: TxView, generation: Generation, cellKey: Key, before?: Value, after?: Value): void {
     const { items, meta } = this.base
     const isRemoved = after === undefined
     const entrySuffix = cellKey.slice(items.length)
-    const note = cellPrefix(meta, "todo", generation) + entrySuffix
+    const todo = cellPrefix(meta, "todo", generation) + entrySuffix
     if (isRemoved && generation.isTotal === true) new TotalCounters(meta, generation).setShare(tx, entrySuffix, "")
     if (before !== undefined && generation.isTotal !== true)
-      markStale(tx, cellPrefix(meta, "stale", generation), entrySuffix)
-    // A removed entry needs only the mark. An earlier note is deleted here. If no process uses the generation any more, that
-    // note would otherwise stay for ever.
-    if (isRemoved) return tx.delete(note, presenceMarker)
-    tx.set(note, presenceMarker)
+      flagAsStale(tx, cellPrefix(meta, "stale", generation), entrySuffix)
+    // A removed entry needs only the stale flag. An earlier `todo` cell is deleted here. If no process uses the generation any more, that
+    // cell would otherwise stay for ever.
+    if (isRemoved) return tx.delete(todo, presenceMarker)
+    tx.set(todo, presenceMarker)
     const { isUnique, name } = generation
     if (!isUnique || this.declared.some(({ definition }) => definition.name === name)) return
     Entries.warnOnce(
@@ -485,9 +485,9 @@ export class MapIndexes<K, V> {
       if (index === undefined) return Effect.andThen(add, this.#choose(declared, indexes))
       indexes.set(definition.name, index)
       const tidy = thenPause(removeStaleCells(this, index, thenPause), restFactor)
-      index.onMarks = (tx) =>
-        void (index.verified === "all" && this.#inStore(tx).background.schedule(index.marks, tidy))
-      index.onBacklog = (tx) => this.#inStore(tx).background.schedule(index.changedEntries, this.indexNotes(index))
+      index.onStaleFlags = (tx) =>
+        void (index.verified === "all" && this.#inStore(tx).background.schedule(index.staleFlags, tidy))
+      index.onBacklog = (tx) => this.#inStore(tx).background.schedule(index.changedEntries, this.indexPending(index))
       return Effect.succeed(index)
     })
   }
@@ -552,11 +552,11 @@ export class MapIndexes<K, V> {
     })
   }
 
-  /** Indexes the entries that have notes, in short transactions. */
-  indexNotes(index: IndexCells<K, V>): Work<void> {
+  /** Indexes the pending entries, in short transactions. */
+  indexPending(index: IndexCells<K, V>): Work<void> {
     return Effect.gen({ self: this }, function* () {
       let after: Key | undefined
-      const step = inSmallSteps(Entries.maxNotesPerStep, (limit) =>
+      const step = inSmallSteps(Entries.maxPendingPerStep, (limit) =>
         this.operation((tx) =>
           this.records.stateOf(tx, index.id) === "ready" && index.mismatch === undefined
             ? Entries.catchUpStep(index, tx, after, limit)
@@ -600,7 +600,7 @@ export class MapIndexes<K, V> {
       if (verifies) yield* this.#verifyNewCode(indexes)
       const index = indexes.get(name)!
       // With another `of`, this process would spoil the index for the others.
-      if (index.verified !== "none") yield* this.indexNotes(index)
+      if (index.verified !== "none") yield* this.indexPending(index)
     })
   }
 }

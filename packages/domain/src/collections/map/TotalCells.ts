@@ -5,7 +5,7 @@
  * Writers add to the counters without reading them, so they don't conflict. But a reader can't compare a counter with
  * its entries, as it can an index cell. So each entry has a *share*, a cell that says what the entry has added.
  *
- * The invariants: the counters are always the sum of all shares, each entry has its right share or a note, and no share
+ * The invariants: the counters are always the sum of all shares, each entry has its right share or is pending, and no share
  * outlives its entry. Replacing a share is idempotent, so a build can run beside writers.
  */
 import * as Result from "effect/Result"
@@ -172,7 +172,7 @@ class TotalCells<K, V> extends IndexCells<K, V> {
     return [[entrySuffix, this.#shareOf(cells)].join("")]
   }
 
-  /** No share may outlive its entry, so this reads the entries again. One that has only changed has a note. */
+  /** No share may outlive its entry, so this reads the entries again. One that has only changed is pending. */
   override addRecords(tx: TxView, records: ReadonlyArray<Key>): void {
     const { items } = this.base
     const pairs = records.map(split).filter(([, share]) => share !== "")

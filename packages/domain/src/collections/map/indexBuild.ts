@@ -62,7 +62,7 @@ const resume = (tx: TxView, { records }: Indexes, index: Index) => {
   const progress = stored ?? { began: tx.version, after: "", count: 0 }
   if (stored === undefined) tx.set(index.progress, jsonValue(progress))
   const { epoch } = tx
-  // A `clear`, an import, a drop and a restore remove entries without marks. The run must not be written after these.
+  // A `clear`, an import, a drop and a restore remove entries without stale flags. The run must not be written after these.
   const isValid = (later: TxView) => records.progressOf(later, index)?.began === progress.began && later.epoch === epoch
   return { index, isValid, givesHints: records.givesHints(tx, index.id), ...progress }
 }
@@ -101,7 +101,7 @@ const buildRun = Effect.fnUntraced(function* (
       const save = (change: Partial<BuildProgress>) => tx.set(index.progress, jsonValue({ ...stored, ...change }))
       if (overflows.has(index.id)) save({ lease: undefined })
       else if (!run.hasMore) {
-        // Each duplicate, and each entry that can't be indexed, has a note now.
+        // Each duplicate, and each entry that can't be indexed, is pending now.
         if (tx.peek({ ...rangeWithin(index.changedEntries), limit: 1 }).length > 0)
           map.records.amend(tx, index.id, { mayHaveFlaws: true })
         tx.delete(index.progress)

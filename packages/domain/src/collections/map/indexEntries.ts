@@ -1,11 +1,11 @@
 /**
- * Indexes the entries that have a *note*, a `todo` cell. A process without the index leaves one for each entry that it
+ * Indexes the *pending* entries: those with a `todo` cell. A process without the index leaves one for each entry that it
  * changes, and a build for each entry that it can't index alone.
  *
  * A new entry that violates the index is refused, but a stored entry can't be. So its violation is reported as a
  * *flaw*:
  * - An entry that shares a unique key is indexed anyway, and gets a `flaw` cell.
- * - An entry whose index keys this process can't compute keeps its note. Reads that it may belong to then fail,
+ * - An entry whose index keys this process can't compute stays pending. Reads that it may belong to then fail,
  *   instead of silently missing that entry.
  */
 import * as Effect from "effect/Effect"
@@ -38,8 +38,8 @@ export const maxIndexWrites = 5_000
  */
 const firstChangedItems = 16
 
-/** Most notes of a backlog in one commit. The store checks a range for each unique key, while other commits wait. */
-export const maxNotesPerStep = 100
+/** Most pending entries of a backlog in one commit. The store checks a range for each unique key, while other commits wait. */
+export const maxPendingPerStep = 100
 
 /** An entry that this process can't index. */
 export interface UnreadableEntry {
@@ -51,7 +51,8 @@ export interface UnreadableEntry {
 
 export type OnUnreadable = (entry: UnreadableEntry) => void
 
-export const hasBacklog = (index: Index, tx: TxView): boolean => tx.peek(firstNotes(index)).length >= firstChangedItems
+export const hasBacklog = (index: Index, tx: TxView): boolean =>
+  tx.peek(firstPending(index)).length >= firstChangedItems
 
 /** The error of an operation that needs to know the index keys of such an entry. */
 export const mayBelongTo = (index: Index, { entrySuffix, error }: UnreadableEntry): StoreError => {
@@ -120,7 +121,7 @@ const readEntries = (
   let next = isStep ? itemKeys.length : firstChangedItems
   for (const [i, entrySuffix] of entrySuffixes.entries()) {
     if (i === fetched) {
-      // Fetches in growing parts. An import may have left a note for each entry of the map, far more than this call
+      // Fetches in growing parts. An import may have left all entries of the map pending, far more than this call
       // will read.
       const part = itemKeys.slice(i, (fetched += next))
       tx.prefetch([...part, ...index.hints.toFetch(part)], [])
@@ -131,8 +132,8 @@ const readEntries = (
       const cells = index.wantedCellsOf(tx, itemKeys[i]!, tx.get(itemKeys[i]!)!)
       onUnreadable?.({ entrySuffix, error: entry.found.failure, cells })
     }
-    // Each entry costs a write for each index cell, and one more to remove its note. An entry that this transaction has
-    // noted itself does not count against the limit, because no other transaction could index it.
+    // Each entry costs a write for each index cell, and one more to remove its `todo` cell. An entry that this transaction has
+    // made pending itself does not count against the limit, because no other transaction could index it.
     if (Result.isSuccess(entry.found) && !tx.determines(index.changedEntries + entrySuffix)) {
       writes += entry.found.success.size + 1 + (tx.get(itemKeys[i]!)?.size ?? 0) / bytesPerWrite
     }
@@ -188,8 +189,8 @@ const flawsOf = (index: Index, tx: TxView, entries: ReadonlyArray<IndexedEntry>)
 }
 
 /**
- * Indexes entries that are noted as changed, records their flaws, and removes their notes. An entry that this process
- * can't index keeps its note.
+ * Indexes pending entries, records their flaws, and removes their `todo` cells. An entry that this process
+ * can't index stays pending.
  */
 const addChangedEntries = (index: Index, tx: TxView, entries: ReadonlyArray<IndexedEntry>): void => {
   const flaws = flawsOf(index, tx, entries)
@@ -217,8 +218,8 @@ const suffixesIn = (
 /**
  * Indexes up to `limit` changed entries after a suffix. Returns where to go on, if there may be more.
  *
- * A writer without the index keeps adding notes. If their range were in the read set, the step would lose until it got
- * priority, and then stop that writer. So it only peeks at the notes, and conflicts with the writers of their entries.
+ * A writer without the index keeps adding `todo` cells. If their range were in the read set, the step would lose until it got
+ * priority, and then stop that writer. So it only peeks at these cells, and conflicts with the writers of their entries.
  */
 export const catchUpStep = (index: Index, tx: TxView, after: Key | undefined, limit: number): Key | undefined => {
   const entrySuffixes = suffixesIn(tx, index.changedEntries, after, limit, "peek")
@@ -230,17 +231,17 @@ export const catchUpStep = (index: Index, tx: TxView, after: Key | undefined, li
 }
 
 /**
- * The range of the notes that `catchUp` reads first. It has a limit, because an import may have left a note for each
+ * The range of the `todo` cells that `catchUp` reads first. It has a limit, because an import may have left one for each
  * entry of the map.
  */
-export const firstNotes = (index: Index): CellRange => ({
+export const firstPending = (index: Index): CellRange => ({
   start: index.changedEntries,
   end: prefixEnd(index.changedEntries),
   limit: maxIndexWrites + 1
 })
 
 /**
- * Indexes all entries that are noted as changed. Calls `onUnreadable` for each entry that this process can't index.
+ * Indexes all pending entries. Calls `onUnreadable` for each entry that this process can't index.
  * Throws `outdatedIndex` if the work needs more than `maxWrites`.
  */
 export const catchUp = (index: Index, tx: TxView, maxWrites: number, onUnreadable: OnUnreadable): void => {
@@ -248,13 +249,13 @@ export const catchUp = (index: Index, tx: TxView, maxWrites: number, onUnreadabl
     const entrySuffixes = suffixesIn(tx, index.changedEntries, undefined, limit)
     if (entrySuffixes.length === 0) return []
     if (entrySuffixes.length > firstChangedItems) index.onBacklog(tx)
-    // A store with a low limit would refuse the commit at each try. The operation also writes marks and cells of its own.
+    // A store with a low limit would refuse the commit at each try. The operation also writes stale flags and cells of its own.
     const allowed = Math.min(maxWrites, limitsOf(tx).requestWrites / 8)
     const entries = readEntries(index, tx, entrySuffixes, allowed, onUnreadable)
     if (entries.length < entrySuffixes.length) throw outdatedIndex
     return entries.length === limit ? read(undefined) : entries
   }
-  const entries = read(firstNotes(index).limit)
+  const entries = read(firstPending(index).limit)
   if (entries.length > 0) addChangedEntries(index, tx, entries)
 }
 
@@ -282,7 +283,7 @@ export const flawsAmong = (index: Index, tx: TxView, entrySuffixes: ReadonlyArra
   ...flawsOf(index, tx, readEntries(index, tx, entrySuffixes, Infinity)).values()
 ]
 
-/** Describes the flaws of the first `limit` changed entries. After a catch-up, only flawed entries still have notes. */
+/** Describes the flaws of the first `limit` changed entries. After a catch-up, only flawed entries are still pending. */
 export const flawsOfChanged = (index: Index, tx: TxView, limit: number): ReadonlyArray<string> =>
   flawsAmong(index, tx, suffixesIn(tx, index.changedEntries, undefined, limit))
 

@@ -30,7 +30,7 @@ export interface IndexProblem {
   readonly hasServed?: boolean
 }
 
-/** Lists the first flaws that the store knows of: among the entries with a note, and the recorded duplicates. */
+/** Lists the first flaws that the store knows of: among the pending entries, and the recorded duplicates. */
 const storedFlaws = Effect.fnUntraced(function* (map: Indexes, index: Index) {
   const ofChanged = (limit: number) => map.operation((tx) => flawsOfChanged(index, tx, limit))
   const all = new Set(yield* inSmallSteps(maxBuildItems, ofChanged))

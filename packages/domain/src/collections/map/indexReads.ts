@@ -18,7 +18,7 @@ import { countInPages, inPages, type RangePage } from "../base/inPages.ts"
 import { removeByIndex, removeFirstByIndex } from "../base/removeByKeys.ts"
 import { followIndex, type Row } from "./followIndex.ts"
 import { holdersOf, type IndexCells, type Match } from "./IndexCells.ts"
-import { catchUp, firstNotes, maxIndexWrites, mayBelongTo, type UnreadableEntry } from "./indexEntries.ts"
+import { catchUp, firstPending, maxIndexWrites, mayBelongTo, type UnreadableEntry } from "./indexEntries.ts"
 import { rangeWithin } from "./IndexRecords.ts"
 import type { MapIndexes } from "./MapIndexes.ts"
 import type { DMap, MapIndex, UniqueIndex } from "./MapTypes.ts"
@@ -68,7 +68,7 @@ interface Reading<K, V, P extends Plan = PagePlan> {
  * these cases the read undoes its writes once it has its result.
  *
  * All reads of a server's queries and functions are inside transactions. What another release has left would slow them for
- * ever: notes, stale cells and empty counters. So the process repeats such a read in the background, and keeps its writes.
+ * ever: pending entries, stale cells and empty counters. So the process repeats such a read in the background, and keeps its writes.
  */
 export const read = <K, V, P extends Plan, A>(
   indexes: MapIndexes<K, V>,
@@ -87,8 +87,8 @@ export const read = <K, V, P extends Plan, A>(
     const { listKey } = indexes.records
     const reads =
       "cells" in plan
-        ? { keys: [listKey], ranges: [firstNotes(index), plan.cells, ...(plan.further ?? [])] }
-        : { keys: [listKey, ...plan.keys], ranges: [firstNotes(index)] }
+        ? { keys: [listKey], ranges: [firstPending(index), plan.cells, ...(plan.further ?? [])] }
+        : { keys: [listKey, ...plan.keys], ranges: [firstPending(index)] }
     return (planned = { index, plan, reads })
   }
   const operation = (maxWrites: number, writes: "keep" | "undo" | "defer"): Effect.Effect<A, StoreError, any> => {

@@ -21,7 +21,7 @@ import { removeEmptyKeys } from "./totalReads.ts"
 /** Most cells that one transaction removes when an index is dropped. */
 const maxDroppedCells = 1_024
 
-/** A process serves after so many passes over the notes. Those of flawed entries never go. */
+/** A process serves after so many passes over the pending entries. Flawed ones stay pending. */
 const maxDrainPasses = 4
 
 /** How often `mend` builds an index anew before it concludes that `of` gives other keys each time. */
@@ -139,11 +139,11 @@ export class IndexUpkeep {
       for (const { id, isUsed } of this.#list(tx))
         if (isUsed) indexes.records.amend(tx, id, { mayHaveFlaws: undefined })
     })
-    return indexes.ifAllowed(Effect.andThen(forget, this.#drainNotes))
+    return indexes.ifAllowed(Effect.andThen(forget, this.#drainPending))
   }
 
-  /** The running release has left notes during the checks, and leaves more during each pass. The first request would index them all. */
-  get #drainNotes(): Work<void> {
+  /** The running release has left pending entries during the checks, and leaves more during each pass. The first request would index them all. */
+  get #drainPending(): Work<void> {
     const indexes = this.#indexes
     const hasAnyBacklog = indexes.operation((tx) =>
       indexes.declared
@@ -159,7 +159,7 @@ export class IndexUpkeep {
   /**
    * For `migrate`, before it rewrites values. Builds the declared indexes, and indexes what other processes have changed.
    *
-   * The indexes of the release before get no notes for the rewritten values, which would double the cost. That release can't
+   * The indexes of the release before get no `todo` cells for the rewritten values, which would double the cost. That release can't
    * read these values, or its migration back restores them. If it doesn't, a process that starts later must find out.
    */
   get prepare(): Effect.Effect<void, StoreError, any> {
@@ -206,7 +206,7 @@ export class IndexUpkeep {
     const indexes = this.#indexes
     return Effect.gen({ self: this }, function* () {
       yield* markVerified(indexes, index, [declared.code, declared.codeWithoutMigrations])
-      yield* indexes.indexNotes(index)
+      yield* indexes.indexPending(index)
       yield* index.kind === "total" ? removeEmptyKeys(indexes, index) : removeStaleCells(indexes, index, pace)
       yield* this.#pruneFlaws(index)
     })

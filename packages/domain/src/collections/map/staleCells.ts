@@ -42,31 +42,34 @@ const forPages = <A>(
   keep: (result: A) => void
 ) => Stream.runForEach(pagesOf(map, prefix, pace, use), ({ result }) => Effect.sync(() => keep(result)))
 
-/** Removes the stale cells of an index, and then its marks. Reads are exact without that. They only decode more. */
+/** Removes the stale cells of an index, and then its stale flags. Reads are exact without that. They only decode more. */
 export const removeStaleCells = Effect.fnUntraced(function* (map: Indexes, index: IndexCells<any, any>, pace: Pace) {
   const isReady = (tx: TxView) => map.records.stateOf(tx, index.id) === "ready"
   // A build may still write stale cells.
   const epoch = yield* map.operation((tx) => (isReady(tx) ? tx.epoch : undefined))
   if (epoch === undefined) return
-  const marks = new Map<Key, Version>()
+  const staleFlags = new Map<Key, Version>()
   const versionsOf = (tx: TxView, cells: ReadonlyArray<Item>) => {
     const keys = cells.map(({ key }) => key)
     tx.prefetch(keys, [])
-    return keys.map((key) => [key.slice(index.marks.length), tx.versionOf(key)] as const)
+    return keys.map((key) => [key.slice(index.staleFlags.length), tx.versionOf(key)] as const)
   }
-  yield* forPages(map, index.marks, pace, versionsOf, (found) => found.forEach((each) => marks.set(...each)))
-  if (marks.size === 0) return
-  const done = new Set(marks.keys())
-  const remove = (tx: TxView, cells: ReadonlyArray<Item>) => (isReady(tx) ? index.removeMarked(tx, cells, marks) : [])
-  yield* forPages(map, index.cells, pace, remove, (kept) => kept.forEach((mark) => done.delete(mark)))
+  yield* forPages(map, index.staleFlags, pace, versionsOf, (found) => found.forEach((each) => staleFlags.set(...each)))
+  if (staleFlags.size === 0) return
+  const done = new Set(staleFlags.keys())
+  const remove = (tx: TxView, cells: ReadonlyArray<Item>) =>
+    isReady(tx) ? index.removeFlagged(tx, cells, staleFlags) : []
+  yield* forPages(map, index.cells, pace, remove, (kept) => kept.forEach((staleFlag) => done.delete(staleFlag)))
   yield* inSteps(map, [...done], pace, (tx, some) => {
     if (!isReady(tx) || tx.epoch !== epoch) return false
     tx.prefetch(
-      some.map((mark) => index.marks + mark),
+      some.map((staleFlag) => index.staleFlags + staleFlag),
       []
     )
-    // A mark that was set again may stand for a cell that has become stale behind the search.
-    for (const mark of some) if (tx.versionOf(index.marks + mark) === marks.get(mark)) tx.delete(index.marks + mark)
+    // A stale flag that was set again may stand for a cell that has become stale behind the search.
+    for (const staleFlag of some)
+      if (tx.versionOf(index.staleFlags + staleFlag) === staleFlags.get(staleFlag))
+        tx.delete(index.staleFlags + staleFlag)
     return true
   })
 })

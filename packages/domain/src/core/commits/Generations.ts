@@ -29,7 +29,7 @@ export const labelOf = (map: string, { isTotal, name }: Generation): string =>
 
 /**
  * The kinds of cells that a generation keeps for an entry of the map. `by`: the entry under an index key. `todo`: the
- * entry has changed, and must still be indexed. `stale`: cells of an earlier value may be left (`markOf`). `flaw`: the
+ * entry has changed, and must still be indexed. `stale`: cells of an earlier value may be left (`staleFlagOf`). `flaw`: the
  * entry shares a unique key with another entry. `hint`: the index keys of a value that a later release has written.
  */
 const indexKinds = ["by", "todo", "stale", "flaw", "hint"] as const
@@ -78,21 +78,21 @@ export const splitIndexCell = ({ key, value }: { readonly key: Key; readonly val
   return { part, next, entrySuffix: next === key.length ? ownerIn(value) : key.slice(next) }
 }
 
-/** A generation has at most so many marks. */
-const maxMarks = 16_384
+/** A generation has at most so many stale flags. */
+const maxStaleFlags = 16_384
 
 /**
- * Returns the last part of the key of an entry's *mark*, which says that the entry may have stale cells. Entries share
- * their marks by a hash. Otherwise a generation that no process uses would keep one for each entry that was ever removed.
+ * Returns the last part of the key of an entry's *stale flag*, which says that the entry may have stale cells. Entries share
+ * their flags by a hash. Otherwise a generation that no process uses would keep one for each entry that was ever removed.
  */
-export const markOf = (entrySuffix: Key): Key => encodePart(murmur3(entrySuffix) % maxMarks)
+export const staleFlagOf = (entrySuffix: Key): Key => encodePart(murmur3(entrySuffix) % maxStaleFlags)
 
-/** Marks an entry. A mark is a counter, because a transaction that sets a cell is no plain take (`TakenItems.ts`). */
-export const markStale = (
+/** Sets the stale flag of an entry. A flag is a counter, because a transaction that sets a cell is no plain take (`TakenItems.ts`). */
+export const flagAsStale = (
   tx: { readonly add: (key: Key, delta: number) => void },
-  marks: Key,
+  staleFlags: Key,
   entrySuffix: Key
-): void => tx.add(marks + markOf(entrySuffix), 1)
+): void => tx.add(staleFlags + staleFlagOf(entrySuffix), 1)
 
 /** The key of the list of generations. The key of each definition begins with it. */
 export const generationsKey = (meta: Key): Key => meta + encodePart("indexes")

@@ -11,7 +11,7 @@ import {
   generationsOf,
   indexCellsPrefix,
   isOfTotal,
-  markStale,
+  flagAsStale,
   splitIndexCell
 } from "./Generations.ts"
 import type { Journal } from "./Journal.ts"
@@ -50,7 +50,7 @@ export const itemsTakenBy = ({ journal, version }: ReadState): TakenItems | unde
   const counts: Array<{ readonly key: Key; readonly delta: number }> = []
   for (const { delta, key, kind, value } of journal.writesOfBody ?? journal.entries) {
     // A share and its counters must change together, but a large take is requeued in parts. So the requeue leaves totals
-    // alone, and writes a note for their next reader.
+    // alone, and leaves the entry pending for their next reader.
     if (kind === WriteKind.none || isOfTotal(key)) continue
     if (kind === WriteKind.add) counts.push({ key, delta })
     else if (kind === WriteKind.delete && value !== undefined) cells.push({ key, value })
@@ -134,7 +134,7 @@ const markCellsWithoutItems = (tx: View, cells: TakenItems["cells"]): void => {
       const prefix = cellPrefix(meta, "by", generation)
       if (!cell.key.startsWith(prefix)) continue
       const { entrySuffix } = splitIndexCell(cell, prefix.length)
-      if (!keys.has(name + itemsPart + entrySuffix)) markStale(tx, cellPrefix(meta, "stale", generation), entrySuffix)
+      if (!keys.has(name + itemsPart + entrySuffix)) flagAsStale(tx, cellPrefix(meta, "stale", generation), entrySuffix)
     }
   }
 }
