@@ -41,7 +41,7 @@ export interface Options {
 type Step<A = unknown> = Effect.Effect<A, unknown, Store>
 
 /** Remembers the state of a store. Returns the step that takes the store back to it. */
-type Loss = Step<Step>
+type WayToLose = Step<Step>
 
 const allKeys = { start: "", end: prefixEnd("") }
 
@@ -55,7 +55,7 @@ const resetTo = (cells: ReadonlyArray<Item>): Step =>
     Backup.raiseEpoch()
   )
 
-const losses: Readonly<Record<string, Loss>> = {
+const losses: Readonly<Record<string, WayToLose>> = {
   "lost commits": Effect.map(
     Operation.make(Store, "suite", (tx) => tx.range(allKeys)),
     resetTo
@@ -175,7 +175,7 @@ const reader = <A, E>(inProcess: InProcess, stream: Stream.Stream<A, E, Store>) 
   )
 
 /** Readers that run all the time. */
-const readerTests = (test: Test, loss: Loss): void => {
+const readerTests = (test: Test, loss: WayToLose): void => {
   test("a running stream of a topic is told once", (a, b) =>
     Effect.gen(function* () {
       const goBack = yield* b(loss)
@@ -322,7 +322,7 @@ const handlerTests = (test: Test): void => {
   }
 }
 
-const lossTests = (test: Test, loss: Loss): void => {
+const lossTests = (test: Test, loss: WayToLose): void => {
   test("tokens and terms rise, also if the same loss happens twice", (a, b) =>
     Effect.gen(function* () {
       yield* a(nextTerm)

@@ -1,5 +1,5 @@
 /** What a process says when it has reached another store, or its own has lost commits. */
-import type { Loss } from "../core/StoreIdentity.ts"
+import type { LostCommits } from "../core/StoreIdentity.ts"
 import { denied } from "./errors.ts"
 import type { StoreError } from "./StoreError.ts"
 
@@ -22,6 +22,6 @@ export const lossInWords = {
     meaning:
       "All its earlier data is lost, so counters begin again, and jobs are missing. If you did not mean that, restore a backup"
   }
-} satisfies Record<Loss["kind"], unknown>
+} satisfies Record<LostCommits["kind"], unknown>
 
-export const lossWarning = ({ kind }: Loss): string => `${lossInWords[kind].what}. ${lossInWords[kind].meaning}.`
+export const lossWarning = ({ kind }: LostCommits): string => `${lossInWords[kind].what}. ${lossInWords[kind].meaning}.`

@@ -15,7 +15,7 @@ import { jsonOf } from "./values/JsonValue.ts"
 /** Has an `Origin`, once a move or a restore has filled the place. Every user may read it. */
 export const originKey: Key = moves + encodePart("origin")
 
-/** Has the last `Loss` that a process has noticed, for `weft problems`. */
+/** Has the last `LostCommits` that a process has noticed, for `weft problems`. */
 export const lossKey: Key = moves + encodePart("loss")
 
 /** How many past epochs a place remembers. A process that has slept through more learns of no loss. */
@@ -30,10 +30,10 @@ export interface Place {
   /** The store had no higher version at this time. It shows an older copy that has since passed the lost versions. */
   readonly checkpoint?: { readonly version: Version; readonly atMillis: number } | undefined
   /** The last loss that the backend has noticed. `Store.layer` reports it in the epoch that follows. */
-  readonly loss?: Loss | undefined
+  readonly loss?: LostCommits | undefined
 }
 
-export interface Loss {
+export interface LostCommits {
   readonly kind: "wentBack" | "emptied"
 }
 
@@ -63,7 +63,7 @@ export interface Seen {
   readonly atMillis: number
 }
 
-export type Verdict = "same" | "other" | Loss["kind"]
+export type Verdict = "same" | "other" | LostCommits["kind"]
 
 // Only movers and restores write the cell.
 export const originOf = (cell: Pick<Cell, "value"> | undefined): Origin | undefined =>

@@ -7,7 +7,7 @@ import { monotonicMillis } from "../backend/time/StoreClock.ts"
 import { asRange } from "../core/keyNames.ts"
 import { isSystemKey } from "../core/SystemKeys.ts"
 import { typeId } from "../core/typeId.ts"
-import type { Ending, Loss } from "../transaction/kernel/Ending.ts"
+import type { Ending, OutdatedRead } from "../transaction/kernel/Ending.ts"
 import type { Participant } from "../transaction/kernel/Participant.ts"
 import type { RunningTransaction } from "../transaction/kernel/RunningTransaction.ts"
 import type { TransactOptions } from "../transaction/kernel/TransactOptions.ts"
@@ -69,7 +69,11 @@ export const tallyOf = ({ reporter }: Engine, { isOwn, label }: TransactOptions)
   label === undefined || isOwn === true ? undefined : reporter?.transaction(label)
 
 /** Counts a lost attempt. Conflicts on Weft's own keys are its normal work, and no user could prevent them. */
-export const countConflict = (engine: Engine, transaction: RunningTransaction, { keys, ranges }: Loss): void => {
+export const countConflict = (
+  engine: Engine,
+  transaction: RunningTransaction,
+  { keys, ranges }: OutdatedRead
+): void => {
   const { reporter } = engine
   if (reporter === undefined) return
   const changed = [

@@ -21,7 +21,7 @@ import { format, formatEntry } from "../core/keys/KeyDecode.ts"
 import { FastCodec } from "./fast/FastCodec.ts"
 import { quickTestOf } from "./fast/quickTests.ts"
 import { type Orderer, ordererOf } from "./fieldOrder.ts"
-import { findLoss, formatLoss, mayLose } from "./readBack.ts"
+import { findRoundTripDiff, formatDiff, mayLose } from "./readBack.ts"
 import { withStrictRecords } from "./strictRecords.ts"
 import * as Shape from "../core/values/Shape.ts"
 import { Layouts } from "../core/values/ShapeLayout.ts"
@@ -264,7 +264,7 @@ export class Codec<A> implements LateEncoder {
 }
 
 /** The error for a value that would read back differently than it was written. */
-class Loss extends Data.TaggedError("Loss")<{ readonly message: string }> {}
+class WouldNotReadBack extends Data.TaggedError("WouldNotReadBack")<{ readonly message: string }> {}
 
 /**
  * Wraps `encode` so that it also decodes its result and compares that with the input. If both steps are synchronous,
@@ -276,11 +276,13 @@ const withReadBack =
     Effect.flatMapEager(encode(input), (encoded) => {
       const readBack = Effect.mapErrorEager(
         decode(encoded),
-        ({ message }) => new Loss({ message: `it would not read back: ${message}` })
+        ({ message }) => new WouldNotReadBack({ message: `it would not read back: ${message}` })
       )
       return Effect.flatMapEager(readBack, (read) => {
-        const loss = findLoss(ast, input, read)
-        return loss === undefined ? Exit.succeed(encoded) : Exit.fail(new Loss({ message: formatLoss(loss) }))
+        const diff = findRoundTripDiff(ast, input, read)
+        return diff === undefined
+          ? Exit.succeed(encoded)
+          : Exit.fail(new WouldNotReadBack({ message: formatDiff(diff) }))
       })
     })
 

@@ -18,7 +18,7 @@ import type { StoreError } from "../backend/StoreError.ts"
 import { quickKeyOf } from "./fast/quickTests.ts"
 import { sortable, unorderedParts } from "./keyOrder.ts"
 import { firstPartsOf, isString, membersOf } from "./keyParts.ts"
-import { findLoss, formatLoss, mayLose } from "./readBack.ts"
+import { findRoundTripDiff, formatDiff, mayLose } from "./readBack.ts"
 
 export { type Part, Stamp } from "../core/keys/Key.ts"
 
@@ -134,8 +134,8 @@ export class KeyOf<K> {
   #checkReadBack(key: K, encoded: unknown): void {
     const read = this.#decode(encoded)
     if (Exit.isFailure(read)) throw this.#invalid(messageOf(read))
-    const loss = findLoss(this.#ast, key, read.value)
-    if (loss !== undefined) throw this.#invalid(formatLoss(loss))
+    const diff = findRoundTripDiff(this.#ast, key, read.value)
+    if (diff !== undefined) throw this.#invalid(formatDiff(diff))
   }
 
   /** Appends the beginning of a string, or the first parts of a tuple. Throws like `encode`. */

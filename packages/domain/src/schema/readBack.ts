@@ -24,14 +24,14 @@ import * as Shape from "../core/values/Shape.ts"
 import { Layouts } from "../core/values/ShapeLayout.ts"
 
 /** A part of a value that reads back as something else. */
-export interface Loss {
+export interface RoundTripDiff {
   readonly path: ReadonlyArray<PropertyKey>
   readonly written: unknown
   readonly read: unknown
 }
 
 /** Says what would be lost, and what to do. */
-export const formatLoss = ({ path, read, written }: Loss): string => {
+export const formatDiff = ({ path, read, written }: RoundTripDiff): string => {
   const text = (part: unknown) =>
     part === absent ? "absent" : Object.is(part, -0) ? "-0" : Formatter.format(part).slice(0, 60)
   const at = path.length === 0 ? "" : ` at ${path.map((key) => `[${Formatter.format(key)}]`).join("")}`
@@ -67,7 +67,7 @@ const equivalenceOf = memoize((ast) => Schema.toEquivalence(Schema.make<Schema.T
 
 const guardOf = memoize((ast) => Schema.is(Schema.make<Schema.Top>(ast)))
 
-/** Whether some values of a Schema would not read back. Then each value must be checked by `findLoss`. */
+/** Whether some values of a Schema would not read back. Then each value must be checked by `findRoundTripDiff`. */
 export const mayLose: (ast: SchemaAST.AST) => boolean = memoize((ast) => {
   if (isDefect(ast)) return false
   if (isJson(ast) || ast.encoding?.some(({ to }) => mayLose(to)) === true) return true
@@ -101,26 +101,36 @@ const isEveryString = (ast: SchemaAST.AST): boolean =>
  * Parts whose Schema can't lose anything are normally skipped. Inside a union with overlapping members, another member
  * may have decoded them. So there `isStrict` is set, and all parts are compared.
  */
-export const findLoss = (ast: SchemaAST.AST, written: unknown, read: unknown, isStrict = false): Loss | undefined => {
+export const findRoundTripDiff = (
+  ast: SchemaAST.AST,
+  written: unknown,
+  read: unknown,
+  isStrict = false
+): RoundTripDiff | undefined => {
   if (Object.is(written, read) || isDefect(ast) || !(isStrict || mayLose(ast))) return undefined
-  if (isJson(ast)) return jsonLoss(written, read)
-  if (ast._tag === "Suspend") return findLoss(ast.thunk(), written, read, isStrict)
-  if (ast._tag === "Union") return unionLoss(ast, written, read, isStrict || hasOverlap(ast))
-  const loss = { path: [], written, read }
-  if (!Predicate.isObjectOrArray(written) || !Predicate.isObjectOrArray(read)) return loss
-  if (ast._tag === "Objects") return structLoss(ast, written as Fields, read as Fields, isStrict)
-  if (ast._tag === "Declaration") return guardOf(ast)(read) ? declaredLoss(ast, written, read, isStrict) : loss
-  if (ast._tag !== "Arrays" || !Array.isArray(written) || !Array.isArray(read)) return loss
-  if (written.length !== read.length) return loss
-  return firstLoss(written.keys(), (i) => findLoss(elementOf(ast, i, written.length), written[i], read[i], isStrict))
+  if (isJson(ast)) return jsonDiff(written, read)
+  if (ast._tag === "Suspend") return findRoundTripDiff(ast.thunk(), written, read, isStrict)
+  if (ast._tag === "Union") return unionDiff(ast, written, read, isStrict || hasOverlap(ast))
+  const diff = { path: [], written, read }
+  if (!Predicate.isObjectOrArray(written) || !Predicate.isObjectOrArray(read)) return diff
+  if (ast._tag === "Objects") return structDiff(ast, written as Fields, read as Fields, isStrict)
+  if (ast._tag === "Declaration") return guardOf(ast)(read) ? declaredDiff(ast, written, read, isStrict) : diff
+  if (ast._tag !== "Arrays" || !Array.isArray(written) || !Array.isArray(read)) return diff
+  if (written.length !== read.length) return diff
+  return firstDiff(written.keys(), (i) =>
+    findRoundTripDiff(elementOf(ast, i, written.length), written[i], read[i], isStrict)
+  )
 }
 
 type Fields = Readonly<Record<PropertyKey, unknown>>
 
-const firstLoss = <K extends PropertyKey>(keys: Iterable<K>, find: (key: K) => Loss | undefined): Loss | undefined => {
+const firstDiff = <K extends PropertyKey>(
+  keys: Iterable<K>,
+  find: (key: K) => RoundTripDiff | undefined
+): RoundTripDiff | undefined => {
   for (const key of keys) {
-    const loss = find(key)
-    if (loss !== undefined) return { ...loss, path: [key, ...loss.path] }
+    const diff = find(key)
+    if (diff !== undefined) return { ...diff, path: [key, ...diff.path] }
   }
   return undefined
 }
@@ -133,16 +143,22 @@ const absent: unique symbol = Symbol("absent")
 
 const fieldOf = (fields: Fields, name: PropertyKey): unknown => (Object.hasOwn(fields, name) ? fields[name] : absent)
 
-const structLoss = (ast: SchemaAST.Objects, written: Fields, read: Fields, isStrict: boolean): Loss | undefined => {
+const structDiff = (
+  ast: SchemaAST.Objects,
+  written: Fields,
+  read: Fields,
+  isStrict: boolean
+): RoundTripDiff | undefined => {
   const types = new Map(ast.propertySignatures.map(({ name, type }) => [name, type]))
   const names = ast.indexSignatures.length === 0 ? types.keys() : new Set([...types.keys(), ...Object.keys(written)])
-  return firstLoss(names, (name) => {
+  return firstDiff(names, (name) => {
     // An instance of a class may have a getter for a declared field. So such a field is read even if it is no own
     // property.
     const before = types.has(name) && written[name] !== undefined ? written[name] : fieldOf(written, name)
     const after = types.has(name) && read[name] !== undefined ? read[name] : fieldOf(read, name)
     const type = types.get(name) ?? ast.indexSignatures.find((each) => guardOf(each.type)(before))?.type
-    if (type !== undefined && (after !== absent || types.has(name))) return findLoss(type, before, after, isStrict)
+    if (type !== undefined && (after !== absent || types.has(name)))
+      return findRoundTripDiff(type, before, after, isStrict)
     return { path: [], written: before, read: after }
   })
 }
@@ -151,27 +167,32 @@ const structLoss = (ast: SchemaAST.Objects, written: Fields, read: Fields, isStr
  * It is not known which member of the union has encoded the value. So every member that accepts the value must find it
  * unchanged.
  */
-const unionLoss = (ast: SchemaAST.Union, written: unknown, read: unknown, isStrict: boolean): Loss | undefined => {
+const unionDiff = (
+  ast: SchemaAST.Union,
+  written: unknown,
+  read: unknown,
+  isStrict: boolean
+): RoundTripDiff | undefined => {
   for (const member of ast.types) {
     if (!(isStrict || mayLose(member)) || !guardOf(member)(written)) continue
-    const loss = findLoss(member, written, read, isStrict)
-    if (loss !== undefined) return loss
+    const diff = findRoundTripDiff(member, written, read, isStrict)
+    if (diff !== undefined) return diff
   }
   return undefined
 }
 
-const declaredLoss = (
+const declaredDiff = (
   ast: SchemaAST.Declaration,
   written: object,
   read: object,
   isStrict: boolean
-): Loss | undefined => {
+): RoundTripDiff | undefined => {
   const { typeParameters } = ast
-  if (Shape.isClass(ast)) return findLoss(typeParameters[0]!, written, read, isStrict)
+  if (Shape.isClass(ast)) return findRoundTripDiff(typeParameters[0]!, written, read, isStrict)
   if (Redacted.isRedacted(written) && Redacted.isRedacted(read)) {
-    // The loss names the whole `Redacted`, not the part inside it, so that the error message can't show the secret.
+    // The diff names the whole `Redacted`, not the part inside it, so that the error message can't show the secret.
     return (
-      findLoss(typeParameters[0]!, Redacted.value(written), Redacted.value(read), isStrict) && {
+      findRoundTripDiff(typeParameters[0]!, Redacted.value(written), Redacted.value(read), isStrict) && {
         path: [],
         written,
         read
@@ -179,15 +200,15 @@ const declaredLoss = (
     )
   }
   const [before, after] = [written, read].map((value) => itemsOf(value, typeParameters.length))
-  const loss = { path: [], written, read }
+  const diff = { path: [], written, read }
   // This declared type is no known container, so its parts can't be compared one by one. A type without parameters is
   // compared by its equivalence. Errors and other types are assumed to be kept.
   if (before === undefined || after === undefined) {
-    return typeParameters.length > 0 || written instanceof Error || equivalenceOf(ast)(written, read) ? undefined : loss
+    return typeParameters.length > 0 || written instanceof Error || equivalenceOf(ast)(written, read) ? undefined : diff
   }
-  if (before.length !== after.length || before.some(([parameter], i) => parameter !== after[i]![0])) return loss
-  return firstLoss(before.keys(), (i) =>
-    findLoss(typeParameters[before[i]![0]]!, before[i]![1], after[i]![1], isStrict)
+  if (before.length !== after.length || before.some(([parameter], i) => parameter !== after[i]![0])) return diff
+  return firstDiff(before.keys(), (i) =>
+    findRoundTripDiff(typeParameters[before[i]![0]]!, before[i]![1], after[i]![1], isStrict)
   )
 }
 
@@ -207,14 +228,14 @@ const itemsOf = (value: unknown, parameters: number): ReadonlyArray<readonly [nu
 const isPlain = (value: unknown): value is Fields =>
   Predicate.isObject(value) && [Object.prototype, null].includes(Object.getPrototypeOf(value))
 
-const jsonLoss = (written: unknown, read: unknown): Loss | undefined => {
+const jsonDiff = (written: unknown, read: unknown): RoundTripDiff | undefined => {
   if (Object.is(written, read)) return undefined
   if (Array.isArray(written) && Array.isArray(read) && written.length === read.length) {
-    return firstLoss(written.keys(), (i) => jsonLoss(written[i], read[i]))
+    return firstDiff(written.keys(), (i) => jsonDiff(written[i], read[i]))
   }
   if (isPlain(written) && isPlain(read)) {
     const names = new Set([...Object.keys(written), ...Object.keys(read)])
-    return firstLoss(names, (name) => jsonLoss(fieldOf(written, name), fieldOf(read, name)))
+    return firstDiff(names, (name) => jsonDiff(fieldOf(written, name), fieldOf(read, name)))
   }
   // An object of a class, such as a `Date`, is no JSON. But another member of a union may have stored it, and then it
   // reads back equal.

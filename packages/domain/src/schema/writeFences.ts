@@ -16,7 +16,7 @@ import type { Key } from "../core/keys/Key.ts"
 import { typeId } from "../core/typeId.ts"
 import type { Value } from "../core/values/Value.ts"
 import { asAttempt, type Attempt } from "../transaction/kernel/Attempt.ts"
-import type { Loss, Restart } from "../transaction/kernel/Ending.ts"
+import type { OutdatedRead, Restart } from "../transaction/kernel/Ending.ts"
 import type { Participant } from "../transaction/kernel/Participant.ts"
 import type { TxView } from "../transaction/kernel/TxView.ts"
 import { isAsync } from "../transaction/reads/AsyncSnapshot.ts"
@@ -77,7 +77,7 @@ class WriteFences implements Participant {
     }
   }
 
-  onConflict({ keys }: Loss): Restart | undefined {
+  onConflict({ keys }: OutdatedRead): Restart | undefined {
     const outdated = this.fences.filter((fence) => keys.some(({ key }) => key === fence.key))
     if (outdated.length === 0) return undefined
     const first = Effect.forEach(outdated, ({ renew }) => renew, { discard: true })

@@ -19,7 +19,7 @@ import { LogIndex } from "./LogIndex.ts"
 import type { Rows } from "./Head.ts"
 import type { Head, LogRow, Shard } from "./headCodec.ts"
 import { afterAllKeys, type CellChange, Unflushed } from "./Unflushed.ts"
-import type { Loss } from "@weft/domain/core/StoreIdentity"
+import type { LostCommits } from "@weft/domain/core/StoreIdentity"
 
 /** A range that a commit needs and that is not in memory. */
 export class RangeMissing extends Error {
@@ -61,7 +61,7 @@ export class LocalState implements Apply.View {
   /** Set if commits that this process has seen were lost. Their highest version. */
   lostVersion: Version.Version | undefined
   /** The last loss. It stays when the new epoch has begun. */
-  loss: Loss | undefined
+  loss: LostCommits | undefined
   readonly unflushed: Unflushed = new Unflushed()
   readonly index: LogIndex = new LogIndex()
   private readonly options: Options

@@ -20,7 +20,7 @@ export interface Opening {
   /** What the process had seen before it asked. Other calls may see later versions than the response has. */
   readonly seen: StoreIdentity.Seen | undefined
   /** What an earlier step has found. */
-  readonly loss?: StoreIdentity.Loss | undefined
+  readonly loss?: StoreIdentity.LostCommits | undefined
 }
 
 export interface Opened extends StoreIdentity.Found {
@@ -112,7 +112,7 @@ export class KnownStore {
     return this.departures.get(server) ?? 0
   }
 
-  private accept(found: Opened, loss: StoreIdentity.Loss | undefined): undefined {
+  private accept(found: Opened, loss: StoreIdentity.LostCommits | undefined): undefined {
     if (found.server !== this.server) this.departures.set(this.server, this.departuresFrom(this.server) + 1)
     this.server = found.server
     this.identity = StoreIdentity.identityOf(found)

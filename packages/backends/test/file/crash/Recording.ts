@@ -92,8 +92,14 @@ export const parse = (log: string, directory: string): ReadonlyArray<Operation> 
 }
 
 /** How a crash treats what was not synced. */
-export type Loss = "all lost" | "all kept" | "some lost" | "last torn" | "some lost, last torn"
-export const losses: ReadonlyArray<Loss> = ["all lost", "all kept", "some lost", "last torn", "some lost, last torn"]
+export type PowerCut = "all lost" | "all kept" | "some lost" | "last torn" | "some lost, last torn"
+export const losses: ReadonlyArray<PowerCut> = [
+  "all lost",
+  "all kept",
+  "some lost",
+  "last torn",
+  "some lost, last torn"
+]
 
 const sectorBytes = 512
 
@@ -101,7 +107,7 @@ const sectorBytes = 512
 export const imageAt = (
   operations: ReadonlyArray<Operation>,
   count: number,
-  loss: Loss,
+  loss: PowerCut,
   random: () => number
 ): ReadonlyMap<string, Buffer> => {
   const synced = new Map<string, number>()

@@ -24,7 +24,7 @@ import { auditLog, moves, perCollection, restoreMarker, shared } from "../../cor
 import { jsonValue } from "../../core/values/JsonValue.ts"
 import { fromCounter } from "../../core/values/Value.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
-import { findStore, placeOf, reportLoss } from "../../store/moves/identityCells.ts"
+import { findStore, placeOf, reportLostCommits } from "../../store/moves/identityCells.ts"
 import { inSmallSteps } from "../../store/StepLimit.ts"
 import type { Engine } from "../../transaction/engine/Engine.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
@@ -181,7 +181,7 @@ export class Restorer {
       yield* Effect.tapError(backend.raiseEpoch!(Math.max(version, backup.version)), () => Effect.ignore(undo))
       // On other stores, each process reports that when it reads the fence in the new epoch.
       if (origin.hasReplaced && backend.capabilities.followsMoves !== true)
-        yield* reportLoss(backend, { kind: "wentBack" }, (yield* findStore(backend)).version)
+        yield* reportLostCommits(backend, { kind: "wentBack" }, (yield* findStore(backend)).version)
     })
   }
 

@@ -19,12 +19,12 @@ import { inBackground } from "../../backend/time/timers.ts"
 import type { ReadCheck, Write } from "../../core/commits/Commit.ts"
 import { epochOf, type Version } from "../../core/commits/Version.ts"
 import * as Cells from "../../core/MoveCells.ts"
-import { type Loss, type Origin, originKey, originOf } from "../../core/StoreIdentity.ts"
+import { type LostCommits, type Origin, originKey, originOf } from "../../core/StoreIdentity.ts"
 import { restoreMarker } from "../../core/SystemKeys.ts"
 import { jsonValue } from "../../core/values/JsonValue.ts"
 import { Owner } from "../../observe/ProcessName.ts"
 import { DirectWriter } from "./DirectWriter.ts"
-import { placeOf, reportLoss } from "./identityCells.ts"
+import { placeOf, reportLostCommits } from "./identityCells.ts"
 import { Places } from "./Places.ts"
 
 /** How long a call waits for a mover, in milliseconds. A mover that lives lifts its fence earlier. */
@@ -50,7 +50,7 @@ export class Place {
   /** The condition that the fence has not changed since it was last seen to allow writes. */
   check: ReadCheck = { key: Cells.fence, version: 0 }
   /** The last loss that the backend has told of. */
-  loss: Loss | undefined
+  loss: LostCommits | undefined
 
   constructor(backend: Backend["Service"], origin?: Place["origin"]) {
     this.backend = backend
@@ -59,7 +59,7 @@ export class Place {
   }
 
   /** Returns the loss since `readableAt`, if the backend has noticed one, or a restore has replaced the data. */
-  takeLoss(filled: Origin | undefined, version: Version): Loss | undefined {
+  takeLostCommits(filled: Origin | undefined, version: Version): LostCommits | undefined {
     const { loss } = placeOf(this.backend)
     if (loss !== this.loss) return (this.loss = loss)
     if (filled?.hasReplaced !== true || this.readableAt < 0) return undefined
@@ -143,8 +143,8 @@ export class Whereabouts {
     const [cell, origin] = cells
     const fence = Cells.fenceOf(cell)
     if (fence?.state === "moved") return yield* this.#follow(fence)
-    const loss = place.takeLoss(originOf(origin), version)
-    if (loss !== undefined) yield* reportLoss(place.backend, loss, version)
+    const loss = place.takeLostCommits(originOf(origin), version)
+    if (loss !== undefined) yield* reportLostCommits(place.backend, loss, version)
     place.readableAt = version
     if (fence?.state === "fenced") return "fenced"
     if (fence?.state === "copying" && cell!.version !== place.check.version)

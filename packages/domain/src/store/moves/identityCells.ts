@@ -6,7 +6,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { storeNow } from "../../backend/time/storeTime.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
-import { type Found, type Loss, lossKey, originKey, originOf, type Place } from "../../core/StoreIdentity.ts"
+import { type Found, type LostCommits, lossKey, originKey, originOf, type Place } from "../../core/StoreIdentity.ts"
 import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
 import { DirectWriter } from "./DirectWriter.ts"
 
@@ -29,7 +29,7 @@ export const findStore = (backend: Service, first: ReadonlyArray<Key> = []): Eff
 const recordMillis = 2_000
 
 /** Logs a loss, and records it unless the store refuses that. `base` is a version of the present epoch. */
-export const reportLoss = (backend: Service, loss: Loss, base: Version): Effect.Effect<void> =>
+export const reportLostCommits = (backend: Service, loss: LostCommits, base: Version): Effect.Effect<void> =>
   Effect.gen(function* () {
     yield* Effect.logWarning(lossWarning(loss))
     const writer = yield* DirectWriter.make(backend)
@@ -37,9 +37,9 @@ export const reportLoss = (backend: Service, loss: Loss, base: Version): Effect.
     yield* writer.commit({ base, reads: [], writes: [{ _tag: "Set", key: lossKey, value }] })
   }).pipe(Effect.timeoutOption(recordMillis), Effect.ignore)
 
-/** Returns what `reportLoss` has last recorded. */
-export const lastLoss = (backend: Service) =>
+/** Returns what `reportLostCommits` has last recorded. */
+export const lastLostCommits = (backend: Service) =>
   Effect.map(
     backend.read({ keys: [lossKey], ranges: [] }),
-    ({ cells: [cell] }) => cell && (jsonOf(cell.value) as Loss & { readonly atMillis: number })
+    ({ cells: [cell] }) => cell && (jsonOf(cell.value) as LostCommits & { readonly atMillis: number })
   )

@@ -22,7 +22,7 @@ import { commitUnknown, overloaded, unavailable } from "../../backend/errors.ts"
 import { StoreError } from "../../backend/StoreError.ts"
 import { typeId } from "../../core/typeId.ts"
 import { invariant } from "../../core/invariant.ts"
-import { type Abort, conflictOn, type Loss } from "../kernel/Ending.ts"
+import { type Abort, conflictOn, type OutdatedRead } from "../kernel/Ending.ts"
 
 /**
  * A series of commits of this process without a foreign or failed commit in between. Transactions in one lineage can
@@ -200,7 +200,7 @@ export const dependencyOf = (entry: JournalEntry): PendingCommit | undefined =>
 /** A key or range that an attempt read and a local commit overwrites. */
 export type Overwritten = { readonly key: Key } | { readonly start: Key; readonly end: Key }
 
-export const overwrittenBy = (where: Overwritten): Loss =>
+export const overwrittenBy = (where: Overwritten): OutdatedRead =>
   "key" in where
     ? conflictOn({ keys: [{ key: where.key, expected: 0, actual: undefined }], ranges: [] }, true)
     : conflictOn({ keys: [], ranges: [where] }, true)
@@ -215,7 +215,7 @@ export const overwrittenBy = (where: Overwritten): Loss =>
 export const checksOf = (
   pending: PendingCommit,
   earlier: ReadonlyArray<PendingCommit>
-): Pick<CommitRequest, "reads" | "ranges"> | Loss => {
+): Pick<CommitRequest, "reads" | "ranges"> | OutdatedRead => {
   const reads: Array<ReadCheck> = []
   for (let i = 0; i < pending.reads.length; i++) {
     const entry = pending.reads[i]!

@@ -22,7 +22,7 @@ import { type Key, successor } from "../../core/keys/Key.ts"
 import { IsOutside } from "../../interop/sharedWork.ts"
 import { IsYielding } from "../client/Policy.ts"
 import { asAttempt, type Attempt } from "../kernel/Attempt.ts"
-import type { LineUp, Loss } from "../kernel/Ending.ts"
+import type { LineUp, OutdatedRead } from "../kernel/Ending.ts"
 import type * as Kernel from "../kernel/EngineParts.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import type { Conflict } from "../kernel/TransactOptions.ts"
@@ -54,7 +54,7 @@ export interface ContendedEngine extends TurnEngine {
   contenderOf(transaction: RunningTransaction): Contender
   trialRunOf(attempt: Attempt): TrialRun
   /** Called after each real conflict, and after each wait in line. */
-  noteConflict(transaction: RunningTransaction, conflict: Loss): void
+  noteConflict(transaction: RunningTransaction, conflict: OutdatedRead): void
   noteTurnWait(transaction: RunningTransaction, millis: number): void
 }
 
@@ -176,7 +176,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
     else priority.reads.addRange(read.start, read.end)
   }
 
-  afterLoss(attempt: Attempt, loss: Loss): Effect.Effect<void, unknown> {
+  afterLoss(attempt: Attempt, loss: OutdatedRead): Effect.Effect<void, unknown> {
     const lost = loss.local ? [] : this.spotsOf(attempt, loss)
     const repeated = lost.filter(({ start }) => this.lostSpots?.has(start))
     if (!loss.local) this.lostSpots = new Set([...(this.lostSpots ?? []), ...lost.map(({ start }) => start)])
@@ -214,7 +214,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   }
 
   /** Counts a conflict, and returns it as a policy sees it. */
-  private count(loss: Loss): Conflict {
+  private count(loss: OutdatedRead): Conflict {
     const now = this.now
     this.startMillis ??= now
     if (loss.local) this.local++
@@ -226,7 +226,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
 
   private move(
     attempt: Attempt,
-    loss: Loss,
+    loss: OutdatedRead,
     { lost, repeated }: Record<"lost" | "repeated", ReadonlyArray<Range>>,
     backsOff: boolean
   ): Effect.Effect<void, StoreError> {
@@ -283,7 +283,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   // The line ---------------------------------------------------------------------------------------------------------
 
   /** A loss has only the part of a range that was returned. Its spot is the range that the body has asked for. */
-  private spotsOf(attempt: Attempt, { keys, ranges }: Loss): ReadonlyArray<Range> {
+  private spotsOf(attempt: Attempt, { keys, ranges }: OutdatedRead): ReadonlyArray<Range> {
     const { engine } = this
     if (engine.sync !== undefined) return []
     const asked = ranges.length === 0 ? [] : engine.trialRunOf(attempt).reads.ranges
@@ -380,7 +380,7 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
 
   // Queues -----------------------------------------------------------------------------------------------------------
 
-  private addLostKeys({ keys, ranges }: Loss): number {
+  private addLostKeys({ keys, ranges }: OutdatedRead): number {
     const lost = (this.lostKeys ??= new Set())
     for (const { key } of keys) lost.add(key)
     for (const { end, start } of ranges) lost.add(start).add(end)
@@ -435,7 +435,12 @@ export class Contender implements Kernel.Contender, QueuedTransaction, PolicySta
   }
 }
 
-const addAttempt = (reads: Footprint, contested: Footprint, { journal }: Attempt, { keys, ranges }: Loss): void => {
+const addAttempt = (
+  reads: Footprint,
+  contested: Footprint,
+  { journal }: Attempt,
+  { keys, ranges }: OutdatedRead
+): void => {
   for (const entry of journal.entries) if (entry.read) reads.addKey(entry.key)
   for (const { end, start } of journal.ranges ?? []) reads.addRange(start, end)
   for (const { key } of keys) contested.addKey(key)

@@ -8,7 +8,7 @@
 import type { Journal } from "../../core/commits/Journal.ts"
 import type { StoreClient } from "../client/StoreClient.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
-import type { Loss } from "../kernel/Ending.ts"
+import type { OutdatedRead } from "../kernel/Ending.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import { hasPolicy } from "./policies.ts"
 
@@ -37,7 +37,7 @@ export const isReaderWithPolicy = (engine: StoreClient, { transaction }: Attempt
 export const holdsFromStart = ({ isWriter, keepsSnapshot }: RunningTransaction): boolean => keepsSnapshot && !isWriter
 
 /** Whether the attempt after a loss holds its version from its first read on. */
-export const needsSnapshot = (engine: StoreClient, attempt: Attempt, { _tag }: Loss): boolean => {
+export const needsSnapshot = (engine: StoreClient, attempt: Attempt, { _tag }: OutdatedRead): boolean => {
   const { isWriter, keepsSnapshot, lastEnding } = attempt.transaction
   if (isWriter) return false
   const hasLostBefore = lastEnding?._tag === "Conflict" || lastEnding?._tag === "WrongGuess"

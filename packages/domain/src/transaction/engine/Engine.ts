@@ -33,7 +33,7 @@ import { Line } from "../contention/Line.ts"
 import { LocalPriority } from "../contention/LocalPriority.ts"
 import { SharedPriority } from "../contention/SharedPriority.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
-import type { Loss } from "../kernel/Ending.ts"
+import type { OutdatedRead } from "../kernel/Ending.ts"
 import type { Committer, EngineParts } from "../kernel/EngineParts.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import type { TxView } from "../kernel/TxView.ts"
@@ -129,7 +129,7 @@ export class Engine extends StoreClient implements EngineParts {
     this.reporter?.onCommit?.()
   }
 
-  noteConflict(transaction: RunningTransaction, conflict: Loss): void {
+  noteConflict(transaction: RunningTransaction, conflict: OutdatedRead): void {
     this.stats[conflict.local ? "localConflicts" : "foreignConflicts"]++
     this.metrics.conflict(conflict.keys, conflict.local)
     countConflict(this, transaction, conflict)

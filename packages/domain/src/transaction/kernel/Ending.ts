@@ -14,7 +14,7 @@ export type ChangedReads = Pick<Conflict, "keys" | "ranges">
  *
  * Whoever finds the difference calls it a `Conflict`. The run loop then asks whether the attempt has guessed.
  */
-export interface Loss extends Pick<Conflict, "keys" | "ranges" | "local" | "cause"> {
+export interface OutdatedRead extends Pick<Conflict, "keys" | "ranges" | "local" | "cause"> {
   readonly _tag: "Conflict" | "WrongGuess"
 }
 
@@ -45,12 +45,12 @@ interface Refused {
   readonly defect: Error
 }
 
-export type Ending = Loss | LineUp | Restart | Wait | Refused
+export type Ending = OutdatedRead | LineUp | Restart | Wait | Refused
 
 /** The endings that hold whatever the body goes on to do. A wait is none: `Tx.orElse` or a race may find another way. */
 export type Abort = Exclude<Ending, Wait>
 
-export const conflictOn = ({ keys, ranges }: ChangedReads, local: boolean): Loss => ({
+export const conflictOn = ({ keys, ranges }: ChangedReads, local: boolean): OutdatedRead => ({
   _tag: "Conflict",
   keys,
   ranges,

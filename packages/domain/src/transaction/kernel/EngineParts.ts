@@ -13,7 +13,7 @@ import type { Limits } from "../../core/commits/Limits.ts"
 import type { Reads } from "../../core/commits/Reads.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Attempt } from "./Attempt.ts"
-import type { LineUp, Loss } from "./Ending.ts"
+import type { LineUp, OutdatedRead } from "./Ending.ts"
 import type { RunningTransaction } from "./RunningTransaction.ts"
 import type { Snapshot } from "./Snapshot.ts"
 import type { WorkBudget } from "./WorkBudget.ts"
@@ -67,7 +67,7 @@ export interface Reader extends ReadSource {
   /** Waits for the outcomes of the pending commits that an attempt has read from. Aborts it if a read was not valid. */
   awaitDependencies?(attempt: Attempt): Effect.Effect<void, StoreError>
   /** Whether the reads of a conflict may have been outdated before the attempt began. */
-  hasGuessed?(attempt: Attempt, conflict: Loss): boolean
+  hasGuessed?(attempt: Attempt, conflict: OutdatedRead): boolean
 }
 
 /** Commits to the store: `memory/` in one synchronous call, `commits/` in batches. */
@@ -90,7 +90,7 @@ export interface Contender {
    * Waits until the next attempt should begin. Only after a `Conflict` does it ask the caller's Schedule, and count the
    * loss. Fails if the Schedule has ended. For a transaction that has not written, it may set `keepsSnapshot` instead.
    */
-  afterLoss(attempt: Attempt, loss: Loss): Effect.Effect<void, unknown>
+  afterLoss(attempt: Attempt, loss: OutdatedRead): Effect.Effect<void, unknown>
   /** Waits for the transaction's turn. */
   lineUp(attempt: Attempt, ending: LineUp): Effect.Effect<void>
   /** Extends a priority to a key or a range, before a commit can change it while it is being fetched. May throw `suspend`. */

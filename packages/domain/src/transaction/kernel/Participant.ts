@@ -12,7 +12,7 @@ import * as Effect from "effect/Effect"
 import type * as Exit from "effect/Exit"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Attempt } from "./Attempt.ts"
-import { type Ending, type Loss, oldTime, type Restart } from "./Ending.ts"
+import { type Ending, type OutdatedRead, oldTime, type Restart } from "./Ending.ts"
 
 /** Work in an attempt, by `Attempt.perform`. Its failure counts as that of the body. `undefined` if there is none. */
 export type Work = Effect.Effect<void, StoreError> | undefined
@@ -36,7 +36,7 @@ export interface Participant {
    */
   beforeCommit?(attempt: Attempt, isWriting: boolean): void
   /** A read has changed. If the participant has added that read itself, it may turn the conflict into a restart. */
-  onConflict?(conflict: Loss): Restart | undefined
+  onConflict?(conflict: OutdatedRead): Restart | undefined
   /** The commit has failed. If the store has refused the participant's own writes, it may turn the error into a restart. */
   onFailedCommit?(error: StoreError): Restart | undefined
   /** Wraps all that the transaction does between an ending and its next attempt. */

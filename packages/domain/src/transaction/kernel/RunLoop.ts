@@ -54,7 +54,7 @@ import { isPromise, returnedPromise } from "../../backend/input/promises.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Attempt } from "./Attempt.ts"
 import { ForeignSignal } from "./defects.ts"
-import { type Abort, type Ending, type Loss, wait } from "./Ending.ts"
+import { type Abort, type Ending, type OutdatedRead, wait } from "./Ending.ts"
 import { mayCommit, workAfterBody, workBeforeBody } from "./Participant.ts"
 import { tooManyRestarts } from "./refusals.ts"
 import type { RunningTransaction } from "./RunningTransaction.ts"
@@ -170,7 +170,7 @@ export class RunLoop<A, E, R> {
   }
 
   /** Finds out whether a changed read is a real conflict. */
-  private causeOf(attempt: Attempt, conflict: Loss): Abort {
+  private causeOf(attempt: Attempt, conflict: OutdatedRead): Abort {
     for (const participant of this.transaction.participants) {
       const restart = participant.onConflict?.(conflict)
       if (restart !== undefined) return restart

@@ -12,10 +12,10 @@ import { beforeFirstRead } from "../contention/checks.ts"
 import type { ContendedEngine } from "../contention/Contender.ts"
 import { holdsFromStart, isLongReader, isReaderWithPolicy, maxShortReads } from "../contention/readers.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
-import { conflictOn, type Loss } from "../kernel/Ending.ts"
+import { conflictOn, type OutdatedRead } from "../kernel/Ending.ts"
 import type { Reader } from "../kernel/EngineParts.ts"
 import { Snapshot } from "../kernel/Snapshot.ts"
-import { endAfterLoss, type EngineWithPast, mayCheckReads } from "../past/afterLoss.ts"
+import { endAfterSnapshotLoss, type EngineWithPast, mayCheckReads } from "../past/afterSnapshotLoss.ts"
 import type { HeldVersion } from "../past/HeldVersion.ts"
 import type { SnapshotLoss } from "../past/snapshotErrors.ts"
 
@@ -87,7 +87,7 @@ export class SyncReader implements Reader {
   private goOnAfter(attempt: SyncAttempt, loss: SnapshotLoss): void {
     const { snapshot, transaction } = attempt
     if (transaction.isWriter) return this.closeSnapshot(snapshot)
-    if (!mayCheckReads(attempt, loss) || this.isChanged(attempt)) throw endAfterLoss(attempt, loss)
+    if (!mayCheckReads(attempt, loss) || this.isChanged(attempt)) throw endAfterSnapshotLoss(attempt, loss)
     attempt.journal.forgetUnread()
     snapshot.hasMovedWhileHeld = true
     this.hold(attempt, this.sync.version, monotonicMillis(this.engine.clock))
@@ -123,7 +123,7 @@ export class SyncReader implements Reader {
   }
 
   /** Returns the first read of an attempt that has changed, if any. */
-  conflictOf({ journal, version }: Attempt): Loss | undefined {
+  conflictOf({ journal, version }: Attempt): OutdatedRead | undefined {
     if (this.sync.version === version) return undefined
     const local = this.engine.isLocalSince(version)
     for (const { base, key, read } of journal.entries) {

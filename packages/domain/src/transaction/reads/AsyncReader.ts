@@ -25,9 +25,9 @@ import { beforeFirstRead } from "../contention/checks.ts"
 import { type ContendedEngine, contenderIn, type TrialRun } from "../contention/Contender.ts"
 import { holdsFromStart } from "../contention/readers.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
-import type { Abort, Loss } from "../kernel/Ending.ts"
+import type { Abort, OutdatedRead } from "../kernel/Ending.ts"
 import type { Reader } from "../kernel/EngineParts.ts"
-import type { EngineWithPast } from "../past/afterLoss.ts"
+import type { EngineWithPast } from "../past/afterSnapshotLoss.ts"
 import { type AsyncAttempt, AsyncSnapshot, isAsync } from "./AsyncSnapshot.ts"
 import { expectedAfter, maxExpectedRanges } from "./expectedReads.ts"
 import { type Origin } from "./Fetched.ts"
@@ -86,8 +86,8 @@ export class AsyncReader implements Reader {
   }
 
   /** Whether the response that has shown a loss has also brought the new values. The cache is then as new as that response. */
-  private hasValuesAfter({ keys, local, ranges }: Loss): boolean {
-    const hasValue = ({ actual = 0, key }: Loss["keys"][number]) => {
+  private hasValuesAfter({ keys, local, ranges }: OutdatedRead): boolean {
+    const hasValue = ({ actual = 0, key }: OutdatedRead["keys"][number]) => {
       const cell = this.readCache?.cell(key)
       return actual > 0 && typeof cell === "object" && cell.version >= actual
     }
@@ -106,7 +106,7 @@ export class AsyncReader implements Reader {
     if (snapshot.state === "held") snapshot.release()
   }
 
-  hasGuessed({ journal, snapshot }: AsyncAttempt, { cause, keys, local }: Loss): boolean {
+  hasGuessed({ journal, snapshot }: AsyncAttempt, { cause, keys, local }: OutdatedRead): boolean {
     if (cause !== undefined) return false
     if (snapshot.hasAssumptions || keys.some(({ key }) => this.absentKeys.has(key))) return true
     // `local` is an estimate. But a commit of this process that has overwritten a read is a conflict for certain.

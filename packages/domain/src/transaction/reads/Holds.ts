@@ -5,7 +5,7 @@
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { GroupCommit } from "../commits/GroupCommit.ts"
 import { holdsFromStart, isLongReader, isReaderWithPolicy, readsMoreThan } from "../contention/readers.ts"
-import type { EngineWithPast } from "../past/afterLoss.ts"
+import type { EngineWithPast } from "../past/afterSnapshotLoss.ts"
 import type { AsyncAttempt, HeldReads } from "./AsyncSnapshot.ts"
 import { PastReader } from "./PastReader.ts"
 

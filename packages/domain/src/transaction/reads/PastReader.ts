@@ -25,7 +25,12 @@ import type { Key } from "../../core/keys/Key.ts"
 import { isOfVersion } from "../../core/machine/UndoLog.ts"
 import type { GroupCommit } from "../commits/GroupCommit.ts"
 import { isBatchRefused } from "../commits/PendingCommit.ts"
-import { endAfterLoss, type EngineWithPast, followsLoss, mayCheckReads } from "../past/afterLoss.ts"
+import {
+  endAfterSnapshotLoss,
+  type EngineWithPast,
+  followsSnapshotLoss,
+  mayCheckReads
+} from "../past/afterSnapshotLoss.ts"
 import { areUnchanged } from "../past/areUnchanged.ts"
 import type { HeldVersion, Source } from "../past/HeldVersion.ts"
 import { lostInEpoch, type SnapshotLoss } from "../past/snapshotErrors.ts"
@@ -74,7 +79,7 @@ export class PastReader implements HeldReads {
     return (this.held = this.engine.past.open(version, {
       name: attempt.label,
       channels,
-      followsAtOnce: followsLoss(attempt)
+      followsAtOnce: followsSnapshotLoss(attempt)
     }))
   }
 
@@ -104,7 +109,8 @@ export class PastReader implements HeldReads {
   prefetch(keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>): void {
     const { attempt, held, lost } = this
     // In a new epoch, the Schemas that this process knows may not be those of the held version.
-    if (held !== undefined && this.engine.epoch > epochOf(attempt.version)) throw endAfterLoss(attempt, lostInEpoch())
+    if (held !== undefined && this.engine.epoch > epochOf(attempt.version))
+      throw endAfterSnapshotLoss(attempt, lostInEpoch())
     if (lost !== undefined) {
       const check = Effect.suspend(() => (this.lost === lost ? this.check(lost.loss, { keys, ranges }) : Effect.void))
       attempt.suspend(lost.oneCheck.withPermit(check))
@@ -197,7 +203,7 @@ export class PastReader implements HeldReads {
 
   /** If the attempt is aborted, its operation ends when it runs again. */
   private end(loss: SnapshotLoss): Effect.Effect<void, StoreError> {
-    return endAfterLoss(this.attempt, loss) === loss.error ? Effect.fail(loss.error) : Effect.void
+    return endAfterSnapshotLoss(this.attempt, loss) === loss.error ? Effect.fail(loss.error) : Effect.void
   }
 
   /**

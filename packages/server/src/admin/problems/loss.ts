@@ -1,6 +1,6 @@
 /** Tells that a process has found the store emptied, or in an older state. */
 import * as Effect from "effect/Effect"
-import { lastLoss } from "@weft/domain/internal"
+import { lastLostCommits } from "@weft/domain/internal"
 import { lossInWords } from "@weft/domain/internal/client"
 import { Store } from "@weft/domain/Store"
 import type { Look } from "./Look.ts"
@@ -9,7 +9,7 @@ import { about } from "./questions.ts"
 
 /** No success can end this problem, so it stays for a day. */
 export const lossProblems = Effect.fnUntraced(function* ({ nowMillis }: Look) {
-  const loss = yield* lastLoss((yield* Store).engine.backend)
+  const loss = yield* lastLostCommits((yield* Store).engine.backend)
   if (loss === undefined || nowMillis - loss.atMillis > dayMillis) return []
   const { meaning, what } = lossInWords[loss.kind]
   const detail = `A process noticed that at ${new Date(loss.atMillis).toISOString()}. ${meaning}`

@@ -124,7 +124,7 @@ const errorAfter = (
 export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<E>): Effect.Effect<A, StoreError> => {
   const { cutOff, dated, endCopy, explained, first, leave, millis, onLoss, retry, tag, unknown } = retries
   let isLost = false
-  let lastLoss: string | undefined
+  let lastLostCommits: string | undefined
   /** The last response, if that was a refusal. */
   let refusal: StoreError | undefined
   const refused = (error: StoreError) => errorAfter(error, isLost, retries)
@@ -146,12 +146,12 @@ export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<
         : isLost || leaving !== undefined || hasCode(refusal, "StoreLost")
       if (refusal === undefined || !goesOn)
         return Effect.succeed(Effect.failCause(Cause.map(explained(cause), refused)))
-      lastLoss = refusal.message
-      retries.onRetry?.(lastLoss)
+      lastLostCommits = refusal.message
+      retries.onRetry?.(lastLostCommits)
       return Effect.andThen(leaving ?? Effect.void, again)
     }
     refusal = undefined
-    lastLoss = whyUnanswered(cause)
+    lastLostCommits = whyUnanswered(cause)
     const denial = denialOf(cause)
     if (denial !== undefined) return Effect.succeed(Effect.fail(refused(denial)))
     if (wasSent && !wasNotSent(cause)) {
@@ -159,7 +159,7 @@ export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<
       dated?.freeze()
       onLoss?.()
     }
-    retries.onRetry?.(lastLoss)
+    retries.onRetry?.(lastLostCommits)
     return again
   }
   const next: Effect.Effect<Effect.Effect<A, StoreError>, void> = Effect.matchCauseEffect(copy, {
@@ -171,15 +171,15 @@ export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<
     ? Effect.timeoutOrElse(all, { duration: Math.max(0, millis), orElse: () => again })
     : all
   const ended = Effect.andThen(cutOff ?? Effect.void, () => {
-    lastLoss = "the caller's session has ended"
+    lastLostCommits = "the caller's session has ended"
     return again
   })
   return Effect.matchEffect(cutOff === undefined ? timed : Effect.raceFirst(timed, ended), {
     onSuccess: (result) => result,
     onFailure: () => {
       if (!(endCopy() || isLost))
-        return Effect.fail(refusal ?? notAnswered(tag, lastLoss ?? "it could not be sent in time"))
-      const loss = lastLoss ?? "its time was over"
+        return Effect.fail(refusal ?? notAnswered(tag, lastLostCommits ?? "it could not be sent in time"))
+      const loss = lastLostCommits ?? "its time was over"
       return Effect.fail(unknown?.(loss) ?? notAnswered(tag, loss))
     }
   })

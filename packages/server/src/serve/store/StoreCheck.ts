@@ -9,7 +9,7 @@ import { epochOf, format, type Version } from "@weft/domain/core/commits/Version
 import type { Key } from "@weft/domain/core/keys/Key"
 import { fence } from "@weft/domain/core/MoveCells"
 import { compare, type Found, type Place, type Seen, seenOf, type Verdict } from "@weft/domain/core/StoreIdentity"
-import { findStore, placeOf, reportLoss, storeMillis } from "@weft/domain/internal"
+import { findStore, placeOf, reportLostCommits, storeMillis } from "@weft/domain/internal"
 import { otherStore } from "@weft/domain/internal/client"
 import { sharedByCopies } from "@weft/domain/internal/copies"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -87,7 +87,7 @@ export class StoreCheck {
       // What has begun an epoch while this server ran is reported already.
       if (epoch === this.firstEpoch && !this.hasReported && client !== "endUser") {
         this.hasReported = true
-        yield* reportLoss(this.store, { kind: verdict }, found.version)
+        yield* reportLostCommits(this.store, { kind: verdict }, found.version)
       }
       if (client === "raw" && epoch <= epochOf(seen.version)) return yield* olderCopy(seen)
       return { seen: seenOf(this.withNews(found), nowMillis), verdict }

@@ -14,7 +14,7 @@ export interface EngineWithPast extends StoreClient {
 const lostSnapshot: Restart = { _tag: "Restart", reason: "it had lost its snapshot" }
 
 /** Whether the previous attempt has lost its version. This one then follows the changes from its start. */
-export const followsLoss = ({ transaction }: Attempt): boolean => transaction.lastEnding === lostSnapshot
+export const followsSnapshotLoss = ({ transaction }: Attempt): boolean => transaction.lastEnding === lostSnapshot
 
 /** Whether the attempt can go on at a newer version, provided that its reads are unchanged. `readOnly` keeps no read set. */
 export const mayCheckReads = ({ transaction }: Attempt, loss: SnapshotLoss): boolean =>
@@ -28,9 +28,9 @@ export const mayCheckReads = ({ transaction }: Attempt, loss: SnapshotLoss): boo
  * A transaction also outlives a move or a new epoch, and one gap, because a very busy store may forget a version before the
  * stream of changes has begun. That is not so if its caller has asked for one snapshot by `readOnly`.
  */
-export const endAfterLoss = (attempt: Attempt, loss: SnapshotLoss): StoreError | TransactionSignal => {
+export const endAfterSnapshotLoss = (attempt: Attempt, loss: SnapshotLoss): StoreError | TransactionSignal => {
   const { transaction } = attempt
-  const mayOutlive = loss.cause === "other store" || (loss.cause === "gap" && !followsLoss(attempt))
+  const mayOutlive = loss.cause === "other store" || (loss.cause === "gap" && !followsSnapshotLoss(attempt))
   const { isWriter, keepsSnapshot, options } = transaction
   const startsOver = isWriter || !keepsSnapshot || (mayOutlive && options.readOnly !== true)
   if (!startsOver) return loss.error
