@@ -68,7 +68,7 @@ import { Dispatcher } from "./worker/Dispatcher.ts"
 import { JobTaker, type TakeSettings } from "./worker/JobTaker.ts"
 import { Maintenance, type MaintenanceSettings } from "./worker/Maintenance.ts"
 import { HasAdvice, type ObservedRun, RunObserver } from "./worker/observeRun.ts"
-import { review } from "./worker/review.ts"
+import { recheckBeforeStart } from "./worker/recheckBeforeStart.ts"
 import { runOf } from "./worker/runOf.ts"
 import { runWorker, type SharingOptions } from "./worker/runWorker.ts"
 import { UnreadableWork, withTry } from "./worker/SetAsideJobs.ts"
@@ -103,8 +103,8 @@ export interface JobsForClients<A, B> {
     id: RequestId,
     step: (run: JobTypes.Run<B, any, any>) => Effect.Effect<C, JobTypes.JobLost | StoreError, any>
   ) => Effect.Effect<Option.Option<C>, StoreError, any>
-  /** Reviews a job that waits for the call of its batch (`review.ts`). */
-  readonly review: (id: RequestId, waitedMillis: number) => Effect.Effect<number | null, StoreError, any>
+  /** Rechecks a job that waits for the call of its batch (`recheckBeforeStart.ts`). */
+  readonly recheck: (id: RequestId, waitedMillis: number) => Effect.Effect<number | null, StoreError, any>
   /**
    * Waits until the signal for cancels of the client's session has another version than `seen`. Returns the session's
    * cancelled runs.
@@ -202,9 +202,9 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       end: (id, exit) => leases.end(id, exit),
       // `end` would record a result that can't be stored as a failure of the run, and the client would see a success.
       acknowledge: (id, result) => leases.acknowledge(id, result, (job) => this.#complete(job, result)),
-      review: (id, waitedMillis) =>
+      recheck: (id, waitedMillis) =>
         Effect.map(
-          leases.use(id, (job) => this.#review(job, waitedMillis)),
+          leases.use(id, (job) => this.#recheck(job, waitedMillis)),
           Option.getOrNull
         ),
       declare: (...args) => base.operation("declareSchedules", (tx) => declareSchedules(this.#queue, tx, ...args)),
@@ -413,7 +413,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
         batches.run(
           job.value,
           this.#runOf(job),
-          (millis) => patiently(this.#base.store, this.#review(job, millis)),
+          (millis) => patiently(this.#base.store, this.#recheck(job, millis)),
           job.timeoutMillis
         )
       const run = (job: ActiveJob<A>) =>
@@ -426,8 +426,8 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
 
   readonly #onlyOutside = onlyOutside("A worker of jobs", "Start it outside, and begin the transaction in its handler.")
 
-  #review(job: ActiveJob<A>, waitedMillis: number) {
-    return this.#base.operation("review", (tx) => review(tx, this.#cells, this.#limits, job, waitedMillis))
+  #recheck(job: ActiveJob<A>, waitedMillis: number) {
+    return this.#base.operation("recheck", (tx) => recheckBeforeStart(tx, this.#cells, this.#limits, job, waitedMillis))
   }
 
   readonly #work = (handler: (job: ActiveJob<A>) => Effect.Effect<B, unknown, any>, options?: SharingOptions) =>

@@ -102,8 +102,8 @@ const workerTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, schemas: Collecti
     postpone: rpc("write", { ...id, delayMillis: Schema.Number }, Schema.Boolean, (p) =>
       ifOurs(p.id, (run) => run.postpone(p.delayMillis))
     ),
-    review: rpc("write", { ...id, waitedMillis: Schema.Number }, Schema.NullOr(Schema.Number), (p) =>
-      h.forClients.review(p.id, p.waitedMillis)
+    recheck: rpc("write", { ...id, waitedMillis: Schema.Number }, Schema.NullOr(Schema.Number), (p) =>
+      h.forClients.recheck(p.id, p.waitedMillis)
     ),
     check: rpc("read", id, Schema.Boolean, (p) => ifOurs(p.id, (run) => run.check)),
     /**
@@ -245,7 +245,12 @@ const inBatch =
     send: Stub<JobsTable<A, B>>["send"]
   ): LeaseHandler<A, B, C, unknown, never> =>
   ({ call, id, item }, run) =>
-    batches.run(item.value, run, (waitedMillis) => call(send("review", { id, waitedMillis }), null), item.timeoutMillis)
+    batches.run(
+      item.value,
+      run,
+      (waitedMillis) => call(send("recheck", { id, waitedMillis }), null),
+      item.timeoutMillis
+    )
 
 const leaseCalls = <A, B>(send: Stub<JobsTable<A, B>>["send"]): Omit<HandlerCalls<Taken<A>, B>, "store"> => ({
   take: (id) => send("lease", { id }),

@@ -5,8 +5,8 @@
  * of runs know nothing of batches. A job whose fiber is interrupted during the call waits until the call has ended,
  * because the next job of its group must not start beside it. The call is interrupted when all its jobs are.
  *
- * The take has checked the rules of the queue, but a job may then wait for its call. So each job that waits is *reviewed*
- * (`review.ts`): soon after its take, which may bring the call forward, and again just before the call.
+ * The take has checked the rules of the queue, but a job may then wait for its call. So each job that waits is *rechecked*
+ * (`recheckBeforeStart.ts`): soon after its take, which may bring the call forward, and again just before the call.
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
@@ -30,22 +30,22 @@ import { withTimeLimit } from "./timeLimit.ts"
 /** Most jobs of one call. The active list has them all, and `counts` reads that list. */
 const maxBatchJobs = 1_000
 
-/** For this long after a take or a review, a job may start without another review. Jobs of one take arrive within it. */
+/** For this long after a take or a recheck, a job may start without another recheck. Jobs of one take arrive within it. */
 const freshMillis = 20
 
 /**
  * Gets how long a job has waited for its call. Returns how much longer it may wait, or `null` if it must not start. Both
  * are in milliseconds.
  */
-type Review = (waitedMillis: number) => Effect.Effect<number | null, StoreError, any>
+type Recheck = (waitedMillis: number) => Effect.Effect<number | null, StoreError, any>
 
 interface Member<A, B, Run> {
   readonly value: A
   readonly run: Run
-  readonly review: Review
-  /** When it was gathered, when it was last reviewed, and when its call must begin, by the monotonic clock. */
+  readonly recheck: Recheck
+  /** When it was gathered, when it was last rechecked, and when its call must begin, by the monotonic clock. */
   readonly gatheredMillis: number
-  reviewedMillis?: number
+  recheckedMillis?: number
   dueMillis: number
   readonly timeoutMillis: number
   /** Those of the job's fiber. The call must not wait for the store after their end, either. */
@@ -124,12 +124,12 @@ export class Batches<A, B, Run extends { readonly id: string }> {
   }
 
   /** Runs a job in the next call, and ends as its outcome says. */
-  run(value: A, run: Run, review: Review, timeoutMillis = Number.POSITIVE_INFINITY): Effect.Effect<B, unknown> {
+  run(value: A, run: Run, recheck: Recheck, timeoutMillis = Number.POSITIVE_INFINITY): Effect.Effect<B, unknown> {
     return Effect.flatMap(HolderSessions, (sessions) =>
       Effect.callback<B, unknown>((end) => {
         const gatheredMillis = monotonicMillis(this.#clock)
         const dueMillis = gatheredMillis + this.limits.waitMillis
-        const member = { value, run, review, gatheredMillis, dueMillis, timeoutMillis, sessions, end }
+        const member = { value, run, recheck, gatheredMillis, dueMillis, timeoutMillis, sessions, end }
         this.#gathered.add(member)
         this.slots.occupy(1)
         this.#hasGrown.openUnsafe()
@@ -165,31 +165,33 @@ export class Batches<A, B, Run extends { readonly id: string }> {
       yield* Effect.yieldNow
       const [members, now] = [[...this.#gathered].slice(0, size), monotonicMillis(this.#clock)]
       const dueMillis = members.length === size ? now : Math.min(...members.map((each) => each.dueMillis))
-      const unreviewed = members.filter(({ reviewedMillis }) => reviewedMillis === undefined)
-      const reviewMillis = (unreviewed[0]?.gatheredMillis ?? Number.POSITIVE_INFINITY) + freshMillis
+      const unrechecked = members.filter(({ recheckedMillis }) => recheckedMillis === undefined)
+      const recheckMillis = (unrechecked[0]?.gatheredMillis ?? Number.POSITIVE_INFINITY) + freshMillis
       if (dueMillis <= now) {
-        yield* this.#review(members.filter((each) => now - (each.reviewedMillis ?? each.gatheredMillis) > freshMillis))
+        yield* this.#recheck(
+          members.filter((each) => now - (each.recheckedMillis ?? each.gatheredMillis) > freshMillis)
+        )
         const admitted = members.filter((each) => this.#gathered.has(each))
         if (admitted.length > 0) return yield* this.#call(admitted)
-      } else if (reviewMillis <= now) yield* this.#review(unreviewed)
+      } else if (recheckMillis <= now) yield* this.#recheck(unrechecked)
       else {
         this.#hasGrown.closeUnsafe()
-        yield* Effect.timeoutOption(this.#hasGrown.await, Math.ceil(Math.min(dueMillis, reviewMillis) - now))
+        yield* Effect.timeoutOption(this.#hasGrown.await, Math.ceil(Math.min(dueMillis, recheckMillis) - now))
       }
     }
   })
 
   /** Ends the runs of the jobs that must not start, as a cancel does. */
-  #review(members: ReadonlyArray<Member<A, B, Run>>): Effect.Effect<void, never, any> {
+  #recheck(members: ReadonlyArray<Member<A, B, Run>>): Effect.Effect<void, never, any> {
     const began = monotonicMillis(this.#clock)
-    const asked = Effect.forEach(members, (each) => Effect.exit(each.review(began - each.gatheredMillis)), {
+    const asked = Effect.forEach(members, (each) => Effect.exit(each.recheck(began - each.gatheredMillis)), {
       concurrency: "unbounded"
     })
     return Effect.map(asked, (answers) => {
       for (const [i, member] of members.entries()) {
         const answer = answers[i]!
         if (Exit.isSuccess(answer) && answer.value !== null) {
-          member.reviewedMillis = monotonicMillis(this.#clock)
+          member.recheckedMillis = monotonicMillis(this.#clock)
           member.dueMillis = Math.min(member.dueMillis, began + answer.value)
         } else if (this.#gathered.delete(member)) {
           this.slots.release(1)

@@ -11,14 +11,14 @@ import type { ActiveJob } from "./ActiveJob.ts"
 /** A rate limit has counted the job at its take. If it started later than this, it would join the jobs of another period. */
 const maxRatedWaitMillis = 100
 
-/** A call is due so long before a deadline, which leaves time for the last review. */
+/** A call is due so long before a deadline, which leaves time for the last recheck. */
 const deadlineMarginMillis = 1_000
 
 /**
  * Returns for how many more milliseconds the job may wait. Returns `null` if it must not start. When its run ends, it then
  * waits at its old position, and has used no attempt.
  */
-export const review = (
+export const recheckBeforeStart = (
   tx: TxView,
   cells: JobStates,
   limits: JobLimits,
