@@ -144,7 +144,7 @@ const attempt: Ban = {
 const participants = [
   "collections/map/buildThenRestart.ts",
   "due/{FutureTimes,renewals,scheduleEviction}.ts",
-  "jobs/inbox/Looks.ts",
+  "jobs/inbox/InboxProbe.ts",
   "live/{liveQuery,View}.ts",
   "schema/writeFences.ts",
   "sessions/LockCheck.ts",

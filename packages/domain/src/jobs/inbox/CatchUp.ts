@@ -1,9 +1,9 @@
 /**
  * Makes the calls of a queue see the jobs that SQL has committed, although no worker has relayed them yet.
  *
- * A call *looks* for a row while its first reads are on their way, so an empty inbox costs no further round trip. If a row
+ * A call *probes* for a row while its first reads are on their way, so an empty inbox costs no further round trip. If a row
  * waits, the transaction ends its attempt, relays the inbox in commits of its own, and starts over. It does so only once,
- * because SQL may add rows all the time. If the call shows jobs to a body, the transaction looks again after that body.
+ * because SQL may add rows all the time. If the call shows jobs to a body, the transaction probes again after that body.
  */
 import * as Effect from "effect/Effect"
 import * as Semaphore from "effect/Semaphore"
@@ -14,22 +14,22 @@ import type { TxView } from "../../transaction/kernel/TxView.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import type { CatchesUp, Subject } from "../operations/JobQueue.ts"
 import type { Inbox } from "./Inbox.ts"
-import { afterBody, allowsOtherCommits, Looks, restartAfter, transactionOf } from "./Looks.ts"
+import { afterBody, allowsOtherCommits, InboxProbe, restartAfter, transactionOf } from "./InboxProbe.ts"
 import { hasInbox } from "./rows.ts"
 
 /** SQL may add rows faster than a transaction can catch up. So `observe` relays again at most so often in a row. */
 const maxFurtherRelays = 3
 
-/** No stream tells of a row. So a transaction that waits looks again after so many milliseconds, in case no worker runs. */
-const waitingLookMillis = 5000
+/** No stream tells of a row. So a transaction that waits probes again after so many milliseconds, in case no worker runs. */
+const waitingProbeMillis = 5000
 
 /** What a transaction knows of the inbox of one queue. */
 interface Known {
-  readonly looks: Looks
+  readonly probe: InboxProbe
   /** `forbidden`: this process may not write to the queue. */
   state: "unknown" | "relayed" | "forbidden"
   furtherRelays: number
-  /** The last attempt that has looked again. */
+  /** The last attempt that has probed again. */
   checkedIn?: TxView
 }
 
@@ -57,26 +57,26 @@ export class CatchUp implements CatchesUp {
     const known = this.#knownTo(tx, queue)
     if (known.state !== "unknown") return read()
     const waiting = InboxCells.rangeOf(queue, "waiting")
-    known.looks.begin(tx, waiting)
+    known.probe.begin(tx, waiting)
     const result = read()
-    if (!known.looks.finds(tx, waiting)) return result
-    if (id !== undefined && !known.looks.finds(tx, InboxCells.idRange(queue, id))) return result
+    if (!known.probe.finds(tx, waiting)) return result
+    if (id !== undefined && !known.probe.finds(tx, InboxCells.idRange(queue, id))) return result
     return restartAfter(tx, this.#relay(tx, queue, known))
   }
 
   observe<A>(tx: TxView, read: () => A, subject?: Subject): A {
     const result = this.before(tx, read, subject)
-    if (this.isEnabled && hasInbox(tx) && afterBody(tx, (root) => this.#lookAgain(root, subject)))
-      tx.wakeAt(tx.nowMillis() + waitingLookMillis)
+    if (this.isEnabled && hasInbox(tx) && afterBody(tx, (root) => this.#probeAgain(root, subject)))
+      tx.wakeAt(tx.nowMillis() + waitingProbeMillis)
     return result
   }
 
   /** The body may have seen a later commit of `PostgresTx`, and must then also see the jobs that its SQL has added. */
-  #lookAgain(root: TxView, subject: Subject | undefined): void {
+  #probeAgain(root: TxView, subject: Subject | undefined): void {
     const known = this.#knownTo(root, subject?.queue ?? this.inbox.name)
     if (known.checkedIn !== root && known.state !== "forbidden") {
       known.checkedIn = root
-      known.looks.forgetOld(root)
+      known.probe.forgetOld(root)
       known.furtherRelays = known.state === "relayed" ? known.furtherRelays + 1 : 0
       if (known.furtherRelays <= maxFurtherRelays) known.state = "unknown"
       else known.furtherRelays = 0
@@ -85,7 +85,7 @@ export class CatchUp implements CatchesUp {
   }
 
   get now(): Effect.Effect<void, StoreError, any> {
-    return Operation.make(this.inbox.store, "inbox.look", (tx) => this.before(tx, () => {}))
+    return Operation.make(this.inbox.store, "inbox.probe", (tx) => this.before(tx, () => {}))
   }
 
   /** Whether rows may still wait after `before`, because this transaction can't relay. */
@@ -97,7 +97,7 @@ export class CatchUp implements CatchesUp {
     const transaction = transactionOf(tx)
     const byQueue = this.#known.get(transaction) ?? new Map<string, Known>()
     const known = byQueue.get(queue) ?? {
-      looks: new Looks(),
+      probe: new InboxProbe(),
       furtherRelays: 0,
       state: allowsOtherCommits(tx) ? "unknown" : "forbidden"
     }

@@ -1,6 +1,6 @@
 /**
- * Lets a transaction *look* whether a range has a cell that appeared without a commit (`core/InboxCells.ts`). No cache of the
- * engine would know of such a cell, so a look goes directly to the store. It is in no read set, and holds for all attempts.
+ * Lets a transaction *probe* a range for a cell that appeared without a commit (`core/InboxCells.ts`). No cache of the
+ * engine would know of such a cell, so a probe goes directly to the store. It is in no read set, and holds for all attempts.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -19,7 +19,7 @@ import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { isAsync } from "../../transaction/reads/AsyncSnapshot.ts"
 import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
 
-interface Look {
+interface Probe {
   readonly attempt: Attempt
   readonly ended: Latch.Latch
   exit?: Exit.Exit<ReadReply, StoreError>
@@ -67,20 +67,20 @@ export const afterBody = (tx: TxView, operation: (tx: TxView) => void): boolean 
   return true
 }
 
-/** The looks of one transaction. */
-export class Looks {
-  readonly #byStart = new Map<Key, Look>()
+/** The probes of the inbox in one transaction. */
+export class InboxProbe {
+  readonly #byStart = new Map<Key, Probe>()
 
-  /** Begins a look, which shares its round trip with the next read. */
+  /** Begins a probe, which shares its round trip with the next read. */
   begin(tx: TxView, range: Range): void {
     if (this.#byStart.has(range.start)) return
     const { root, transaction } = asAttempt(tx)
     const engine = engineIn(tx)
-    const look: Look = { attempt: root, ended: Latch.makeUnsafe() }
-    this.#byStart.set(range.start, look)
+    const probe: Probe = { attempt: root, ended: Latch.makeUnsafe() }
+    this.#byStart.set(range.start, probe)
     const end = (exit: Exit.Exit<ReadReply, StoreError>) => {
-      look.exit = exit
-      return look.ended.open
+      probe.exit = exit
+      return probe.ended.open
     }
     const read = Effect.suspend(() => engine.backend.read({ keys: [], ranges: [{ ...range, limit: 1 }] }))
     // A transaction of several operations gathers its reads for one iteration of the event loop (`Fetcher.ts`).
@@ -90,7 +90,7 @@ export class Looks {
     if (isAsync(root) && root.snapshot.state === "empty") root.snapshot.distrustsCache = true
   }
 
-  /** Forgets the looks of earlier attempts, and those from before a commit that this attempt may have seen. */
+  /** Forgets the probes of earlier attempts, and those from before a commit that this attempt may have seen. */
   forgetOld(tx: TxView): void {
     const { root } = asAttempt(tx)
     for (const [start, { attempt, exit }] of this.#byStart) {
@@ -99,7 +99,7 @@ export class Looks {
     }
   }
 
-  /** Whether the look has found a cell that the user may read. Like a read, it may make the operation run again. */
+  /** Whether the probe has found a cell that the user may read. Like a read, it may make the operation run again. */
   finds(tx: TxView, range: Range): boolean {
     this.begin(tx, range)
     const { ended, exit } = this.#byStart.get(range.start)!
@@ -115,7 +115,7 @@ export class Looks {
       this.#byStart.delete(range.start)
       throw error
     }
-    // A cell that a commit has moved between the snapshot and the look would be in neither.
+    // A cell that a commit has moved between the snapshot and the probe would be in neither.
     if (root.version < exit.value.version) {
       // A held version would fail each check. But it still has the cells that were moved since.
       if (root.snapshot.state === "held") return root.peek({ ...range, limit: 1 }).length > 0
