@@ -187,7 +187,7 @@ export const make = <S extends Schema.Constraint, B = unknown, Id = Store, F = u
   const defaultKeep = options.maxCompleted !== undefined ? Number.POSITIVE_INFINITY : result === undefined ? 0 : "1 day"
   const jobs = new JobsImpl<S["Type"], B>(base, ids, cells, limits, {
     backoffs: new Backoffs(retry),
-    onDead: options.onDead && new OnDead(base, cells.deaths, options.onDead),
+    onDead: options.onDead && new OnDead(base, cells.onDeadQueue, options.onDead),
     rows: new RowCodec(options.value, migrations),
     ...outputs,
     keepMillis: {

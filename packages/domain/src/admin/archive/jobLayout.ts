@@ -18,7 +18,7 @@ import * as Gates from "../../jobs/stored/limits/gates.ts"
 import { groupOf } from "../../jobs/stored/newJob.ts"
 import { StoredFailure } from "../../jobs/stored/outputs/FailureLog.ts"
 import { Output } from "../../jobs/stored/outputs/outputCodec.ts"
-import { Death, Deaths } from "../../jobs/stored/states/Deaths.ts"
+import { Death, OnDeadQueue } from "../../jobs/stored/states/OnDeadQueue.ts"
 import { childKey, StoredChild } from "../../jobs/stored/states/flows.ts"
 import { StoredSchedule, StoredSet } from "../../jobs/stored/times/StoredSchedule.ts"
 import { Controls } from "../../jobs/types/ControlTypes.ts"
@@ -158,12 +158,13 @@ const writeRow = (tx: TxView, queue: string, json: string, index: number): void 
 }
 
 /** Returns the line of a cell. */
-const lineAt = (cells: JobCells, deaths: Deaths, controls: Key, { key, value: stored }: Item): Line => {
+const lineAt = (cells: JobCells, onDeadQueue: OnDeadQueue, controls: Key, { key, value: stored }: Item): Line => {
   if (key.startsWith(InboxCells.all.start)) return { inbox: InboxCells.textOf(stored) }
   if (key === controls) return { controls: withoutUndefined(jsonOf(stored)) }
-  if (key === deaths.wanted) return { hasOnDead: true }
-  if (key.startsWith(deaths.list)) return { death: jsonOf(stored) }
-  if (key.startsWith(deaths.values)) return { valueOfDeath: decode(key.slice(deaths.values.length))[0], value: stored }
+  if (key === onDeadQueue.wanted) return { hasOnDead: true }
+  if (key.startsWith(onDeadQueue.list)) return { death: jsonOf(stored) }
+  if (key.startsWith(onDeadQueue.values))
+    return { valueOfDeath: decode(key.slice(onDeadQueue.values.length))[0], value: stored }
   if (key.startsWith(cells.groups.gates)) {
     const [ofGroup] = decode(key.slice(cells.groups.gates.length))
     return { ofGroup, gate: withoutUndefined({ ...(jsonOf(stored) as Gates.Gate), lapse: undefined }) }
@@ -189,7 +190,7 @@ const lineAt = (cells: JobCells, deaths: Deaths, controls: Key, { key, value: st
 }
 
 /** Returns the function that finds the cell of a line. */
-const cellsOfLines = (cells: JobCells, deaths: Deaths) => {
+const cellsOfLines = (cells: JobCells, onDeadQueue: OnDeadQueue) => {
   const ids = new KeyOf<string>(Schema.String, `job queue ${JSON.stringify(cells.name)}`)
   return (line: Line) => {
     const {
@@ -204,9 +205,9 @@ const cellsOfLines = (cells: JobCells, deaths: Deaths) => {
       valueOfJob,
       id = valueOfJob
     } = line
-    if (line["hasOnDead"] === true) return deaths.wanted
-    if (line["death"] !== undefined) return deaths.keyOf(line["death"])
-    if (line["valueOfDeath"] !== undefined) return ids.encode(deaths.values, line["valueOfDeath"])
+    if (line["hasOnDead"] === true) return onDeadQueue.wanted
+    if (line["death"] !== undefined) return onDeadQueue.keyOf(line["death"])
+    if (line["valueOfDeath"] !== undefined) return ids.encode(onDeadQueue.values, line["valueOfDeath"])
     if (scheduleSet !== undefined) return ids.encode(cells.scheduleSets, scheduleSet)
     if (parentQueue !== undefined) return ids.encode(cells.parentQueues, parentQueue)
     if (ofGroup !== undefined) return cells.groups.gateKey(groupOf(ofGroup).key)
@@ -221,8 +222,8 @@ const cellsOfLines = (cells: JobCells, deaths: Deaths) => {
 
 export const jobLayout = (base: Collection<any>): Layout => {
   const cells = new JobCells(base.name)
-  const deaths = new Deaths(base.name)
-  const cellOf = cellsOfLines(cells, deaths)
+  const onDeadQueue = new OnDeadQueue(base.name)
+  const cellOf = cellsOfLines(cells, onDeadQueue)
   const controls = controlsKey(base.name)
   const schema = lineOf()
   return {
@@ -235,12 +236,12 @@ export const jobLayout = (base: Collection<any>): Layout => {
       keysWithin(cells.parentQueues),
       keysWithin(cells.scheduleSets),
       keysWithin(cells.failures.prefix),
-      keysWithin(deaths.prefix),
+      keysWithin(onDeadQueue.prefix),
       InboxCells.rangeOf(base.name)
     ],
     schemaOf: () => schema,
     pathOf: wholeValue,
-    read: (item) => lineAt(cells, deaths, controls, item),
+    read: (item) => lineAt(cells, onDeadQueue, controls, item),
     cellOf,
     prefetch: (tx, lines) =>
       JobCells.prefetchJobs(

@@ -236,7 +236,7 @@ export class Maintenance {
         ...timed.map(([state]) => cells.lists[state])
       ]
       const ranges = [...lists.map((start) => ({ start, end: prefixEnd(start), limit: 1 })), ...this.#relay.lookRanges]
-      const keys = [cells.scheduler, controlsKey(cells.name), cells.deaths.wanted, cells.setAsideCounter]
+      const keys = [cells.scheduler, controlsKey(cells.name), cells.onDeadQueue.wanted, cells.setAsideCounter]
       const reply = yield* engine.backend.read({ keys, ranges })
       const [waiting, idle, lapse, ...heads] = reply.ranges.map(([first]) => first?.key)
       const times = timed.map(([state, keepMillis], i) =>
@@ -292,7 +292,7 @@ export class Maintenance {
           addCleanup(tx, session, cells)
           tx.set(cells.scheduler, jsonValue(name))
           this.#remind(tx)
-          cells.deaths.announce(tx)
+          cells.onDeadQueue.announce(tx)
         }
         if (wakes) cells.idleWorkers.wakeOne(tx)
       }
@@ -301,7 +301,7 @@ export class Maintenance {
       if (isNew && inboxRow !== undefined) yield* this.#relay.step
       if (isScheduler) yield* this.#relay.notice(inboxRow)
       if (isScheduler && look.recordsDeaths && this.#onDead === undefined)
-        yield* removeUnwanted(this.#base, cells.deaths)
+        yield* removeUnwanted(this.#base, cells.onDeadQueue)
       const isMoreDue = isDue && (yield* this.#doDue(prepare))
       const isMoreLapsed = isScheduler && lapseMillis <= nowMillis && (yield* this.#removeLapsed())
       const hasRepaired = isScheduler && (yield* repair.step(seen, nowMillis))

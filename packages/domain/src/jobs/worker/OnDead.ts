@@ -1,5 +1,5 @@
 /**
- * Runs the option `onDead` of a queue for each recorded death (`stored/states/Deaths.ts`). One transaction runs it and removes the
+ * Runs the option `onDead` of a queue for each recorded death (`stored/states/OnDeadQueue.ts`). One transaction runs it and removes the
  * death. So it takes effect once, and needs no lease.
  */
 import type * as Cause from "effect/Cause"
@@ -17,7 +17,7 @@ import { retry, type TxView } from "../../transaction/kernel/TxView.ts"
 import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
 import { despiteOutages } from "../../transaction/run/patiently.ts"
 import { transactWith } from "../../transaction/Tx.ts"
-import type { Death, Deaths } from "../stored/states/Deaths.ts"
+import type { Death, OnDeadQueue } from "../stored/states/OnDeadQueue.ts"
 
 /** The option `onDead`. */
 export type DeathHandler<A, R> = (value: A, job: Death["job"]) => Effect.Effect<unknown, unknown, R>
@@ -47,13 +47,16 @@ const maxUnwanted = 1_000
  * For a scheduler without an `onDead`: removes some deaths that have waited too long, and stops the recording. They would
  * otherwise pile up after the application has given up the option.
  */
-export const removeUnwanted = (base: Collection<any>, deaths: Deaths): Effect.Effect<void, StoreError, any> => {
+export const removeUnwanted = (
+  base: Collection<any>,
+  onDeadQueue: OnDeadQueue
+): Effect.Effect<void, StoreError, any> => {
   const remove = base.operation("keep", (tx) => {
-    const [first] = deaths.first(tx, 1)
+    const [first] = onDeadQueue.first(tx, 1)
     if (first === undefined || Math.max(first.diedMillis, first.dueMillis) + unwantedMillis > tx.nowMillis()) return 0
-    const found = deaths.first(tx, maxUnwanted)
-    for (const death of found) deaths.remove(tx, death)
-    if (found.length < maxUnwanted) tx.delete(deaths.wanted)
+    const found = onDeadQueue.first(tx, maxUnwanted)
+    for (const death of found) onDeadQueue.remove(tx, death)
+    if (found.length < maxUnwanted) tx.delete(onDeadQueue.wanted)
     return found.length
   })
   const warning = (count: number) =>
@@ -63,22 +66,22 @@ export const removeUnwanted = (base: Collection<any>, deaths: Deaths): Effect.Ef
 
 export class OnDead<A> {
   readonly #base: Collection<A>
-  readonly #deaths: Deaths
+  readonly #queue: OnDeadQueue
   readonly #handler: DeathHandler<A, any>
   /** For each engine. Concurrent calls of `process` would otherwise all run the handler, and all but one in vain. */
   readonly #mutexes = new WeakMap<object, Semaphore.Semaphore>()
 
-  constructor(base: Collection<A>, deaths: Deaths, handler: DeathHandler<A, any>) {
+  constructor(base: Collection<A>, onDeadQueue: OnDeadQueue, handler: DeathHandler<A, any>) {
     this.#base = base
-    this.#deaths = deaths
+    this.#queue = onDeadQueue
     this.#handler = handler
   }
 
   /** Handles some deaths that are due. Returns whether more may be. */
   get step(): Effect.Effect<boolean, StoreError, any> {
     const due = this.#base.operation("deaths", (tx) => {
-      this.#deaths.announce(tx)
-      return this.#deaths.first(tx, maxDeaths).filter(({ dueMillis }) => dueMillis <= tx.nowMillis())
+      this.#queue.announce(tx)
+      return this.#queue.first(tx, maxDeaths).filter(({ dueMillis }) => dueMillis <= tx.nowMillis())
     })
     const handleAll = Effect.flatMap(due, (all) => Effect.forEach(all, (death) => this.#handle(death)))
     return Effect.flatMap(this.#base.store, ({ engine }) => {
@@ -106,8 +109,8 @@ export class OnDead<A> {
   /** Handles each death when it is due. */
   get run(): Effect.Effect<never, StoreError, any> {
     const wait = this.#base.operation("deaths", (tx) => {
-      if (tx.get(this.#deaths.wanted) === undefined) return
-      const [first] = this.#deaths.first(tx, 1)
+      if (tx.get(this.#queue.wanted) === undefined) return
+      const [first] = this.#queue.first(tx, 1)
       if (first !== undefined && first.dueMillis <= tx.nowMillis()) return
       if (first !== undefined) tx.wakeAt(first.dueMillis)
       throw retry
@@ -138,14 +141,14 @@ export class OnDead<A> {
   }
 
   #handle(death: Death): Effect.Effect<unknown, StoreError, any> {
-    const [base, deaths] = [this.#base, this.#deaths]
+    const [base, onDeadQueue] = [this.#base, this.#queue]
     const take = base.operation("deaths", (tx) => {
-      const key = deaths.valueKey(death.tag)
-      tx.prefetch([key, deaths.keyOf(death)], [])
+      const key = onDeadQueue.valueKey(death.tag)
+      tx.prefetch([key, onDeadQueue.keyOf(death)], [])
       // Another process may have been faster.
-      if (tx.get(deaths.keyOf(death)) === undefined) return undefined
+      if (tx.get(onDeadQueue.keyOf(death)) === undefined) return undefined
       const value = base.values.decode(tx, tx.get(key)!, key)
-      deaths.remove(tx, death)
+      onDeadQueue.remove(tx, death)
       return { value }
     })
     // No caller expects an error of the handler. As a defect, it is a problem in the reports.
@@ -159,12 +162,12 @@ export class OnDead<A> {
   }
 
   #backOff(death: Death, cause: Cause.Cause<unknown>): Effect.Effect<void, StoreError, any> {
-    const deaths = this.#deaths
+    const onDeadQueue = this.#queue
     const millis = backoffMillis(death.failures)
     const delay = this.#base.operation("deaths", (tx) => {
-      if (tx.get(deaths.keyOf(death)) === undefined) return false
-      tx.delete(deaths.keyOf(death))
-      deaths.put(tx, { ...death, failures: death.failures + 1, dueMillis: tx.nowMillis() + millis })
+      if (tx.get(onDeadQueue.keyOf(death)) === undefined) return false
+      tx.delete(onDeadQueue.keyOf(death))
+      onDeadQueue.put(tx, { ...death, failures: death.failures + 1, dueMillis: tx.nowMillis() + millis })
       return true
     })
     const message = `Job queue ${JSON.stringify(this.#base.name)}: \`onDead\` has failed for job ${JSON.stringify(death.job.id)}, and has written nothing. It runs again in ${millis / 1_000} s`

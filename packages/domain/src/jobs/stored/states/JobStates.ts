@@ -33,7 +33,7 @@ import type { Output } from "../outputs/outputCodec.ts"
 import { missedDeadline, missesDeadline } from "../times/deadlines.ts"
 import { dueJobs } from "../times/dueJobs.ts"
 import { scheduledId, timeAfter, unlessEnded } from "../times/StoredSchedule.ts"
-import { Deaths } from "./Deaths.ts"
+import { OnDeadQueue } from "./OnDeadQueue.ts"
 import * as Flows from "./flows.ts"
 import * as Outcomes from "./outcomes.ts"
 
@@ -109,11 +109,11 @@ interface SessionEnding {
 export type Given = StoredJob & { readonly value: Value }
 
 export class JobStates extends JobCells {
-  readonly deaths: Deaths
+  readonly onDeadQueue: OnDeadQueue
 
   constructor(name: string, hasOnDead = false) {
     super(name)
-    this.deaths = new Deaths(name, hasOnDead)
+    this.onDeadQueue = new OnDeadQueue(name, hasOnDead)
   }
 
   // Every change -----------------------------------------------------------------------------------------------------
@@ -130,7 +130,7 @@ export class JobStates extends JobCells {
     const { failure, isPending } = Flows.link(tx, this, job.id, children, mayWait)
     const record = { ...job.record, serial, children: children.jobs.length }
     // A parent can die before any worker has started.
-    this.deaths.announce(tx)
+    this.onDeadQueue.announce(tx)
     if (failure === undefined) return this.#enter(tx, undefined, { ...job, record }, isPending)
     const dead: JobRecord = { ...record, state: "dead", failure, finished: tx.nowMillis() }
     this.#recordDeath(tx, job, dead)
@@ -138,10 +138,10 @@ export class JobStates extends JobCells {
   }
 
   #recordDeath(tx: TxView, job: StoredJob, dead: JobRecord): void {
-    if (!this.deaths.areWanted(tx)) return
+    if (!this.onDeadQueue.areWanted(tx)) return
     const value = this.getValue(tx, job)
     // Only an incomplete import leaves a job without a value.
-    if (value !== undefined) this.deaths.record(tx, job.id, dead, value)
+    if (value !== undefined) this.onDeadQueue.record(tx, job.id, dead, value)
   }
 
   /**

@@ -40,7 +40,7 @@ export const firstToDie = (tx: TxView, jobs: ReadonlyArray<StoredJob>): Readonly
   return jobs.filter(({ record, value }, i) => (leftBytes -= record.valueBytes ?? value?.size ?? 0) >= 0 || i === 0)
 }
 
-export class Deaths {
+export class OnDeadQueue {
   /** `(name, null, "deaths")`: all these cells. An import must get a value before its death, so values sort first. */
   readonly prefix: Key
   /** `(prefix, null)`: present if deaths are to be recorded. */
