@@ -160,7 +160,7 @@ const roundOf = ({ journal, state }: WorkflowRun, key: string): number => {
   // Effect names the signal of an item after its key.
   if (key.startsWith(prefixes.item)) return 0
   const step = Fiber.getCurrent()?.getRef(CurrentStep)
-  const label = state._tag === "finalizing" ? state.pays : step?.label
+  const label = state._tag === "finalizing" ? state.undoes : step?.label
   const names = [
     ...(step && state._tag !== "finalizing" ? [] : [key, key.replace(/^\d+-/, "")]),
     ...(label ? [choiceOf(label)] : [])

@@ -5,10 +5,10 @@ import * as Option from "effect/Option"
 import type * as DJobs from "../jobs/DJobs.ts"
 import { innermostOf } from "../observe/faults.ts"
 import * as Tx from "../transaction/Tx.ts"
-import { type Ref, unnamedDebts } from "./stored/entries.ts"
+import { type Ref, unnamedFinalizers } from "./stored/entries.ts"
 import { Executions, inCommitOrder, maxBackoffMillis, now, type Suspension, together } from "./stored/Executions.ts"
 import { Journal } from "./stored/Journal.ts"
-import { awaited, describe, resultOf, timelineOf, unpaid } from "./stored/timeline.ts"
+import { awaited, describe, resultOf, timelineOf, notUndone } from "./stored/timeline.ts"
 
 /**
  * `ready`: it waits for a worker. `stalled`: its last run has failed, and is retried. `failed`: it waits for `resume` or
@@ -214,7 +214,7 @@ export const show = Effect.fnUntraced(function* ({ executions, tag }: Found, id:
     owed:
       end?.outcome === "success"
         ? []
-        : [...unpaid(journal), ...(journal.has("finalizers") ? [unnamedDebts] : [])].map(describe),
+        : [...notUndone(journal), ...(journal.has("finalizers") ? [unnamedFinalizers] : [])].map(describe),
     session: job?.state === "active" ? job.session : undefined,
     parents: (journal.get("parents")?.value.all ?? []).map(([workflow, id]) => ({ workflow, id })),
     timeline: timelineOf(entries, waitsOf(job), job?.addedMillis ?? 0),

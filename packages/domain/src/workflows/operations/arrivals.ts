@@ -18,10 +18,10 @@ import { describe } from "../stored/timeline.ts"
 
 type Signal = Schemas & { readonly name: string }
 
-/** Two compensations may have races or sleeps with the same name. Each must run, so they are named after their debts. */
+/** Two compensations may have races or sleeps with the same name. Each must run, so they are named after what they undo. */
 const keyOf = ({ state }: WorkflowRun, name: string): string =>
   (name.startsWith(prefixes.race) || name.startsWith(prefixes.clock)) && state._tag === "finalizing"
-    ? `${name} (for ${state.pays})`
+    ? `${name} (for ${state.undoes})`
     : name
 
 /** Returns the stored winner of a race, or `None` to let Effect run its branches. */
@@ -94,7 +94,7 @@ export const signalItself = Effect.fnUntraced(function* (
     race === undefined
       ? branch.race === undefined && branch.step === undefined && run.state._tag === "running"
       : race.mustReplay ||
-        (stored === undefined && run.debts.missing.length > 0) ||
+        (stored === undefined && run.compensationLog.missing.length > 0) ||
         countFinalizers(run.instance.scope) > race.finalizersBefore
   if (stored === undefined)
     run.journal.put("signal", name, { at, value, ...(cause && repair && { repair }), mustReplay }, "beforeWork")

@@ -176,14 +176,14 @@ const workOf = (run: WorkflowRun, activity: AnyActivity, context: Context.Contex
     Context.get(annotations, Transact) ?? (Context.get(annotations, ClusterSchema.WithTransaction) && Tx.transact)
   const start = (wait: Wait) => {
     const { instance, nowMillis: began, shared, state } = run
-    const pays = state._tag === "finalizing" ? { pays: state.pays } : {}
+    const undoes = state._tag === "finalizing" ? { undoes: state.undoes } : {}
     const unwinds = state._tag === "unwinding" ? { unwinds: true } : {}
     const entryOf = (value: Outcome) =>
       Effect.map(Effect.provideService(now, Store, shared.store), (at) => ({
         at,
         value,
         took: at - began,
-        ...pays,
+        ...undoes,
         ...unwinds,
         ...(wait.children.size > 0 && { children: [...wait.children] })
       }))
@@ -203,12 +203,12 @@ const workOf = (run: WorkflowRun, activity: AnyActivity, context: Context.Contex
   return { _tag: transactor ? "transactional" : "plain", start, isVoid: activity.successSchema.ast._tag === "Void" }
 }
 
-/** Two steps may have compensations with the same name. Each must run, so the second one is named after its debt. */
+/** Two steps may have compensations with the same name. Each must run, so the second one is named after what it undoes. */
 const keyOf = ({ journal, state }: WorkflowRun, name: string, attempt: number): string => {
   const key = `${name}/${attempt}`
   if (state._tag !== "finalizing") return key
-  const own = `${name} (for ${state.pays})/${attempt}`
-  return journal.has("step", own) || (journal.get("step", key) ?? state).pays !== state.pays ? own : key
+  const own = `${name} (for ${state.undoes})/${attempt}`
+  return journal.has("step", own) || (journal.get("step", key) ?? state).undoes !== state.undoes ? own : key
 }
 
 /** An activity inside a transactional step commits with that step, or not at all. So it needs no entry. */

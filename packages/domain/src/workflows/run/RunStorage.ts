@@ -17,12 +17,12 @@ import type { Entry, Kind, Stored } from "../stored/entries.ts"
 import { now, together, WorkflowFailed } from "../stored/Executions.ts"
 import type { Change } from "../stored/Journal.ts"
 import { stalls } from "../stored/outcomes.ts"
-import type { Debts } from "./Debts.ts"
+import type { CompensationLog } from "./CompensationLog.ts"
 import type { OwnedWork } from "./OwnedWork.ts"
 import type { RunState } from "./RunState.ts"
 import type { Command } from "./Wait.ts"
 
-type Run = RunState & { readonly debts: Debts; readonly owned: OwnedWork }
+type Run = RunState & { readonly compensationLog: CompensationLog; readonly owned: OwnedWork }
 
 /** Most changes of the journal, and most starts and stops of children, in one commit. */
 const maxChanges = 200
@@ -108,7 +108,7 @@ export class RunStorage {
   }
 
   get unsaved(): ReadonlyArray<Change> {
-    this.#run.debts.countUnnamed()
+    this.#run.compensationLog.countUnnamed()
     return this.#run.journal.unsaved(this.#run.nowMillis)
   }
 

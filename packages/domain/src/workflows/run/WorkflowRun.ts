@@ -28,7 +28,7 @@ import { decodeExit, type Schemas, stalls } from "../stored/outcomes.ts"
 import { describe } from "../stored/timeline.ts"
 import { type Branch, onRun } from "./Branch.ts"
 import { Branches } from "./Branches.ts"
-import { Debts } from "./Debts.ts"
+import { CompensationLog } from "./CompensationLog.ts"
 import { Failures } from "./Failures.ts"
 import { History, idOf } from "./History.ts"
 import { OwnedWork } from "./OwnedWork.ts"
@@ -67,12 +67,12 @@ export class WorkflowRun implements RunState {
   readonly stopped: Latch.Latch
   readonly history: History
   readonly storage: RunStorage = new RunStorage(this)
-  readonly debts: Debts = new Debts(this)
+  readonly compensationLog: CompensationLog = new CompensationLog(this)
   readonly failures = new Failures()
   readonly owned: OwnedWork = new OwnedWork(this)
   readonly branches: Branches = new Branches({
     changed: () => this.changed(),
-    compensationsAround: (branch) => this.debts.around(branch),
+    compensationsAround: (branch) => this.compensationLog.around(branch),
     joins: (branch, others) => this.#checkJoin(branch, others),
     orphaned: (children) => this.owned.orphan(children)
   })
@@ -169,11 +169,11 @@ export class WorkflowRun implements RunState {
   readonly stalls = (cause: Cause.Cause<unknown>): boolean => stalls(cause, this.#mustEnd)
 
   /**
-   * The steps of a fork are debts only if the fork began inside `withCompensation`. If only its join is inside, a failure
+   * The steps of a fork must be undone only if the fork began inside `withCompensation`. If only its join is inside, a failure
    * during the join would leave them done. They may have begun by now, so the execution stalls instead of failing.
    */
   #checkJoin(branch: Branch, others: ReadonlyArray<Branch>): void {
-    const innermost = branch.step === undefined ? this.debts.around(branch).at(-1) : undefined
+    const innermost = branch.step === undefined ? this.compensationLog.around(branch).at(-1) : undefined
     if (innermost === undefined || others.every((other) => other.outerCompensations.includes(innermost))) return
     const text = `${this.label} has stalled, because withCompensation waits for a fiber that was forked outside of it. The steps of that fiber could not be undone. Nothing is lost. Put withCompensation directly around the step, inside the fork, and deploy that`
     this.#break(Cause.fail(new Error(text)))
@@ -201,7 +201,7 @@ export class WorkflowRun implements RunState {
   noteUndoing(label: string): void {
     const { journal, nowMillis: at, state } = this
     if (state._tag === "finalizing" && journal.has("parents") && isWork(label) && !journal.has("undoing", label))
-      journal.put("undoing", label, { at, value: state.pays }, "later")
+      journal.put("undoing", label, { at, value: state.undoes }, "later")
   }
 
   branchOf(fiber: AnyFiber): Branch {
@@ -212,9 +212,9 @@ export class WorkflowRun implements RunState {
   ask(request: Request, path?: Path): Effect.Effect<Entry> {
     return Effect.withFiber((fiber) => {
       const branch = this.branchOf(fiber)
-      // Only a replay asks for the stored winner of a race. As a debt, it would differ from those of the first run.
+      // Only a replay asks for the stored winner of a race. In the compensation log, it would differ from those of the first run.
       const owesNothing = isTimer(request.name) || request.name.startsWith(prefixes.race)
-      const compensations = owesNothing ? [] : this.debts.around(branch)
+      const compensations = owesNothing ? [] : this.compensationLog.around(branch)
       return Effect.callback<Entry>((resume) => {
         if (this.state._tag === "closed") return resume(suspendFiber)
         const wait = this.#add(request, { branch, compensations, resume }, path)
@@ -284,7 +284,7 @@ export class WorkflowRun implements RunState {
     this.waits.set(wait.id, wait)
     const isNew = !this.history.noteAsked(wait.id)
     if (isNew && this.branches.hasReturned && branch.step === undefined) this.journal.addEvent(["asked", path], "later")
-    this.debts.asked(wait)
+    this.compensationLog.asked(wait)
     if (branch.step !== undefined) branch.step.innerWaits++
     this.noteUndoing(label)
     this.changed()
@@ -366,7 +366,7 @@ export class WorkflowRun implements RunState {
 
   /**
    * Notes that a step will not run again. One that has lost a race inside its `withCompensation` may have taken effect, so
-   * it stays a debt.
+   * it stays in the compensation log.
    */
   giveUp({ compensations, interruption, name }: Wait): void {
     const begun = this.journal.get("begun", name)

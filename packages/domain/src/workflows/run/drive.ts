@@ -18,7 +18,7 @@ const listenAfterMillis = 1_000
 /** The error of a run whose code lacks compensations. Its job is retried, so a rollback mends it. */
 export const lacksCompensations = (run: WorkflowRun, instead: string, cause?: unknown): Error =>
   new Error(
-    `${run.label} has stalled, because it must undo ${listOf(run.debts.missing)}, and this code does not come to that compensation. ${instead}. Nothing is lost. Roll back, or deploy code that takes the old path for this execution. If no code has all its compensations, undo it by hand, and interrupt it by force`,
+    `${run.label} has stalled, because it must undo ${listOf(run.compensationLog.missing)}, and this code does not come to that compensation. ${instead}. Nothing is lost. Roll back, or deploy code that takes the old path for this execution. If no code has all its compensations, undo it by hand, and interrupt it by force`,
     cause === undefined ? undefined : { cause }
   )
 
@@ -39,12 +39,12 @@ const mustSave = ({ hasRivals, journal, owned }: WorkflowRun): boolean =>
 
 /** Stores what must precede the work, or else starts it. After that commit the run decides again. */
 const start = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Action | undefined => {
-  const { debts, journal, storage } = run
+  const { compensationLog, journal, storage } = run
   for (const wait of waits) {
-    debts.open(wait)
+    compensationLog.open(wait)
     // The extra commit is worth its cost only if a crash during the step could be followed by undoing.
     const mustMark =
-      wait.work?._tag === "plain" && !isTimer(wait.name) && run.state._tag !== "finalizing" && debts.exist
+      wait.work?._tag === "plain" && !isTimer(wait.name) && run.state._tag !== "finalizing" && compensationLog.hasWork
     if (mustMark && journal.get("begun", wait.name)?.value !== "running")
       journal.put("begun", wait.name, { at: run.nowMillis, value: "running" }, "beforeWork")
   }

@@ -123,12 +123,12 @@ const endOf = (wait: Wait, entry: Entry, isLogged: boolean): Move =>
 /** A deferred interruption ends with the last wait below its branch, unless a success is on its way to a compensation. */
 const endDeferral = (run: WorkflowRun): Move | undefined => {
   if (run.branches.deferred.size === 0) return undefined
-  const hasSuccess = (branch: Branch) => run.debts.around(branch).some(({ labels }) => labels.size > 0)
+  const hasSuccess = (branch: Branch) => run.compensationLog.around(branch).some(({ labels }) => labels.size > 0)
   const waiting = Array.from(run.waits.values(), ({ branch }) => branch).filter(
     (it) => it.deferred ?? it.outerCompensations[0]
   )
   const busy = new Set([...waiting, ...run.branches.absent().filter(hasSuccess)].flatMap(({ lineage }) => lineage))
-  const branch = [...run.branches.deferred].find((each) => !busy.has(each) || !run.debts.isInside(each))
+  const branch = [...run.branches.deferred].find((each) => !busy.has(each) || !run.compensationLog.isInside(each))
   return branch && { _tag: "interruptBranch", branch }
 }
 
@@ -154,11 +154,11 @@ const repeat = (run: WorkflowRun, event: StoredEvent): Move | undefined => {
   return (isEarly ? waitUntil(run, latestMillis) : undefined) ?? endOf(wait, entry, true)
 }
 
-/** Waits for an absent branch. The run has much more patience if the history or a debt says that it will come back. */
+/** Waits for an absent branch. The run has much more patience if the history or the compensation log says that it will come back. */
 const waitForAbsent = (run: WorkflowRun): Move | undefined => {
   const isExpected = (run.history.next?.how ?? "given") !== "given"
   if (isExpected ? run.branches.absent().length === 0 : !hasAbsent(run)) return undefined
-  const isNeeded = isExpected || run.debts.missing.length > 0
+  const isNeeded = isExpected || run.compensationLog.missing.length > 0
   return waitUntil(run, run.lastEventMillis + (isNeeded ? run.shared.settleMillis : patienceMillis))
 }
 
@@ -166,7 +166,9 @@ const waitForAbsent = (run: WorkflowRun): Move | undefined => {
 const skipNewStep = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undefined => {
   const isVoid = ({ work }: Wait) => work !== undefined && work._tag !== "outside" && work.isVoid
   const wait = waits.find((it) => isVoid(it) && isUnstarted(run, it) && !canStart(run, it) && !isCancelled(it))
-  return wait && run.skipped.length < maxSkips && run.debts.missing.length > 0 ? { _tag: "skip", wait } : undefined
+  return wait && run.skipped.length < maxSkips && run.compensationLog.missing.length > 0
+    ? { _tag: "skip", wait }
+    : undefined
 }
 
 const earliest = <A>(all: Iterable<A>, rank: (each: A) => number | undefined): A | undefined => {
@@ -321,7 +323,7 @@ const stop = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undefined =>
   if (_tag !== "stopping" && _tag !== "collecting") return undefined
   if (_tag === "stopping" && run.owned.namesIn("running").length > 0) return { _tag: "releaseAll" }
   if (stepsToSettle(run).length > 0) return undefined
-  const last = run.debts.missing.length > 0 ? "stall" : _tag === "stopping" ? "interruptFunction" : "suspend"
+  const last = run.compensationLog.missing.length > 0 ? "stall" : _tag === "stopping" ? "interruptFunction" : "suspend"
   return waitForAbsent(run) ?? skipNewStep(run, waits) ?? { _tag: last }
 }
 

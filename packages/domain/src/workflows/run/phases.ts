@@ -147,12 +147,12 @@ const finalize = Effect.fnUntraced(function* (
   const halts: Array<Halted> = []
   while (finalizers.length > 0) {
     const finalizer = finalizers.pop()!
-    const [debt] = run.debts.labelsOf(finalizer)
-    if (debt !== undefined && Exit.isSuccess(ending)) continue
-    run.state = { _tag: "finalizing", pays: debt ?? labelOf("finalizers", `${finalizers.length}`) }
+    const [label] = run.compensationLog.labelsOf(finalizer)
+    if (label !== undefined && Exit.isSuccess(ending)) continue
+    run.state = { _tag: "finalizing", undoes: label ?? labelOf("finalizers", `${finalizers.length}`) }
     run.failures.take(undefined)
     const branch = run.fork(
-      run.debts.isPaid(finalizer) ? Effect.void : Effect.suspend(() => finalizer(ending)),
+      run.compensationLog.isDone(finalizer) ? Effect.void : Effect.suspend(() => finalizer(ending)),
       context
     )
     const exit = yield* exitOf(run, branch)
@@ -163,9 +163,10 @@ const finalize = Effect.fnUntraced(function* (
       return run.stopped.isOpen() ? pause : (allOf(halts) ?? pause)
     }
     if (Exit.isFailure(exit)) halts.push(haltedBy(run, exit.cause, true))
-    else run.debts.pay(finalizer)
+    else run.compensationLog.recordDone(finalizer)
   }
-  const left = Exit.isSuccess(ending) || run.journal.has("interrupt", "unsafe") ? "" : listOf(run.debts.incomplete)
+  const left =
+    Exit.isSuccess(ending) || run.journal.has("interrupt", "unsafe") ? "" : listOf(run.compensationLog.incomplete)
   if (left !== "") {
     const text = `It can't undo ${left}, because the effect inside its withCompensation has not succeeded with it. Undo that by hand, and interrupt the execution by force. For later executions, put withCompensation directly around each step`
     halts.push(haltedFor(text, true))
@@ -192,10 +193,12 @@ export const runPhases = Effect.fnUntraced(function* <R>(
   body: Effect.Effect<unknown, unknown, R>,
   context: Context.Context<R>
 ): Effect.fn.Return<Result, unknown, Effect.Services<ReturnType<typeof drive>>> {
-  const { debts, instance, journal } = run
+  const { compensationLog, instance, journal } = run
   const finalizers: Array<Finalizer> = []
   const releaseResources = Effect.suspend(() => {
-    const left = [...finalizers, ...takeFinalizers(instance.scope, Exit.void)].filter((each) => !debts.isDurable(each))
+    const left = [...finalizers, ...takeFinalizers(instance.scope, Exit.void)].filter(
+      (each) => !compensationLog.isDurable(each)
+    )
     // A release that asks for a step interrupts its fiber, which must not be that of the job.
     return Effect.forEach(left.reverse(), (release) =>
       Effect.suspend(() => release(Exit.void)).pipe(
@@ -207,7 +210,9 @@ export const runPhases = Effect.fnUntraced(function* <R>(
       )
     )
   })
-  yield* Effect.addFinalizer(() => Effect.all([Effect.sync(() => debts.countUnnamed()), run.close, releaseResources]))
+  yield* Effect.addFinalizer(() =>
+    Effect.all([Effect.sync(() => compensationLog.countUnnamed()), run.close, releaseResources])
+  )
 
   yield* Effect.forkScoped(Effect.map(run.stopped.await, () => run.changed()))
   const exit = yield* exitOf(run, run.fork(body, context))
@@ -221,7 +226,7 @@ export const runPhases = Effect.fnUntraced(function* <R>(
   instance.suspended = false
   instance.interrupted = isInterruption(ending)
   if (Exit.isFailure(ending)) {
-    if (debts.missing.length > 0) {
+    if (compensationLog.missing.length > 0) {
       const cause = exit?._tag === "Failure" ? exit.cause : ending.cause
       return yield* Effect.fail(lacksCompensations(run, `It ends with: ${messageOf(cause)}`, Cause.squash(cause)))
     }
@@ -229,7 +234,7 @@ export const runPhases = Effect.fnUntraced(function* <R>(
     if (!(yield* untilStopped(run))) return pauseOf(run, false)
   }
 
-  debts.countUnnamed()
+  compensationLog.countUnnamed()
   finalizers.push(...takeFinalizers(instance.scope, ending))
   return (
     (yield* finalize(run, finalizers, ending, context)) ?? (yield* stopTheRest(run)) ?? { _tag: "Ended", exit: ending }

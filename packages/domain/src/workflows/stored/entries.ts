@@ -45,7 +45,7 @@ export type Owned = { readonly state: "running" | "released" | "stopping" | "sto
 )
 
 /** `open`: the work has begun inside `withCompensation`. `owed`: Effect has registered that compensation. */
-export type Debt = "open" | "owed" | "paid"
+export type CompensationState = "open" | "owed" | "done"
 
 /** Names one wait within a run: the races and steps around it, and then itself. Each part is `LABEL#NUMBER`. */
 export type Path = ReadonlyArray<string>
@@ -64,7 +64,7 @@ export interface Values {
   readonly round: number
   /** That of the function's last failure, if the execution may go on after it. */
   readonly repair: Repair
-  /** In a child, its name is the label of something that a finalizer has asked for. The value is what that one pays. */
+  /** In a child, its name is the label of something that a finalizer has asked for. The value is what that one undoes. */
   readonly undoing: string
   readonly step: Outcome
   /** A plain step that has no outcome yet, and must run again after a crash or a suspension, unless it has `lost` a race. */
@@ -77,7 +77,7 @@ export interface Values {
   /** A child that goes its own way. */
   readonly detached: Ref
   /** Its name is the label of what the compensation undoes. */
-  readonly debt: Debt
+  readonly compensation: CompensationState
   /** How many finalizers the function has added that belong to no step. */
   readonly finalizers: number
   /** A part of the history. Its name is its number. */
@@ -105,7 +105,7 @@ export const Kind: Schema.Literals<ReadonlyArray<Kind>> = Schema.Literals([
   "signal",
   "owned",
   "detached",
-  "debt",
+  "compensation",
   "finalizers",
   "events",
   "interrupt",
@@ -126,8 +126,8 @@ export const Entry = Schema.Struct({
   children: Schema.optionalKey(Schema.Array(Schema.String)),
   /** Set for a step of a handler that began after the function had got its interrupt. */
   unwinds: Schema.optionalKey(Schema.Boolean),
-  /** The debt whose compensation has run this step, or the position of a finalizer without one. */
-  pays: Schema.optionalKey(Schema.String),
+  /** The label of the work whose compensation has run this step, or the position of a finalizer without one. */
+  undoes: Schema.optionalKey(Schema.String),
   /**
    * Set for a signal that each replay sends again: one of the function itself, or the winner of a race whose branches add
    * compensations or keep children.
@@ -142,8 +142,8 @@ export type Stored = ReadonlyArray<readonly [Key, Entry]>
 /** Names an entry within its journal. */
 export const labelOf = (kind: Kind, name: string): string => `${kind} ${name}`
 
-/** Stands for the finalizers that belong to no step, in a list of debts. */
-export const unnamedDebts: string = labelOf("finalizers", "")
+/** Stands for the finalizers that belong to no step, in a list of work to undo. */
+export const unnamedFinalizers: string = labelOf("finalizers", "")
 
 export const partsOf = (label: string): readonly [Kind, name: string] => {
   const space = label.indexOf(" ")

@@ -6,7 +6,7 @@
  */
 import { choiceOf, isFailure, isTimer, isWork, labelIn, labelOf, partsOf, prefixes, type Repair } from "./entries.ts"
 import type { Journal } from "./Journal.ts"
-import { listOf, unpaid } from "./timeline.ts"
+import { listOf, notUndone } from "./timeline.ts"
 
 /** What a person must decide before an execution can go on. */
 export interface Question {
@@ -64,8 +64,10 @@ export const reopen = (journal: Journal, answer: ReadonlyArray<string> | undefin
   } = journal.get("reopened")!
   const [undoing, repair] = [journal.all("undoing"), journal.get("repair")?.value ?? { forget: [], choices: {} }]
   const all = labelsOf(journal, "step", "signal", "clock", "owned").filter((label) => !undoing.has(label))
-  const paid = [...journal.all("debt")].flatMap(([label, { value }]) => (isUndone || value === "paid" ? label : []))
-  const gone = withRelatives(journal, isUndone ? all : paid)
+  const compensated = [...journal.all("compensation")].flatMap(([label, { value }]) =>
+    isUndone || value === "done" ? label : []
+  )
+  const gone = withRelatives(journal, isUndone ? all : compensated)
   const entryOf = (label: string) => journal.get(...partsOf(label))
   const hasEffect = (label: string) => isWork(label) && !isTimer(partsOf(label)[1]) && !label.includes(prefixes.race)
   const stay = all.filter((label) => hasEffect(label) && !gone.has(label))
@@ -73,7 +75,7 @@ export const reopen = (journal: Journal, answer: ReadonlyArray<string> | undefin
   // These may have undone any step: a finalizer that belongs to none, a person, and the stop of a step's child.
   const doubts = [
     ...[...undoing].flatMap(([label, { value }]) => (value.startsWith("finalizers") && hasEffect(label) ? label : [])),
-    ...unpaid(journal),
+    ...notUndone(journal),
     ...done.filter((label) => entryOf(label)!.children?.some((name) => !journal.has("signal", name)))
   ]
   const isInDoubt = doubts.length > 0 && done.length > 0
@@ -94,7 +96,7 @@ export const reopen = (journal: Journal, answer: ReadonlyArray<string> | undefin
       journal.put("owned", name, { ...entry, value: { ...entry.value, isUndone: true } }, "now")
   const failed = [...repair.forget, ...(answer ?? []), labelOf("interrupt", "")]
   journal.forget([...new Set([...[...failed, ...undone].filter(isWork), ...unfinished(journal)])])
-  for (const label of [...paid, ...named]) journal.remove("debt", label, "now")
+  for (const label of [...compensated, ...named]) journal.remove("compensation", label, "now")
   for (const label of undoing.keys()) journal.remove("undoing", label, "now")
   journal.remove("undo", "", "now")
   journal.put("repair", "", { at, value: { forget: [], choices: {} } }, "now")

@@ -81,8 +81,8 @@ export const listOf = (labels: ReadonlyArray<string>): string => {
 }
 
 /** Returns the labels of the work that has succeeded, or may have, and whose compensation has not run. */
-export const unpaid = (journal: Journal): Array<string> =>
-  [...journal.all("debt")].flatMap(([label, { value }]) => {
+export const notUndone = (journal: Journal): Array<string> =>
+  [...journal.all("compensation")].flatMap(([label, { value }]) => {
     if (value !== "open") return value === "owed" ? label : []
     const [kind, name] = partsOf(label)
     const outcome = journal.get(kind, name)

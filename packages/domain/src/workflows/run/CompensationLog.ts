@@ -9,13 +9,13 @@ import * as Effect from "effect/Effect"
 import * as Scope from "effect/Scope"
 import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import { countFinalizers, type Finalizer, finalizersOf, type Frame, framesOf } from "../../interop/compensations.ts"
-import { unnamedDebts } from "../stored/entries.ts"
-import { unpaid } from "../stored/timeline.ts"
+import { unnamedFinalizers } from "../stored/entries.ts"
+import { notUndone } from "../stored/timeline.ts"
 import type { Branch, Compensation } from "./Branch.ts"
 import type { RunState } from "./RunState.ts"
 import type { Wait } from "./Wait.ts"
 
-export class Debts {
+export class CompensationLog {
   readonly #run: RunState
   readonly #byFrame = new WeakMap<Frame, Compensation>()
   readonly #byFinalizer = new Map<Finalizer, Compensation>()
@@ -65,7 +65,7 @@ export class Debts {
     return compensation
   }
 
-  /** Effect's finalizer goes into a scope of its own, so that the run can tell which debts it pays. */
+  /** Effect's finalizer goes into a scope of its own, so that the run can tell which work it undoes. */
   #register(compensation: Compensation, register: ReturnType<Frame["payload"]>): ReturnType<Frame["payload"]> {
     if (compensation.labels.size === 0) return compensation.hasSkipped ? Effect.void : register
     const { instance, journal, nowMillis } = this.#run
@@ -74,8 +74,8 @@ export class Debts {
     this.#byFinalizer.set(finalizer, compensation)
     for (const label of compensation.labels) {
       this.#registered.set(label, (this.#registered.get(label) ?? 0) + 1)
-      if ((journal.get("debt", label)?.value ?? "open") === "open")
-        journal.put("debt", label, { at: nowMillis, value: "owed" }, "later")
+      if ((journal.get("compensation", label)?.value ?? "open") === "open")
+        journal.put("compensation", label, { at: nowMillis, value: "owed" }, "later")
     }
     return Effect.andThen(
       Effect.provideService(register, WorkflowInstance, { ...instance, scope }),
@@ -89,11 +89,11 @@ export class Debts {
     branch.replayRaces()
   }
 
-  /** Notes a debt before its work begins, so that the journal has it no later than the success. */
+  /** Records work that may need undoing before it begins, so that the journal has it no later than the success. */
   open({ compensations, label }: Wait): void {
     const { journal, nowMillis } = this.#run
-    if (compensations.length > 0 && !journal.has("debt", label))
-      journal.put("debt", label, { at: nowMillis, value: "open" }, "later")
+    if (compensations.length > 0 && !journal.has("compensation", label))
+      journal.put("compensation", label, { at: nowMillis, value: "open" }, "later")
   }
 
   /** Whether a finalizer is a part of the workflow, which runs only at the end of its execution. */
@@ -110,47 +110,47 @@ export class Debts {
 
   countUnnamed(): void {
     const [{ journal, nowMillis }, value] = [this.#run, this.#unnamed]
-    // If a deploy has taken the step out of a compensation, that is no further debt.
+    // If a deploy has taken the step out of a compensation, that is no further work to undo.
     if (value > (journal.get("finalizers")?.value ?? 0) && this.missing.length === 0)
       journal.put("finalizers", "", { at: nowMillis, value }, "later")
   }
 
   /** Whether a failure would have anything to undo. */
-  get exist(): boolean {
+  get hasWork(): boolean {
     return this.#reached.size > 0 || this.#unnamed > 0
   }
 
-  /** The labels of the debts for which this run has no compensation yet. */
+  /** The labels of the recorded work for which this run has no compensation yet. */
   get missing(): ReadonlyArray<string> {
     const { journal } = this.#run
-    const named = unpaid(journal).filter((label) =>
-      journal.get("debt", label)!.value === "owed" ? !this.#registered.has(label) : !this.#reached.has(label)
+    const named = notUndone(journal).filter((label) =>
+      journal.get("compensation", label)!.value === "owed" ? !this.#registered.has(label) : !this.#reached.has(label)
     )
-    return this.#unnamed < (journal.get("finalizers")?.value ?? 0) ? [...named, unnamedDebts] : named
+    return this.#unnamed < (journal.get("finalizers")?.value ?? 0) ? [...named, unnamedFinalizers] : named
   }
 
   /** The labels of what has succeeded inside a `withCompensation` whose effect has not. */
   get incomplete(): ReadonlyArray<string> {
-    return unpaid(this.#run.journal).filter((label) => !this.#registered.has(label))
+    return notUndone(this.#run.journal).filter((label) => !this.#registered.has(label))
   }
 
   labelsOf(finalizer: Finalizer): ReadonlyArray<string> {
     return [...(this.#byFinalizer.get(finalizer)?.labels ?? [])]
   }
 
-  isPaid(finalizer: Finalizer): boolean {
+  isDone(finalizer: Finalizer): boolean {
     const labels = this.labelsOf(finalizer)
-    return labels.length > 0 && labels.every((label) => this.#run.journal.get("debt", label)?.value === "paid")
+    return labels.length > 0 && labels.every((label) => this.#run.journal.get("compensation", label)?.value === "done")
   }
 
   /** Notes that a compensation is done. New code then need not have it, and can't run it under another name. */
-  pay(finalizer: Finalizer): void {
+  recordDone(finalizer: Finalizer): void {
     const { journal, nowMillis } = this.#run
     for (const label of this.labelsOf(finalizer)) {
       const left = this.#registered.get(label)! - 1
       this.#registered.set(label, left)
-      if (left === 0 && journal.get("debt", label)?.value !== "paid")
-        journal.put("debt", label, { at: nowMillis, value: "paid" }, "later")
+      if (left === 0 && journal.get("compensation", label)?.value !== "done")
+        journal.put("compensation", label, { at: nowMillis, value: "done" }, "later")
     }
   }
 }
