@@ -1,9 +1,9 @@
 /**
  * Refuses a wait for a change (`Tx.retry`, a `take`) that races with something else than the store.
  *
- * Such a wait does not block its fiber. It ends the fiber with a signal, and the transaction waits after its whole body
+ * Such a wait does not block its fiber. It ends the fiber with a bailout, and the transaction waits after its whole body
  * has ended. That suits `Effect.race(a.take, b.take)`, but two other programs would hang:
- * - In `Effect.timeout` and `Effect.raceFirst`, the signal decides the race. So the timer is gone when the wait begins.
+ * - In `Effect.timeout` and `Effect.raceFirst`, the bailout decides the race. So the timer is gone when the wait begins.
  * - In `Effect.race`, the body goes on with the other sides. If they wait for a timer or a `Deferred`, no commit wakes it.
  *
  * Keeping the attempt open instead would hold its snapshot and its SQL transaction, and each conflict would restart the
@@ -72,7 +72,7 @@ class Races {
       const kind = raceKindOf(side)
       if (kind === "race") this.racesWithWait.add(race)
       if (kind !== "raceFirst") return
-      // The caller gets the signal, and could catch it and go on as if the time were over.
+      // The caller gets the bailout, and could catch it and go on as if the time were over.
       branch.addWaitingFiber(caller)
       // `Tx.orElse` may still find another way, so only the wait itself is refused.
       this.refusalOfWait ??= new WaitInRace(this.attempt.label)

@@ -26,7 +26,7 @@ import { type Engine, engineIn } from "../transaction/engine/Engine.ts"
 import type { Attempt } from "../transaction/kernel/Attempt.ts"
 import { type Abort, conflictOn, tooOld } from "../transaction/kernel/Ending.ts"
 import { mayCommit, restartsAfter, workAfterBody } from "../transaction/kernel/Participant.ts"
-import { restartExit } from "../transaction/kernel/signals.ts"
+import { restartExit } from "../transaction/kernel/bailouts.ts"
 import { giveWay } from "./giveWay.ts"
 
 const outcomeBackoffs = Schedule.min([Schedule.exponential("2 millis"), Schedule.spaced("250 millis")])
@@ -102,7 +102,7 @@ export class ExternalCommit {
 
   /**
    * Ends the attempt with the body's result, and builds its commit request. If the attempt must wait or run again, ends
-   * the body with that signal instead.
+   * the body with that bailout instead.
    */
   prepare(value: unknown): Effect.Effect<void, StoreError> {
     const { attempt, engine } = this

@@ -9,7 +9,7 @@ import { describe, expect, it } from "vitest"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { InvalidInput, make as storeError } from "../../src/backend/StoreError.ts"
 import { Store } from "../../src/store/Store.ts"
-import { isSignal } from "../../src/transaction/kernel/signals.ts"
+import { isBailout } from "../../src/transaction/kernel/bailouts.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import { scheduleLaws } from "./scheduleLaws.ts"
 import { type StoreSetup, raw, text } from "./support.ts"
@@ -264,7 +264,7 @@ export const txSuite = (setup: StoreSetup): void => {
           yield* raw.set("go", 3)
           expect(yield* Fiber.join(fiber)).toBe(3)
           expect([interrupted, finalized]).toEqual([0, 2])
-          expect(isSignal(seen as Cause.Cause<never>)).toBe(true)
+          expect(isBailout(seen as Cause.Cause<never>)).toBe(true)
         })
       ))
 

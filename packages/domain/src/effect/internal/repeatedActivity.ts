@@ -8,7 +8,7 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
 import type { Journal } from "../../core/commits/Journal.ts"
-import { isSignal } from "../../transaction/kernel/signals.ts"
+import { isBailout } from "../../transaction/kernel/bailouts.ts"
 import { attemptOf } from "../../transaction/run/runTransaction.ts"
 
 /** The journal of the handler, and the last repeat that has found no writes in it. */
@@ -24,7 +24,7 @@ export const watchTries = <A, E, R>(handler: Effect.Effect<A, E, R>): Effect.Eff
 export const refuseRepeat = (context: Context.Context<never>): Effect.Effect<never> | undefined => {
   const metadata = Context.get(context, Schedule.CurrentMetadata)
   const { input } = metadata
-  if (!Cause.isCause(input) || !Cause.hasInterrupts(input) || isSignal(input)) return undefined
+  if (!Cause.isCause(input) || !Cause.hasInterrupts(input) || isBailout(input)) return undefined
   const tries = Context.getOrUndefined(context, Tries)
   if (tries === undefined) return undefined
   if (!tries.journal.hasWrites) tries.allowed = metadata

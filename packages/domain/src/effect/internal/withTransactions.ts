@@ -19,7 +19,7 @@ import { AfterCommit, checkAfterCommit, clockEntity } from "../../interop/cluste
 import { independently } from "../../interop/strayWrites.ts"
 import { Store } from "../../store/Store.ts"
 import type { Ending } from "../../transaction/kernel/Ending.ts"
-import { isSignal } from "../../transaction/kernel/signals.ts"
+import { isBailout } from "../../transaction/kernel/bailouts.ts"
 import { transact } from "../../transaction/run/runTransaction.ts"
 import * as Tx from "../../transaction/Tx.ts"
 import { refuseRepeat, watchTries } from "./repeatedActivity.ts"
@@ -81,8 +81,8 @@ const attemptOf = Effect.fnUntraced(function* <A, E, R>(handler: Effect.Effect<A
   )
   if (saved.setback !== undefined) {
     const { cause } = saved.setback
-    // The activity has caught the signal by which Weft ends an attempt. That signal is no result, so it is raised again.
-    if (cause !== undefined && isSignal(cause)) return yield* Effect.failCause(cause)
+    // The activity has caught the bailout by which Weft ends an attempt. That bailout is no result, so it is raised again.
+    if (cause !== undefined && isBailout(cause)) return yield* Effect.failCause(cause)
     // An activity that suspends runs again from its start, and then sends its messages again. Only its timers must stay,
     // because they wake it.
     const steps = [...(cause === undefined ? saved.timers : []), saved.reply!]
@@ -93,7 +93,7 @@ const attemptOf = Effect.fnUntraced(function* <A, E, R>(handler: Effect.Effect<A
 
 /**
  * Effect makes a handler's transaction uninterruptible, so a wait for a change would keep the runner from shutting down.
- * After a plain interruption, Effect would store the signal that began the wait as the response. After a defect, Effect
+ * After a plain interruption, Effect would store the bailout that began the wait as the response. After a defect, Effect
  * leaves the request for the next run of the entity.
  */
 const aroundWait = (wait: Effect.Effect<void, unknown>, { _tag }: Ending) =>

@@ -19,7 +19,7 @@ import { asOwnSide } from "../../interop/ownRaces.ts"
 import type { Ending } from "../kernel/Ending.ts"
 import type { Participant } from "../kernel/Participant.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
-import { isWithoutResult } from "../kernel/signals.ts"
+import { isWithoutResult } from "../kernel/bailouts.ts"
 import type { Conflict, Policy } from "../kernel/TransactOptions.ts"
 import { type RetriesExhausted, TransactionTimeout } from "./TxError.ts"
 

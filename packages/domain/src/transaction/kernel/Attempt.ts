@@ -5,7 +5,7 @@
  * the engine does one of these:
  * - It keeps the snapshot. For a long attempt that has not written, it *holds* that version, whatever others commit.
  * - It checks that everything read so far is unchanged, and moves the snapshot forward.
- * - It aborts the attempt. Every further read then throws the signal `restart`, so the body ends soon.
+ * - It aborts the attempt. Every further read then throws the bailout `restart`, so the body ends soon.
  *
  * A nested transaction, and each side of `Tx.orElse`, is a *branch*: an attempt that reads from the one around it.
  * That one is its *parent*. The parent sees the branch's writes only when the branch has succeeded and `merge` passes
@@ -44,7 +44,7 @@ import {
   writeInReadOnly
 } from "./refusals.ts"
 import type { RunningTransaction } from "./RunningTransaction.ts"
-import { hasEndedBySignal, hasSignal, restart, restartExit, suspend, TransactionSignal } from "./signals.ts"
+import { hasEndedByBailout, hasBailout, restart, restartExit, suspend, Bailout } from "./bailouts.ts"
 import type { ReadPoint, Snapshot } from "./Snapshot.ts"
 import { asStoreWork, type TransactionHandle } from "./Transaction.ts"
 import { type CommitHook, type Item, retry, type TxView } from "./TxView.ts"
@@ -134,8 +134,8 @@ export class Attempt implements TxView, TransactionHandle {
   declare savepoint: Savepoint | undefined
   /** Only in a branch: called once, when the branch has merged or is discarded. */
   declare onEnd: ((isMerged: boolean) => void) | undefined
-  /** Only in the root: the signal by which this attempt and its branches ask to wait. */
-  declare private retrySignal: TransactionSignal | undefined
+  /** Only in the root: the bailout by which this attempt and its branches ask to wait. */
+  declare private retryBailout: Bailout | undefined
 
   constructor(transaction: RunningTransaction, parent?: Attempt) {
     const { engine } = transaction
@@ -175,7 +175,7 @@ export class Attempt implements TxView, TransactionHandle {
     if (this.ending === undefined || (ending._tag === "Refused" && this.ending._tag !== "Refused")) this.ending = ending
   }
 
-  /** Aborts the attempt from inside an operation, and throws the signal that ends its body. */
+  /** Aborts the attempt from inside an operation, and throws the bailout that ends its body. */
   abandon(ending: Abort): never {
     this.abort(ending)
     throw restart
@@ -209,7 +209,7 @@ export class Attempt implements TxView, TransactionHandle {
 
   /** The result of an effect that asks this attempt to wait for a change. */
   get retryExit(): Exit.Exit<never> {
-    return Exit.die((this.root.retrySignal ??= new TransactionSignal("retry")))
+    return Exit.die((this.root.retryBailout ??= new Bailout("retry")))
   }
 
   /** Records that a fiber of the body asks to wait (`Tx.retry`). */
@@ -221,18 +221,18 @@ export class Attempt implements TxView, TransactionHandle {
   /**
    * Whether the attempt must wait for a change, although its body has ended with `exit`.
    *
-   * `Tx.retry` ends its fiber with a signal. A body could catch that signal with `catchCause`, and commit although its
-   * condition is not met. So the attempt waits if a fiber has called `Tx.retry`, and has not ended with the signal. A
-   * forked fiber that has ended with the signal does not count: the body may go on without that fiber, as a race does when another fiber wins.
+   * `Tx.retry` ends its fiber with a bailout. A body could catch that bailout with `catchCause`, and commit although its
+   * condition is not met. So the attempt waits if a fiber has called `Tx.retry`, and has not ended with the bailout. A
+   * forked fiber that has ended with the bailout does not count: the body may go on without that fiber, as a race does when another fiber wins.
    */
   isBlocked(exit: Exit.Exit<unknown, unknown>): boolean {
-    if (Exit.isFailure(exit) && hasSignal(exit.cause, this.root.retrySignal)) return true
-    return this.waitingFibers !== undefined && !this.waitingFibers.every(hasEndedBySignal)
+    if (Exit.isFailure(exit) && hasBailout(exit.cause, this.root.retryBailout)) return true
+    return this.waitingFibers !== undefined && !this.waitingFibers.every(hasEndedByBailout)
   }
 
   /** Whether a fiber that ends with `exit` has asked to wait for a change, or passes on that another one has. */
   hasAskedToWait(fiber: Fiber.Fiber<unknown, unknown>, exit: Exit.Exit<unknown, unknown>): boolean {
-    if (Exit.isFailure(exit) && hasSignal(exit.cause, this.root.retrySignal)) return true
+    if (Exit.isFailure(exit) && hasBailout(exit.cause, this.root.retryBailout)) return true
     return this.waitingFibers?.includes(fiber) === true
   }
 

@@ -44,7 +44,7 @@ export interface EngineParts {
   nextStartNumber(): number
 }
 
-/** Answers the reads of an attempt, all from one state. Each method may throw `suspend` or `restart` (`signals.ts`). */
+/** Answers the reads of an attempt, all from one state. Each method may throw `suspend` or `restart` (`bailouts.ts`). */
 export interface ReadSource {
   /** Loads `entry.base`. */
   cell(attempt: Attempt, entry: JournalEntry): void

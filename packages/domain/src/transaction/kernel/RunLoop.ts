@@ -53,12 +53,12 @@ import { isTransient } from "../../backend/errors.ts"
 import { isPromise, returnedPromise } from "../../backend/input/promises.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Attempt } from "./Attempt.ts"
-import { ForeignSignal } from "./defects.ts"
+import { ForeignBailout } from "./defects.ts"
 import { type Abort, type Ending, type OutdatedRead, wait } from "./Ending.ts"
 import { mayCommit, workAfterBody, workBeforeBody } from "./Participant.ts"
 import { tooManyRestarts } from "./refusals.ts"
 import type { RunningTransaction } from "./RunningTransaction.ts"
-import { isSignal } from "./signals.ts"
+import { isBailout } from "./bailouts.ts"
 
 /** The most restarts in a row. A transaction may need one for each collection that it uses. */
 export const maxRestarts = 256
@@ -123,8 +123,8 @@ export class RunLoop<A, E, R> {
     attempt.hasBodyEnded = true
     if (isBlocked) return this.waitForChange(attempt)
     if (Exit.isFailure(exit)) {
-      // This attempt has no ending, so the signal is that of another one. The next attempt would get it again.
-      if (isSignal(exit.cause)) return Exit.die(new ForeignSignal(attempt.label, Cause.squash(exit.cause)))
+      // This attempt has no ending, so the bailout is that of another one. The next attempt would get it again.
+      if (isBailout(exit.cause)) return Exit.die(new ForeignBailout(attempt.label, Cause.squash(exit.cause)))
       if (Cause.hasInterruptsOnly(exit.cause)) return exit
     }
     return this.commit(attempt, exit)

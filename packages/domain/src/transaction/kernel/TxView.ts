@@ -2,8 +2,8 @@
  * What an operation of a collection can do in its transaction: read and write cells of the store. It is synchronous,
  * and reads include the transaction's own writes.
  *
- * An operation is one synchronous function `(tx: TxView) => A`. If data is not in memory, a read throws a private
- * signal. The engine then fetches the data, undoes what the operation did, and calls the function again. So an
+ * An operation is one synchronous function `(tx: TxView) => A`. If data is not in memory, a read throws the symbol
+ * `suspend`. The engine then fetches the data, undoes what the operation did, and calls the function again. So an
  * operation must be repeatable. It reads before it writes where it can, has no effects outside `tx`, and never puts
  * `try` around calls of `tx`. `tx.prefetch` fetches several things in one round trip.
  *

@@ -10,7 +10,7 @@ import { isPromise, returnedPromise } from "../../backend/input/promises.ts"
 import * as StoreError from "../../backend/StoreError.ts"
 import { Attempt } from "./Attempt.ts"
 import { nestedTooDeeply } from "./refusals.ts"
-import { restart, restartExit } from "./signals.ts"
+import { restart, restartExit } from "./bailouts.ts"
 import { Transaction } from "./Transaction.ts"
 import { isPauseNear } from "./withoutYield.ts"
 

@@ -42,15 +42,15 @@ export class WaitInReadOnly extends Error {
   }
 }
 
-/** A body has failed with the signal that ended another attempt. Nothing was written. */
-export class ForeignSignal extends Error {
-  readonly _tag = "ForeignSignal"
-  constructor(label: string | undefined, signal: unknown) {
+/** A body has failed with the bailout that ended another attempt. Nothing was written. */
+export class ForeignBailout extends Error {
+  readonly _tag = "ForeignBailout"
+  constructor(label: string | undefined, bailout: unknown) {
     super(
-      `The transaction ${shown(label)} got the signal that has ended another attempt, from a Deferred, a fiber or a stored Exit. ` +
+      `The transaction ${shown(label)} got the bailout that has ended another attempt, from a Deferred, a fiber or a stored Exit. ` +
         "Nothing was written. Wrap work whose result is shared in Tx.outside.",
-      { cause: signal }
+      { cause: bailout }
     )
-    this.name = "ForeignSignal"
+    this.name = "ForeignBailout"
   }
 }

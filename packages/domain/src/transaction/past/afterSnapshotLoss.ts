@@ -3,7 +3,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { StoreClient } from "../client/StoreClient.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
 import type { Restart } from "../kernel/Ending.ts"
-import { restart, type TransactionSignal } from "../kernel/signals.ts"
+import { restart, type Bailout } from "../kernel/bailouts.ts"
 import type { Past } from "./Past.ts"
 import type { SnapshotLoss } from "./snapshotErrors.ts"
 
@@ -28,7 +28,7 @@ export const mayCheckReads = ({ transaction }: Attempt, loss: SnapshotLoss): boo
  * A transaction also outlives a move or a new epoch, and one gap, because a very busy store may forget a version before the
  * stream of changes has begun. That is not so if its caller has asked for one snapshot by `readOnly`.
  */
-export const endAfterSnapshotLoss = (attempt: Attempt, loss: SnapshotLoss): StoreError | TransactionSignal => {
+export const endAfterSnapshotLoss = (attempt: Attempt, loss: SnapshotLoss): StoreError | Bailout => {
   const { transaction } = attempt
   const mayOutlive = loss.cause === "other store" || (loss.cause === "gap" && !followsSnapshotLoss(attempt))
   const { isWriter, keepsSnapshot, options } = transaction

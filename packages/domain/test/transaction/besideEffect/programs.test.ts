@@ -1,7 +1,7 @@
 /**
  * The law, for generated programs whose callers share a cache and a resolver:
  * - Each transaction takes effect once and whole, or fails and leaves nothing.
- * - No caller sees a value that was not committed, or a signal.
+ * - No caller sees a value that was not committed, or a bailout.
  * - A transaction is refused only if the program lacks the cure.
  */
 import { Effect, Schema } from "effect"

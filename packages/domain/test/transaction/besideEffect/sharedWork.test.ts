@@ -89,7 +89,7 @@ describe.each(places)("a kept result %s", (place) => {
   )
 })
 
-describe.each(places)("a signal in a Deferred %s", (place) => {
+describe.each(places)("a bailout in a Deferred %s", (place) => {
   const once = (work: Work) =>
     Effect.map(Deferred.make<number, unknown>(), (result) =>
       Effect.andThen(
@@ -101,7 +101,7 @@ describe.each(places)("a signal in a Deferred %s", (place) => {
   it("restarts no later attempt", () =>
     runOn(place, function* (elsewhere) {
       const lost = Operation.make(Store, "lose", (tx) => tx.restart("the test asks for it"))
-      expect(yield* endOf(sell(elsewhere, yield* once(lost)))).toMatch(/ForeignSignal.*Tx.outside/)
+      expect(yield* endOf(sell(elsewhere, yield* once(lost)))).toMatch(/ForeignBailout.*Tx.outside/)
     }))
 
   it("makes no other transaction wait", () =>
@@ -109,7 +109,7 @@ describe.each(places)("a signal in a Deferred %s", (place) => {
       const result = yield* Deferred.make<number, unknown>()
       yield* Effect.forkChild(Tx.transact(Deferred.into(orders.take, result)))
       const other = Tx.orElse(Deferred.await(result), () => Effect.void)
-      expect(yield* endOf(Tx.transact(other))).toContain("ForeignSignal")
+      expect(yield* endOf(Tx.transact(other))).toContain("ForeignBailout")
     }))
 })
 

@@ -18,7 +18,7 @@ const refused: Record<string, Body> = {
   "a wrapped take with a time limit": Effect.timeoutOption(Tx.transact(orders.take), 100),
   "a time limit in a nested transaction": Tx.transact(Effect.timeout(orders.take, 100)),
   "a time limit inside the option": Tx.transactWith(Effect.timeout(orders.take, 100), { timeout: "1 day" }),
-  "a take whose signal is caught": Effect.timeout(Effect.exit(orders.take), 100),
+  "a take whose bailout is caught": Effect.timeout(Effect.exit(orders.take), 100),
   "a time limit whose defect is caught": Effect.exit(Effect.timeout(orders.take, 100)),
   "a time limit on a join": Effect.flatMap(Effect.forkChild(orders.take), (fiber) =>
     Effect.timeout(Fiber.join(fiber), 100)

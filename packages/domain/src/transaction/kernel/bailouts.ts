@@ -1,0 +1,55 @@
+/**
+ * A *bailout* is how a transaction ends its running body, to run it again at once or after a change.
+ *
+ * The bailouts travel as defects, so `Effect.catch`, `catchTag` and `Effect.retry` inside a body never see them.
+ * `catchCause` may see a bailout but can't swallow it, because the attempt remembers that it is aborted or waiting.
+ * Bailouts are never interruptions, so `onInterrupt` handlers run for real interruptions only.
+ *
+ * A `Deferred` or a fiber can pass a bailout on to another attempt, where it must have no effect. So an attempt restarts
+ * only if it is aborted itself, and waits only for the bailout that it has made itself (`Attempt.retryExit`).
+ */
+import * as Cause from "effect/Cause"
+import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
+import { typeId } from "../../core/typeId.ts"
+import { sharedByCopies } from "../../backend/copies.ts"
+
+/** A defect that is not a bug of the program. The attempt ends, and the transaction runs again. */
+export class Bailout {
+  static readonly is = typeId(this, "Bailout")
+  readonly _tag = "Bailout"
+  readonly kind: "restart" | "retry"
+  constructor(kind: "restart" | "retry") {
+    this.kind = kind
+  }
+  toString(): string {
+    return `Bailout(${this.kind}): an attempt is given up and its body will run again. If you got this from a shared result, wrap its work in Tx.outside`
+  }
+}
+
+/** Thrown by a read if data is not in memory yet. The operation runs again after the attempt's `suspension`. */
+export const suspend: unique symbol = Symbol.for("@weft/domain/suspend")
+
+/** Thrown by each use of an attempt that is aborted, with whatever ending. */
+export const restart: Bailout = sharedByCopies("restart", () => new Bailout("restart"))
+
+/** `restart` as the result of an effect. */
+export const restartExit: Exit.Exit<never> = Exit.die(restart)
+
+/** Whether a cause contains this very bailout. */
+export const hasBailout = (cause: Cause.Cause<unknown>, bailout: Bailout | undefined): boolean =>
+  bailout !== undefined && cause.reasons.some((reason) => Cause.isDieReason(reason) && reason.defect === bailout)
+
+/** Whether an effect has ended with a bailout or by interruption. */
+export const isWithoutResult = (exit: Exit.Exit<unknown, unknown>): boolean =>
+  Exit.isFailure(exit) && (isBailout(exit.cause) || Cause.hasInterrupts(exit.cause))
+
+/** The same for a fiber, which may still run. */
+export const hasEndedByBailout = (fiber: Fiber.Fiber<unknown, unknown>): boolean => {
+  const exit = fiber.pollUnsafe()
+  return exit !== undefined && isWithoutResult(exit)
+}
+
+/** Whether a cause contains the bailout that the attempt was given up. */
+export const isBailout = (cause: Cause.Cause<unknown>): boolean =>
+  cause.reasons.some((reason) => Cause.isDieReason(reason) && Bailout.is(reason.defect))
