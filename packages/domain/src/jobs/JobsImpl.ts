@@ -106,7 +106,7 @@ export interface JobsForClients<A, B> {
   /** Rechecks a job that waits for the call of its batch (`recheckBeforeStart.ts`). */
   readonly recheck: (id: RequestId, waitedMillis: number) => Effect.Effect<number | null, StoreError, any>
   /**
-   * Waits until the signal for cancels of the client's session has another version than `seen`. Returns the session's
+   * Waits until the wake key for cancels of the client's session has another version than `seen`. Returns the session's
    * cancelled runs.
    */
   readonly cancellations: (seen: number) => Effect.Effect<Cancellations, StoreError, any>

@@ -13,7 +13,7 @@ import {
   stampBytes,
   stampLength
 } from "../../src/core/keys/KeyCodec.ts"
-import { signalPart } from "../../src/core/keys/Signals.ts"
+import { wakeKeyPart } from "../../src/core/keys/WakeKeys.ts"
 import * as Prng from "../../testing/Prng.ts"
 import { decode, decodePart, format, hex } from "../../src/core/keys/KeyDecode.ts"
 import { isFullScale } from "../../testing/scale.ts"
@@ -261,5 +261,5 @@ describe("keys", () => {
   })
 })
 
-it("the channel of a signal is the MurmurHash3 of its subject, because keys in stores contain it", () =>
-  expect(signalPart("hello")).toBe(encodePart("signal:248bfa47")))
+it("the channel of a wake key is the MurmurHash3 of its subject, because keys in stores contain it", () =>
+  expect(wakeKeyPart("hello")).toBe(encodePart("signal:248bfa47")))

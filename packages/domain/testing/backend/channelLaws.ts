@@ -10,7 +10,7 @@ import type { Change, ChangesRequest, FollowedRange } from "../../src/core/commi
 import type { Version } from "../../src/core/commits/Version.ts"
 import { type Key, prefixEnd } from "../../src/core/keys/Key.ts"
 import { encode } from "../../src/core/keys/KeyCodec.ts"
-import { signalPart } from "../../src/core/keys/Signals.ts"
+import { wakeKeyPart } from "../../src/core/keys/WakeKeys.ts"
 import { Prng } from "../Prng.ts"
 import { commitToArray } from "./changeLaws.ts"
 import {
@@ -32,7 +32,7 @@ const below = (prefix: Key): FollowedRange => ({ start: prefix, end: prefixEnd(p
 
 const [users, mails] = [encode(["users"]), encode(["mails"])]
 const [idle, tree] = [encode(["mails", null, "idle"]), encode([null, "lock", "tree"])]
-const [ownSignal, otherSignal] = [signalPart("own"), signalPart("other")]
+const [ownWakeKey, otherWakeKey] = [wakeKeyPart("own"), wakeKeyPart("other")]
 
 const keys: ReadonlyArray<Key> = [
   "plain",
@@ -44,9 +44,9 @@ const keys: ReadonlyArray<Key> = [
   encode(["mails", null]),
   encode(["mails", false, "delayed", 1]),
   encode(["mails", false, 1]),
-  idle + ownSignal,
-  idle + otherSignal,
-  encode(["users", true]) + ownSignal,
+  idle + ownWakeKey,
+  idle + otherWakeKey,
+  encode(["users", true]) + ownWakeKey,
   encode([null, "lock"]),
   encode([null, "session", false, "one"]),
   encode([null, "lock", "other", 1]),
@@ -63,7 +63,7 @@ const parts: ReadonlyArray<FollowedRange> = [
   below(encode(["mails", false, 1])),
   below(encode([null, "lock"])),
   below(encode(["users", true, 1])),
-  { ...below(mails), suffix: ownSignal },
+  { ...below(mails), suffix: ownWakeKey },
   { ...below(users), suffix: encode(["ada"]) },
   { start: idle, end: prefixEnd(users) }
 ]
@@ -102,10 +102,10 @@ export const channelLaws: ReadonlyArray<Law> = [
     Effect.scoped(
       Effect.gen(function* () {
         const client = new Client(store, "one")
-        const [a, b, c] = ["a", "b", "c"].map((name) => idle + name + ownSignal) as [Key, Key, Key]
+        const [a, b, c] = ["a", "b", "c"].map((name) => idle + name + ownWakeKey) as [Key, Key, Key]
         const from = yield* versionOf(store)
-        const early = yield* client.write(set(a, "1"), set(b, "1"), set(c, "1"), set(`${idle}d${otherSignal}`, "1"))
-        const next = yield* follow(store, from, { ...below(mails), suffix: ownSignal })
+        const early = yield* client.write(set(a, "1"), set(b, "1"), set(c, "1"), set(`${idle}d${otherWakeKey}`, "1"))
+        const next = yield* follow(store, from, { ...below(mails), suffix: ownWakeKey })
         assert.deepEqual(commitToArray(yield* next), keysOnly(early, a, b, c))
         for (const [write, key] of [
           [take(idle, 1), a],
@@ -113,7 +113,7 @@ export const channelLaws: ReadonlyArray<Law> = [
           [deleteRange(idle, prefixEnd(idle)), c],
           [set(a, "2"), a]
         ] as const) {
-          yield* client.write(set(users + ownSignal, "1"))
+          yield* client.write(set(users + ownWakeKey, "1"))
           const version = yield* client.write(write)
           assert.deepEqual(commitToArray(yield* next), keysOnly(version, key))
         }

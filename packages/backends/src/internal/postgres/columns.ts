@@ -3,7 +3,7 @@ import type { Cell, CommitKeys } from "@weft/domain/core/commits/Commit"
 import { makeCell } from "@weft/domain/core/commits/shortLived"
 import { type Channel, everything } from "@weft/domain/core/keys/Channels"
 import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
-import { signalOf } from "@weft/domain/core/keys/Signals"
+import { wakeKeyOf } from "@weft/domain/core/keys/WakeKeys"
 import { Value } from "@weft/domain/core/values/Value"
 import { asBuffer } from "../shared/bytes.ts"
 
@@ -24,17 +24,17 @@ export const cellOf = (bytes: Uint8Array | null, version: number): Cell | undefi
   bytes === null ? undefined : makeCell(valueOf(bytes), version)
 
 /**
- * Returns channels as SQL takes them: the start and the end of each range of keys, in rising order, and then the signals. So a
+ * Returns channels as SQL takes them: the start and the end of each range of keys, in rising order, and then the wake keys. So a
  * key is in a range if an odd number of bounds are at or below it.
  */
 export const channelParams = (
   channels: ReadonlyArray<Channel>
-): readonly [bounds: ReadonlyArray<Uint8Array>, signals: ReadonlyArray<Uint8Array>] => {
-  const isSignal = (channel: Channel) => signalOf(channel) === channel
+): readonly [bounds: ReadonlyArray<Uint8Array>, wakeKeys: ReadonlyArray<Uint8Array>] => {
+  const isWakeKey = (channel: Channel) => wakeKeyOf(channel) === channel
   const bounds: Array<Key> = []
   for (const start of channels.toSorted())
     if (bounds.length === 0 || start >= bounds.at(-1)!) bounds.push(start, prefixEnd(start))
-  return [channels.includes(everything) ? [bytesOf("")] : bounds.map(bytesOf), channels.filter(isSignal).map(bytesOf)]
+  return [channels.includes(everything) ? [bytesOf("")] : bounds.map(bytesOf), channels.filter(isWakeKey).map(bytesOf)]
 }
 
 /** An array of numbers as SQL reads it. The driver refuses a list that has both small and large ones. */

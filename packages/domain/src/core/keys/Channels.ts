@@ -7,7 +7,7 @@
  * | `everything` | all keys | |
  * | a key up to its first zero byte | a collection, or a kind of Weft's own cells | `("mails")`, `(null, "lock")` |
  * | up to the end of the next string, if that names a part | a part of these | `("mails", false, "delayed")`, `(null, "lock", "tree")` |
- * | the last part of a signal (`Signals.ts`) | the keys that end with it | the cells of one idle worker |
+ * | the last part of a wake key (`WakeKeys.ts`) | the keys that end with it | the cells of one idle worker |
  *
  * A string names a part if it follows `null`, `false`, or the kind of one of Weft's own cells. Users' keys follow `true`.
  *
@@ -16,9 +16,9 @@
 import type { FollowedRange, ReadRequest } from "../commits/Commit.ts"
 import { type Key, prefixEnd } from "./Key.ts"
 import { typeBytes } from "./KeyCodec.ts"
-import { signalOf } from "./Signals.ts"
+import { wakeKeyOf } from "./WakeKeys.ts"
 
-/** What all keys of a channel begin with, or the signal that they end with. */
+/** What all keys of a channel begin with, or the wake key that they end with. */
 export type Channel = string
 
 /** The channel of all keys. */
@@ -47,13 +47,13 @@ export const prefixesOf = (key: Key): ReadonlyArray<Channel> => {
 
 /** Returns all channels on which a change of a key is reported. */
 export const channelsOf = (key: Key): ReadonlyArray<Channel> => {
-  const signal = signalOf(key)
-  return signal === undefined ? prefixesOf(key) : [...prefixesOf(key), signal]
+  const wakeKey = wakeKeyOf(key)
+  return wakeKey === undefined ? prefixesOf(key) : [...prefixesOf(key), wakeKey]
 }
 
 /** Returns the narrowest channel that has all keys of a range. */
 export const channelOf = ({ end, start, suffix = "" }: FollowedRange): Channel =>
-  signalOf(suffix) ?? prefixesOf(start).findLast((prefix) => end <= prefixEnd(prefix)) ?? everything
+  wakeKeyOf(suffix) ?? prefixesOf(start).findLast((prefix) => end <= prefixEnd(prefix)) ?? everything
 
 /** Returns channels that together have some keys and ranges. */
 export const channelsOfReads = ({ keys, ranges }: ReadRequest): Set<Channel> => {
@@ -75,19 +75,21 @@ export const widen = (
   ranges: ReadonlyArray<FollowedRange>
 ): ReadonlyArray<FollowedRange> | undefined => {
   const prefixes = new Set(ranges.map(({ end, start }) => channelOf({ start, end })))
-  const signals = new Map<string, FollowedRange>()
+  const wakeKeys = new Map<string, FollowedRange>()
   for (const key of keys) {
-    const suffix = signalOf(key)
+    const suffix = wakeKeyOf(key)
     if (suffix === undefined) prefixes.add(prefixOf(key))
     else {
       const start = prefixesOf(key)[1]!
-      signals.set(start + suffix, { start, end: prefixEnd(start), suffix })
+      wakeKeys.set(start + suffix, { start, end: prefixEnd(start), suffix })
     }
   }
   if (prefixes.has(everything)) return undefined
   const widest = [...prefixes].filter((prefix) => prefixesOf(prefix).every((p) => p === prefix || !prefixes.has(p)))
   return [
     ...widest.sort().map((start) => ({ start, end: prefixEnd(start) })),
-    ...[...signals.keys()].sort().flatMap((name) => (prefixes.has(signals.get(name)!.start) ? [] : signals.get(name)!))
+    ...[...wakeKeys.keys()]
+      .sort()
+      .flatMap((name) => (prefixes.has(wakeKeys.get(name)!.start) ? [] : wakeKeys.get(name)!))
   ]
 }

@@ -1,7 +1,7 @@
 /**
  * Tells a process which of its runs were cancelled. Each cancelled run has a cell until it ends. Waiting for a range of
- * such cells would make the process follow all commits of the store. So a cancel also writes a signal for the run's
- * session. The process waits only for that signal, and then reads the cells.
+ * such cells would make the process follow all commits of the store. So a cancel also writes a wake key for the run's
+ * session. The process waits only for that wake key, and then reads the cells.
  */
 import type { Key } from "../../core/keys/Key.ts"
 import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
@@ -26,20 +26,20 @@ export class CancelledRuns {
   /** Prefix of the cells of cancelled runs: `(name, null, "cancelled runs", session, run)`. */
   readonly #runs: Key
   /**
-   * Prefix of the signals: `(name, null, "cancel", session, signal)`. They use the channel of the session's idle
+   * Prefix of the wake keys: `(name, null, "cancel", session, wakeKey)`. They use the channel of the session's idle
    * workers, so the process needs no second subscription.
    */
-  readonly #signals: Key
+  readonly #wakeKeys: Key
   readonly #idleWorkers: IdleWorkers
 
   constructor(name: string, idleWorkers: IdleWorkers) {
     this.#runs = encode([name, null, "cancelled runs"])
-    this.#signals = encode([name, null, "cancel"])
+    this.#wakeKeys = encode([name, null, "cancel"])
     this.#idleWorkers = idleWorkers
   }
 
-  #signalOf(session: string): Key {
-    return this.#signals + this.#idleWorkers.endOf(session)
+  #wakeKeyOf(session: string): Key {
+    return this.#wakeKeys + this.#idleWorkers.endOf(session)
   }
 
   #keyOf({ id, record }: StoredJob): Key {
@@ -54,16 +54,16 @@ export class CancelledRuns {
       if (!isCancelledRun(after)) tx.delete(this.#keyOf(before))
     } else if (isCancelledRun(after)) {
       tx.set(this.#keyOf(after), marker)
-      tx.set(this.#signalOf(after.record.session!), marker)
+      tx.set(this.#wakeKeyOf(after.record.session!), marker)
     }
   }
 
   /**
-   * Waits until the signal of a session has another version than `seen`, and returns the session's cancelled runs.
+   * Waits until the wake key of a session has another version than `seen`, and returns the session's cancelled runs.
    * Before the first cancel, the version is 0.
    */
   next(tx: TxView, session: string, seen: number): Cancellations {
-    const version = tx.versionOf(this.#signalOf(session))
+    const version = tx.versionOf(this.#wakeKeyOf(session))
     if (version === seen) throw retry
     const start = this.#runs + encodePart(session)
     const cells = tx.range({ start, end: `${start}\xff` })
@@ -71,6 +71,6 @@ export class CancelledRuns {
   }
 
   removeSession(tx: TxView, session: string): void {
-    tx.delete(this.#signalOf(session))
+    tx.delete(this.#wakeKeyOf(session))
   }
 }

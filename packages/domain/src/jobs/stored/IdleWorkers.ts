@@ -8,7 +8,7 @@
  */
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
-import { signalPart } from "../../core/keys/Signals.ts"
+import { wakeKeyPart } from "../../core/keys/WakeKeys.ts"
 import { fromCounter } from "../../core/values/Value.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
 
@@ -16,7 +16,7 @@ const marker = fromCounter(0)
 
 export class IdleWorkers {
   /**
-   * Prefix of the list: `(name, null, "idle", running, began, since, session, signal)`.
+   * Prefix of the list: `(name, null, "idle", running, began, since, session, wakeKey)`.
    *
    * The worker with the fewest running jobs comes first, and among those the oldest worker. So a trickle of jobs goes
    * to one process, whose code and caches stay warm, while the others sleep. The scheduler is the newest worker
@@ -42,9 +42,9 @@ export class IdleWorkers {
     return this.list + encode([running, began, since]) + this.endOf(session)
   }
 
-  /** Returns the last two parts of the key of each signal for a session. All these signals are on one channel. */
+  /** Returns the last two parts of the key of each wake key for a session. All these wake keys are on one channel. */
   endOf(session: string): Key {
-    return encodePart(session) + signalPart(this.list + session)
+    return encodePart(session) + wakeKeyPart(this.list + session)
   }
 
   /** Removes the cell of a worker, whether it was woken or not. */

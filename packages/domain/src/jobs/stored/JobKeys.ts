@@ -10,7 +10,7 @@ import type { Range } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
-import { signalPart } from "../../core/keys/Signals.ts"
+import { wakeKeyPart } from "../../core/keys/WakeKeys.ts"
 import type { Value } from "../../core/values/Value.ts"
 import type { Item } from "../../transaction/kernel/TxView.ts"
 import * as JobSchemas from "../types/JobSchemas.ts"
@@ -111,7 +111,7 @@ export class JobKeys {
   /** `(name, null, "outcome", id, serial)`: how a job has ended whose id a newer job has now (`outcomes.ts`). */
   readonly outcomes: Key
   /**
-   * Key of the cell that names the scheduler: `(name, null, "scheduler", signal)`. The scheduler is the one worker that
+   * Key of the cell that names the scheduler: `(name, null, "scheduler", wakeKey)`. The scheduler is the one worker that
    * makes delayed jobs ready (`Maintenance.ts`).
    */
   readonly scheduler: Key
@@ -126,7 +126,7 @@ export class JobKeys {
   readonly failingCounter: Key
   /** `(name, null, "set aside", since, time, id)`: an index of the delayed jobs that a process could not read. */
   readonly setAside: Key
-  /** `(name, null, "set aside jobs", signal)`: the counter of the cells in `setAside`, on the channel of `scheduler`. */
+  /** `(name, null, "set aside jobs", wakeKey)`: the counter of the cells in `setAside`, on the channel of `scheduler`. */
   readonly setAsideCounter: Key
   /** `(name, null, "children", id, isSettled, index)`: the children of a job (`flows.ts`). */
   readonly children: Key
@@ -151,12 +151,12 @@ export class JobKeys {
     this.next = others + encodePart("next")
     this.values = others + encodePart("value")
     this.outcomes = others + encodePart("outcome")
-    this.scheduler = others + encodePart("scheduler") + signalPart(name)
+    this.scheduler = others + encodePart("scheduler") + wakeKeyPart(name)
     this.urgent = others + encodePart("urgent")
     this.failing = others + encodePart("failing")
     this.failingCounter = others + encodePart("failing jobs")
     this.setAside = others + encodePart("set aside")
-    this.setAsideCounter = others + encodePart("set aside jobs") + signalPart(name)
+    this.setAsideCounter = others + encodePart("set aside jobs") + wakeKeyPart(name)
     this.children = others + encodePart("children")
     this.parentQueues = others + encodePart("parent queue")
     this.schedules = others + encodePart("schedule")

@@ -1,5 +1,5 @@
 /**
- * Interrupts the handlers of jobs that were cancelled. To learn of cancels, the process must wait for a signal in the
+ * Interrupts the handlers of jobs that were cancelled. To learn of cancels, the process must wait for a wake key in the
  * store, which costs round trips. Most jobs end before a cancel could reach them. So the process watches only while
  * some handler has run for a while. Clients of a server use this too, so it imports nothing of the engine.
  */

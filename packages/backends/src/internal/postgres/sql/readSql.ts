@@ -5,7 +5,7 @@
  *
  * Versions leave the server as float8, which holds each safe integer, and which the driver reads as a number.
  */
-import { signalBytes } from "@weft/domain/core/keys/Signals"
+import { wakeKeyBytes } from "@weft/domain/core/keys/WakeKeys"
 import { maxRecentCommits } from "@weft/domain/core/machine/KeyLog"
 import { maxSentValueBytes, maxSentValues } from "@weft/domain/internal"
 import { type Columns, declared } from "../commitCodec.ts"
@@ -30,9 +30,9 @@ const maxBatchValueBytes = 256 * 1024 * 1024
 /** Whether a key is in one of the ranges that `channelParams` makes. That takes a fifth of the time of cutting the key. */
 const isOn = (key: string, bounds: string): string => `(width_bucket(${key}, ${bounds}) % 2 = 1)`
 
-/** The same, or it is one of some signals. */
-const isFollowed = (key: string, bounds: string, signals: string): string => `(${isOn(key, bounds)}
-        or cardinality(${signals}) > 0 and substring(${key} from length(${key}) - ${signalBytes - 1}) = any (${signals}))`
+/** The same, or it is one of some wake keys. */
+const isFollowed = (key: string, bounds: string, wakeKeys: string): string => `(${isOn(key, bounds)}
+        or cardinality(${wakeKeys}) > 0 and substring(${key} from length(${key}) - ${wakeKeyBytes - 1}) = any (${wakeKeys}))`
 
 /** Whether the log has the commits after a version, and they are few enough to look at. */
 const isRecent = (version: string): string =>
@@ -210,8 +210,8 @@ const readLog = (schema: string): string => `
 -- "old_channels", and the new ones on those in "new_channels". The last row has the version at which the page ends, and may
 -- have no commits.
 create or replace function ${schema}.read_log(
-  namespace text, seen bigint, seen_place text, after_version bigint, channels bytea[], signals bytea[],
-  old_channels bytea[], old_signals bytea[], new_channels bytea[], new_signals bytea[], safe_bytes bigint
+  namespace text, seen bigint, seen_place text, after_version bigint, channels bytea[], wake_keys bytea[],
+  old_channels bytea[], old_wake_keys bytea[], new_channels bytea[], new_wake_keys bytea[], safe_bytes bigint
 )
 returns table (
   store_version float8, is_overdue boolean, log_start float8, expiring float8, last_version float8,
@@ -234,7 +234,7 @@ begin
     for batch in
       select * from ${schema}.log l
       where l.store = head.id and l.version > after_version and l.version <= head.durable
-        and exists (select from (select unnest(l.keys) as key) u where ${isFollowed("u.key", "channels", "signals")})
+        and exists (select from (select unnest(l.keys) as key) u where ${isFollowed("u.key", "channels", "wake_keys")})
       order by l.version
     loop
       last_version := batch.version;
@@ -242,14 +242,14 @@ begin
         array_agg(case when c.has_old then c.old_value end), array_agg(case when c.has_new then c.new_value end)
       into keys, versions, old_versions, old_values, new_values
       from (
-        select u.*, ${isFollowed("u.key", "old_channels", "old_signals")} as has_old,
-          ${isFollowed("u.key", "new_channels", "new_signals")} as has_new
+        select u.*, ${isFollowed("u.key", "old_channels", "old_wake_keys")} as has_old,
+          ${isFollowed("u.key", "new_channels", "new_wake_keys")} as has_new
         from unnest(
           batch.keys, batch.versions, batch.old_versions,
-          case when cardinality(old_channels || old_signals) > 0 then batch.old_values end,
-          case when cardinality(new_channels || new_signals) > 0 then batch.new_values end
+          case when cardinality(old_channels || old_wake_keys) > 0 then batch.old_values end,
+          case when cardinality(new_channels || new_wake_keys) > 0 then batch.new_values end
         ) u(key, version, old_version, old_value, new_value)
-        where ${isFollowed("u.key", "channels", "signals")}
+        where ${isFollowed("u.key", "channels", "wake_keys")}
       ) c;
       if ${hasReference("old_values")} or ${hasReference("new_values")} then
         if (select sum(${sizeOf("v")}) from unnest(old_values || new_values) v) > ${maxBatchValueBytes} then

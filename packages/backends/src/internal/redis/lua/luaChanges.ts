@@ -16,7 +16,7 @@
  * The second part is a batch as in the stream `changes`. It is missing if it is too large.
  */
 import { typeBytes } from "@weft/domain/core/keys/KeyCodec"
-import { signalBytes, signalMarker } from "@weft/domain/core/keys/Signals"
+import { wakeKeyBytes, wakeKeyMarker } from "@weft/domain/core/keys/WakeKeys"
 import { openLua } from "./luaOpen.ts"
 import {
   changeElements,
@@ -54,8 +54,8 @@ local function channelsOf(k)
     if a ~= ${typeBytes.null} and a ~= ${typeBytes.false} then b = byte(k) == ${typeBytes.null} and a end
     second = b == ${typeBytes.string} and find(k, '\0', first + 1, true)
   end
-  local isSignal = #k > ${signalBytes} and find(k, '${luaBytes(signalMarker)}', -${signalBytes}, true) == #k - ${signalBytes - 1}
-  return first and sub(k, 1, first) or false, second and sub(k, 1, second) or false, isSignal and sub(k, -${signalBytes})
+  local isWakeKey = #k > ${wakeKeyBytes} and find(k, '${luaBytes(wakeKeyMarker)}', -${wakeKeyBytes}, true) == #k - ${wakeKeyBytes - 1}
+  return first and sub(k, 1, first) or false, second and sub(k, 1, second) or false, isWakeKey and sub(k, -${wakeKeyBytes})
 end
 -- Adds the change at record[j] to a list of commits. The detail is 1 for its key, 2 with the old cell, 3 with both.
 local function addChange(list, record, j, detail)
@@ -86,10 +86,10 @@ ${channelsLua}
   addChannel('')
   for _, touched in ipairs(commits) do
     for j = 2, #touched do
-      local whole, part, signal = channelsOf(touched[j])
+      local whole, part, wakeKey = channelsOf(touched[j])
       if not indexOf[whole] then addChannel(whole) end
       if part and not indexOf[part] then addChannel(part) end
-      if signal then addChannel(signal) end
+      if wakeKey then addChannel(wakeKey) end
     end
   end
   -- If the server does not tell which channels have subscribers, the script publishes on all.
@@ -108,11 +108,11 @@ ${channelsLua}
     end
     for _, record in ipairs(records) do
       for j = ${recordHeader + 1}, #record, ${changeElements} do
-        local whole, part, signal = channelsOf(record[j])
+        local whole, part, wakeKey = channelsOf(record[j])
         report('', record, j)
         report(whole, record, j)
         report(part, record, j)
-        report(signal, record, j)
+        report(wakeKey, record, j)
       end
     end
   end
@@ -145,8 +145,8 @@ local history, version, kept = ${meta.history}, ${meta.version}, ${meta.kept}
 local from, wanted = payload[1], { [''] = 0 }
 for j = 2, #payload, 2 do wanted[payload[j]] = max(wanted[payload[j]] or 0, payload[j + 1]) end
 local function detailOf(k)
-  local whole, part, signal = channelsOf(k)
-  return max(wanted[''], wanted[whole] or 0, wanted[part] or 0, wanted[signal] or 0)
+  local whole, part, wakeKey = channelsOf(k)
+  return max(wanted[''], wanted[whole] or 0, wanted[part] or 0, wanted[wakeKey] or 0)
 end
 local function isWanted(touched)
   for _, commit in ipairs(touched) do

@@ -7,7 +7,7 @@ import { wholeNumber } from "../../../backend/input/numbers.ts"
 import type { Collection } from "../../../collections/base/Collection.ts"
 import type { Key } from "../../../core/keys/Key.ts"
 import { encode } from "../../../core/keys/KeyCodec.ts"
-import { signalPart } from "../../../core/keys/Signals.ts"
+import { wakeKeyPart } from "../../../core/keys/WakeKeys.ts"
 import { jsonOf, jsonValue } from "../../../core/values/JsonValue.ts"
 import type { Value } from "../../../core/values/Value.ts"
 import { nowMillisAfter } from "../../../due/FutureTimes.ts"
@@ -15,8 +15,8 @@ import type { TxView } from "../../../transaction/kernel/TxView.ts"
 import type { Controls, Limits, QueueControls } from "../../types/ControlTypes.ts"
 import { finiteMillis, rateOf } from "../newJob.ts"
 
-/** Returns the key of the controls. It is a signal on the scheduler's channel, to which workers listen anyway. */
-export const controlsKey = (name: string): Key => encode([name, null, "controls"]) + signalPart(name)
+/** Returns the key of the controls. It is a wake key on the scheduler's channel, to which workers listen anyway. */
+export const controlsKey = (name: string): Key => encode([name, null, "controls"]) + wakeKeyPart(name)
 
 const none: Controls = Object.freeze({ isPaused: false })
 

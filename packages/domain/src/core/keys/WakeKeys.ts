@@ -1,0 +1,25 @@
+/**
+ * A *wake key* is a key whose last part names a channel (`Channels.ts`). A process that waits only for wake keys hears nothing
+ * of the other keys of their collection.
+ */
+import type { Key } from "./Key.ts"
+import { encodePart } from "./KeyCodec.ts"
+import { murmur3 } from "./murmur3.ts"
+
+const digits = 8
+
+/** The last part of a wake key is this, the digits of its channel, and a zero byte. */
+export const wakeKeyMarker: Key = encodePart("signal:").slice(0, -1)
+
+/** Bytes of that part. */
+export const wakeKeyBytes = wakeKeyMarker.length + digits + 1
+
+/** Returns the last part for the wake keys of a subject. Two subjects rarely share a channel, which costs only messages. */
+export const wakeKeyPart = (subject: string): Key =>
+  `${wakeKeyMarker}${murmur3(subject).toString(16).padStart(digits, "0")}\0`
+
+/** Returns the last part of a wake key, or `undefined` for any other key. */
+export const wakeKeyOf = (key: Key): Key | undefined =>
+  key.length >= wakeKeyBytes && key.startsWith(wakeKeyMarker, key.length - wakeKeyBytes)
+    ? key.slice(-wakeKeyBytes)
+    : undefined
