@@ -4,7 +4,7 @@
  *
  * 1. The values of the application's own Schema are read as they are.
  * 2. A migration that matches runs, even if the values would also fit without it.
- * 3. Values never cross a migration that another process has recorded (`Lineage.ts`).
+ * 3. Values never cross a migration that another process has recorded (`ShapeOrder.ts`).
  * 4. Values of a compatible schema are read as they are.
  * 5. Values of a newer schema are read without their new optional fields. A schema is newer if it can read everything
  *    that this process writes, or if it was registered after this application's own.
@@ -14,7 +14,7 @@ import { schemaMismatch, undecodable } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import type { Key } from "../core/keys/Key.ts"
 import { format, formatEntry } from "../core/keys/KeyDecode.ts"
-import * as Lineage from "../core/values/Lineage.ts"
+import * as ShapeOrder from "../core/values/ShapeOrder.ts"
 import type { Shape } from "../core/values/Shape.ts"
 import { describe, differences } from "../core/values/ShapeDifference.ts"
 import type { PreparedMigration } from "./Migration.ts"
@@ -112,7 +112,7 @@ const hasMigrationElsewhere =
 const descriptions = new WeakMap<SchemaRecord, Description>()
 
 /**
- * Parses the description of a stored schema. Returns the same object each time, because `Lineage.fits` caches its
+ * Parses the description of a stored schema. Returns the same object each time, because `ShapeOrder.fits` caches its
  * results by the identity of shapes.
  */
 const descriptionOf = (record: SchemaRecord): Description => {
@@ -133,8 +133,8 @@ export class Comparison {
    * newest.
    */
   readonly #ownNumber: number
-  #knownLines: ReadonlyArray<Lineage.Line> | undefined
-  #recordedLines: ReadonlyArray<Lineage.Line> | undefined
+  #knownLines: ReadonlyArray<ShapeOrder.Line> | undefined
+  #recordedLines: ReadonlyArray<ShapeOrder.Line> | undefined
 
   constructor(declared: Declared, stored: StoredSchemas) {
     this.#declared = declared
@@ -146,7 +146,7 @@ export class Comparison {
   }
 
   /** The migrations that the store has recorded. */
-  get #recordedSteps(): ReadonlyArray<Lineage.Step> {
+  get #recordedSteps(): ReadonlyArray<ShapeOrder.Step> {
     const { migrations, readThrough } = this.stored.history
     return [
       ...migrations.map(({ from, to }) => ({ from, to: this.#numbered(to) })),
@@ -159,33 +159,35 @@ export class Comparison {
   }
 
   /** The schemas of values that are neither dropped nor retired. */
-  get #inUse(): ReadonlyArray<Lineage.Numbered> {
+  get #inUse(): ReadonlyArray<ShapeOrder.Numbered> {
     return this.#records
       .filter((each) => !this.stored.history.retired.includes(each.number) && descriptionOf(each).value !== undefined)
       .map(({ number }) => this.#numbered(number))
   }
 
-  #numbered(number: number): Lineage.Numbered {
+  #numbered(number: number): ShapeOrder.Numbered {
     return { shape: descriptionOf(this.stored.records.find((each) => each.number === number)!).value!, number }
   }
 
   /** Returns a shape with the number of its schema, or with `otherwise` if the store has none. */
-  #withNumber(shape: Shape, otherwise = Number.POSITIVE_INFINITY): Lineage.Numbered {
+  #withNumber(shape: Shape, otherwise = Number.POSITIVE_INFINITY): ShapeOrder.Numbered {
     const record = this.#records.find((each) => {
       const { value } = descriptionOf(each)
-      return value !== undefined && Lineage.isSame(value, shape)
+      return value !== undefined && ShapeOrder.isSame(value, shape)
     })
     return { shape, number: record?.number ?? otherwise }
   }
 
-  get #linesOfStore(): ReadonlyArray<Lineage.Line> {
-    return (this.#recordedLines ??= Lineage.linesOf(this.#recordedSteps))
+  get #linesOfStore(): ReadonlyArray<ShapeOrder.Line> {
+    return (this.#recordedLines ??= ShapeOrder.linesOf(this.#recordedSteps))
   }
 
   /** Whether the store knows of a migration from this shape to the application's Schema. */
   #isRecorded({ shape }: PreparedMigration): boolean {
     const own = this.#declared.description.value!
-    return this.#recordedSteps.some(({ from, to }) => Lineage.isSame(from, shape) && Lineage.isSame(to.shape, own))
+    return this.#recordedSteps.some(
+      ({ from, to }) => ShapeOrder.isSame(from, shape) && ShapeOrder.isSame(to.shape, own)
+    )
   }
 
   /**
@@ -206,11 +208,11 @@ export class Comparison {
       .filter(({ reading }) => reading?.how === "migrate" && unknown.includes(reading.migrations[0]!))
       .filter(({ number }) => !dropped.includes(number) && !retired.includes(number))
     const own = this.#declared.description.value!
-    if (converted.length === 0 || this.#inUse.some(({ shape }) => Lineage.isSame(shape, own)))
+    if (converted.length === 0 || this.#inUse.some(({ shape }) => ShapeOrder.isSame(shape, own)))
       return { shapes: [], isInvisible: false }
     return {
       shapes: unknown.map(({ shape }) => shape),
-      isInvisible: converted.some(({ number }) => Lineage.fits(this.#numbered(number).shape, own))
+      isInvisible: converted.some(({ number }) => ShapeOrder.fits(this.#numbered(number).shape, own))
     }
   }
 
@@ -223,7 +225,9 @@ export class Comparison {
     return this.stored.history.fenced.find(({ isLifted, number, to }) =>
       this.isRegistered
         ? number === own.number
-        : isLifted !== true && own.shape !== undefined && Lineage.isBefore(own, this.#numbered(to), this.#linesOfStore)
+        : isLifted !== true &&
+          own.shape !== undefined &&
+          ShapeOrder.isBefore(own, this.#numbered(to), this.#linesOfStore)
     )
   }
 
@@ -236,18 +240,18 @@ export class Comparison {
   }
 
   /**
-   * The lines between old and new shapes (`Lineage.ts`), from the application's migrations and from those that the
+   * The lines between old and new shapes (`ShapeOrder.ts`), from the application's migrations and from those that the
    * store has recorded.
    */
-  get #lines(): ReadonlyArray<Lineage.Line> {
+  get #lines(): ReadonlyArray<ShapeOrder.Line> {
     const to = { shape: this.#declared.description.value!, number: this.#ownNumber }
     const ownSteps = this.#forward.map(({ shape }) => ({ from: shape, to }))
-    return (this.#knownLines ??= Lineage.linesOf([...ownSteps, ...this.#recordedSteps]))
+    return (this.#knownLines ??= ShapeOrder.linesOf([...ownSteps, ...this.#recordedSteps]))
   }
 
   /** Returns the line that the recorded migrations from a shape draw, if there are any. */
-  #recordedLine(shape: Shape): Lineage.Line | undefined {
-    return this.#linesOfStore.find(({ from }) => Lineage.isSame(from, shape))
+  #recordedLine(shape: Shape): ShapeOrder.Line | undefined {
+    return this.#linesOfStore.find(({ from }) => ShapeOrder.isSame(from, shape))
   }
 
   /**
@@ -256,15 +260,15 @@ export class Comparison {
    */
   get migratedFrom(): ReadonlyArray<Shape> {
     const own = { shape: this.#declared.description.value!, number: this.#ownNumber }
-    return this.#lines.filter((line) => Lineage.isPast(own, line)).map(({ from }) => from)
+    return this.#lines.filter((line) => ShapeOrder.isPast(own, line)).map(({ from }) => from)
   }
 
-  #whyNotMatching(stored: Lineage.Numbered, { isBack, shape }: PreparedMigration): ReadonlyArray<string> {
+  #whyNotMatching(stored: ShapeOrder.Numbered, { isBack, shape }: PreparedMigration): ReadonlyArray<string> {
     if (isBack === true && this.#fitsOwnRatherThan(stored.shape, shape)) return ["value: it needs no migration back"]
     // The values of an earlier, narrower Schema also fit the later one, but the forward migration has never converted them.
-    if (isBack === true && stored.number < this.#ownNumber && !Lineage.fits(shape, stored.shape))
+    if (isBack === true && stored.number < this.#ownNumber && !ShapeOrder.fits(shape, stored.shape))
       return ["value: it is no later form of the Schema of the migration back"]
-    return Lineage.whyNotMatching(stored, this.#withNumber(shape), this.#lines)
+    return ShapeOrder.whyNotMatching(stored, this.#withNumber(shape), this.#lines)
   }
 
   /**
@@ -272,7 +276,7 @@ export class Comparison {
    * exactly a migration's `from`.
    */
   #fitsOwnRatherThan(stored: Shape, from: Shape): boolean {
-    return Lineage.fits(stored, this.#declared.description.value!) && !Lineage.isSame(stored, from)
+    return ShapeOrder.fits(stored, this.#declared.description.value!) && !ShapeOrder.isSame(stored, from)
   }
 
   /**
@@ -280,21 +284,21 @@ export class Comparison {
    * is in use already, and the migration is new and from a wider Schema. It would then also match older values that
    * were read as they are so far, and silently convert them.
    */
-  #mayBeBack(stored: Lineage.Numbered, { isBack, shape }: PreparedMigration): boolean {
+  #mayBeBack(stored: ShapeOrder.Numbered, { isBack, shape }: PreparedMigration): boolean {
     const own = { shape: this.#declared.description.value!, number: this.#ownNumber }
     if (isBack === true || !this.isRegistered || stored.number > own.number) return false
-    if (!this.#fitsOwnRatherThan(stored.shape, shape) || !Lineage.fits(own.shape, shape)) return false
+    if (!this.#fitsOwnRatherThan(stored.shape, shape) || !ShapeOrder.fits(own.shape, shape)) return false
     // The wider Schema has written without a migration, so there is none to undo. This release removes its fields again.
     if (this.#hasGrownInto(shape)) return false
     const line = this.#recordedLine(shape)
-    return line === undefined || !Lineage.isPast(own, line)
+    return line === undefined || !ShapeOrder.isPast(own, line)
   }
 
   /** The migrations that must convert the values of a shape, the best first. */
-  migrationsFrom(stored: Lineage.Numbered): ReadonlyArray<PreparedMigration> {
+  migrationsFrom(stored: ShapeOrder.Numbered): ReadonlyArray<PreparedMigration> {
     const { description, migrations } = this.#declared
-    if (migrations.length === 0 || Lineage.isSame(stored.shape, description.value!)) return []
-    return Lineage.bestFirst(migrations.filter((each) => this.#whyNotMatching(stored, each).length === 0))
+    if (migrations.length === 0 || ShapeOrder.isSame(stored.shape, description.value!)) return []
+    return ShapeOrder.bestFirst(migrations.filter((each) => this.#whyNotMatching(stored, each).length === 0))
   }
 
   verdictOn(record: SchemaRecord): Verdict {
@@ -316,7 +320,7 @@ export class Comparison {
     return this.#forward.some(
       (each) =>
         !this.#isRecorded(each) &&
-        Lineage.isBefore(this.#numbered(record.number), this.#withNumber(each.shape), this.#linesOfStore)
+        ShapeOrder.isBefore(this.#numbered(record.number), this.#withNumber(each.shape), this.#linesOfStore)
     )
   }
 
@@ -382,12 +386,12 @@ export class Comparison {
     if (migrations.length > 0) {
       // An application may have declared its way back as a plain migration. The store knows which Schema came first.
       const isNewer =
-        migrations[0]!.isBack === true || (number > own.number && Lineage.isBefore(own, stored, this.#lines))
+        migrations[0]!.isBack === true || (number > own.number && ShapeOrder.isBefore(own, stored, this.#lines))
       return { number, reading: { how: "migrate", migrations, isNewer } }
     }
     const why = differences(stored.shape, own.shape)
-    const needsMigration = Lineage.isBefore(stored, own, this.#lines)
-    const wasMigrated = Lineage.isBefore(own, stored, this.#lines)
+    const needsMigration = ShapeOrder.isBefore(stored, own, this.#lines)
+    const wasMigrated = ShapeOrder.isBefore(own, stored, this.#lines)
     if (why.length === 0 && !needsMigration && !wasMigrated) return { number, reading: undefined }
     if (needsMigration) {
       return this.#needsMigration(stored, [...why, hasMigrationElsewhere])
@@ -431,8 +435,10 @@ export class Comparison {
   /** Whether a later schema in use has this shape, and reads the values of the application's schema as they are. */
   #hasGrownInto(shape: Shape): boolean {
     const own = { shape: this.#declared.description.value!, number: this.#ownNumber }
-    const later = this.#inUse.find((each) => each.number > own.number && Lineage.isSame(each.shape, shape))
-    return later !== undefined && Lineage.fits(own.shape, shape) && !Lineage.isBefore(own, later, this.#linesOfStore)
+    const later = this.#inUse.find((each) => each.number > own.number && ShapeOrder.isSame(each.shape, shape))
+    return (
+      later !== undefined && ShapeOrder.fits(own.shape, shape) && !ShapeOrder.isBefore(own, later, this.#linesOfStore)
+    )
   }
 
   /** The schemas in use whose values the application neither converts nor reads as they are. */
@@ -451,9 +457,9 @@ export class Comparison {
   #sharedReading({ number }: SchemaRecord): Reading | undefined {
     const stored = this.#numbered(number)
     const own = { shape: this.#declared.description.value!, number: this.#ownNumber }
-    const hasGrown = (from: Lineage.Numbered, to: Lineage.Numbered) =>
-      Lineage.fits(from.shape, to.shape) &&
-      this.#lines.every((line) => Lineage.isPast(from, line) === Lineage.isPast(to, line))
+    const hasGrown = (from: ShapeOrder.Numbered, to: ShapeOrder.Numbered) =>
+      ShapeOrder.fits(from.shape, to.shape) &&
+      this.#lines.every((line) => ShapeOrder.isPast(from, line) === ShapeOrder.isPast(to, line))
     if (![own, ...this.#inUse].some((origin) => hasGrown(origin, own) && hasGrown(origin, stored))) return undefined
     const why = differences(stored.shape, own.shape)
     const { read } = newerReader(stored, own.shape, (key) => newerValue(key, number, why, this.#declared.part))
@@ -468,9 +474,9 @@ export class Comparison {
     const shape = this.#declared.description.value
     const inUse = this.#inUse
     const running = inUse.at(-1)
-    if (shape === undefined || running === undefined || Lineage.isSame(running.shape, shape)) return undefined
+    if (shape === undefined || running === undefined || ShapeOrder.isSame(running.shape, shape)) return undefined
     const { reading } = this.verdictOn(this.#records.find(({ number }) => number === running.number)!)
-    const twin = inUse.find((each) => Lineage.isSame(each.shape, shape))
+    const twin = inUse.find((each) => ShapeOrder.isSame(each.shape, shape))
     const start = `${this.#label} gets a new Schema. The running release (schema number ${running.number}) will`
     if (reading?.how === "migrate") {
       if (reading.isNewer || (twin !== undefined && this.#isRecorded(reading.migrations[0]!))) return undefined
@@ -479,7 +485,7 @@ export class Comparison {
       return `${start} fail with Undecodable for each value that this one writes${others}, also after a rollback. That is not so if it has a Migrations.migrationBack. Otherwise first deploy it with one`
     }
     if (reading !== undefined || twin !== undefined) return undefined
-    const isReadable = Lineage.fits(Lineage.withoutNewFields(shape, running.shape), running.shape)
+    const isReadable = ShapeOrder.fits(ShapeOrder.withoutNewFields(shape, running.shape), running.shape)
     const what = isReadable ? "updates a value that has a new field" : "reads a value that only the new Schema allows"
     return `${start} fail with Undecodable if it ${what}, also after a rollback. To prevent that, write such values only when that release is gone`
   }
@@ -495,7 +501,7 @@ export class Comparison {
     return { number, reading, warning, isRetirable: true }
   }
 
-  #needsMigration(stored: Lineage.Numbered, why: ReadonlyArray<string>): Verdict {
+  #needsMigration(stored: ShapeOrder.Numbered, why: ReadonlyArray<string>): Verdict {
     const { number } = stored
     const details = this.#forward.map((each) => this.#unmatched(stored, each)).join("")
     if (this.#declared.part !== undefined) return this.#partNeedsMigration(number, listOf(why) + details)
@@ -526,10 +532,12 @@ export class Comparison {
     const shape = descriptionOf(record).value
     if (shape === undefined) return false
     const { number } = record
-    return Lineage.fits(shape, this.#declared.description.value!) || this.migrationsFrom({ shape, number }).length > 0
+    return (
+      ShapeOrder.fits(shape, this.#declared.description.value!) || this.migrationsFrom({ shape, number }).length > 0
+    )
   }
 
-  #unmatched(stored: Lineage.Numbered, migration: PreparedMigration): string {
+  #unmatched(stored: ShapeOrder.Numbered, migration: PreparedMigration): string {
     const why = listOf(this.#whyNotMatching(stored, migration))
     return `The migration from ${describe(migration.shape)} does not match schema number ${stored.number}:\n${why}`
   }
@@ -549,10 +557,10 @@ export class Comparison {
       return [{ shape: descriptionOf(record).value!, number, reading }]
     })
     const isReadUnconverted = ({ reading, shape }: (typeof inUse)[number]) =>
-      (reading === undefined || reading.how === "newer") && !Lineage.isSame(shape, description.value!)
+      (reading === undefined || reading.how === "newer") && !ShapeOrder.isSame(shape, description.value!)
     return migrations.flatMap((migration) => {
       const line = this.#recordedLine(migration.shape)
-      const others = inUse.filter((each) => line === undefined || !Lineage.isPast(each, line))
+      const others = inUse.filter((each) => line === undefined || !ShapeOrder.isPast(each, line))
       if (used.includes(migration) || others.length === 0) return []
       const details = others.map((each) => this.#unmatched(each, migration)).join("")
       const report = `${this.#label} has a migration that matches no stored schema.\n${details}`

@@ -1,7 +1,7 @@
 /** Generates the releases of an application: the Schema of one collection, its migrations and its index. */
 import * as Hash from "effect/Hash"
 import * as Schema from "effect/Schema"
-import { fits, isSame } from "../../src/core/values/Lineage.ts"
+import { fits, isSame } from "../../src/core/values/ShapeOrder.ts"
 import * as Shape from "../../src/core/values/Shape.ts"
 import { Prng } from "../Prng.ts"
 import { drawAllowedChange, drawNewLiteral, drawOtherChange } from "../schemas/changes.ts"

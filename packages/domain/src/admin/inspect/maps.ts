@@ -8,7 +8,7 @@ import { IndexRecords, rangeWithin } from "../../collections/map/IndexRecords.ts
 import type { Page, PageOptions } from "../../collections/map/MapTypes.ts"
 import { planPage } from "../../collections/map/pages.ts"
 import { cellPrefix, splitIndexCell } from "../../core/commits/Generations.ts"
-import { fits } from "../../core/values/Lineage.ts"
+import { fits } from "../../core/values/ShapeOrder.ts"
 import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { mismatchOf } from "../../schema/Comparison.ts"
 import { KeyOf } from "../../schema/Key.ts"

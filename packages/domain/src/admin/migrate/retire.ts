@@ -14,7 +14,7 @@ import * as Stream from "effect/Stream"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Collection } from "../../collections/base/Collection.ts"
 import type { Key } from "../../core/keys/Key.ts"
-import * as Lineage from "../../core/values/Lineage.ts"
+import * as ShapeOrder from "../../core/values/ShapeOrder.ts"
 import type { Retirable } from "../../schema/Comparison.ts"
 import { raiseGeneration } from "../../schema/generation.ts"
 import { scan } from "../../store/scan.ts"
@@ -82,7 +82,7 @@ export class Retirement {
     const own = registration.description.value
     if (own === undefined || registration.isAdopted) return
     const readThrough = history.readThrough.filter(
-      ({ from, to }) => !Lineage.isSame(from, own) || Lineage.fits(from, to)
+      ({ from, to }) => !ShapeOrder.isSame(from, own) || ShapeOrder.fits(from, to)
     )
     if (readThrough.length < history.readThrough.length) registration.writeHistory(tx, { ...history, readThrough })
   }

@@ -16,7 +16,7 @@ import type { Version } from "../../core/commits/Version.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { murmur3 } from "../../core/keys/murmur3.ts"
-import * as Lineage from "../../core/values/Lineage.ts"
+import * as ShapeOrder from "../../core/values/ShapeOrder.ts"
 import * as Shape from "../../core/values/Shape.ts"
 import { Value } from "../../core/values/Value.ts"
 import { decodeString, encodeString } from "../../core/values/ValueCodec.ts"
@@ -78,7 +78,7 @@ export const jsonValue = (json: unknown): Value => new Value(encodeString(JSON.s
 export const jsonOf = (value: Value): unknown => JSON.parse(decodeString(value.bytes))
 
 const includesAll = (all: ReadonlyArray<Shape.Shape>, some: ReadonlyArray<Shape.Shape>): boolean =>
-  some.every((shape) => all.some((each) => Lineage.isSame(each, shape)))
+  some.every((shape) => all.some((each) => ShapeOrder.isSame(each, shape)))
 
 const isDeclaredAlike = (stored: Definition, own: DeclaredDefinition): boolean =>
   stored.version === own.version &&
@@ -95,7 +95,7 @@ const fits = (stored: Definition, own: Definition): boolean =>
   isDeclaredAlike(stored, own) &&
   includesAll(stored.migrations, own.migrations) &&
   includesAll(own.migrations, stored.migrations) &&
-  (Lineage.fits(stored.value, own.value) || Lineage.fits(own.value, stored.value))
+  (ShapeOrder.fits(stored.value, own.value) || ShapeOrder.fits(own.value, stored.value))
 
 /** The part of a definition that the options of an index give. The rest comes from the map's Schema and migrations. */
 type DeclaredDefinition = Pick<Definition, "name" | "version" | "isUnique" | "isTotal" | "fields" | "key">
@@ -183,7 +183,7 @@ export class IndexRecords {
     const stored = this.definitionOf(tx, id)
     if (stored === undefined) return false
     const isBefore = this.#base.registration.migrations.some(
-      ({ shape }) => Lineage.fits(stored.value, shape) && !includesAll(stored.migrations, [shape])
+      ({ shape }) => ShapeOrder.fits(stored.value, shape) && !includesAll(stored.migrations, [shape])
     )
     this.#isBefore.set(id, isBefore)
     return isBefore

@@ -77,7 +77,7 @@ export class Branch {
   }
 
   /** This branch, and those around it. */
-  get lineage(): Array<Branch> {
+  get ancestry(): Array<Branch> {
     const all: Array<Branch> = [this]
     for (let outer = this.parent; outer !== undefined; outer = outer.parent) all.push(outer)
     return all

@@ -74,8 +74,8 @@ export class Failures {
   }
 
   /** Returns the failures that a branch may know of. Those of its living siblings are not among them. */
-  before({ lineage }: Branch): Array<Failed> {
-    return [...this.#all.values()].filter(({ branch }) => branch.fiber.pollUnsafe() ?? lineage.includes(branch))
+  before({ ancestry }: Branch): Array<Failed> {
+    return [...this.#all.values()].filter(({ branch }) => branch.fiber.pollUnsafe() ?? ancestry.includes(branch))
   }
 
   /** Takes out the failures inside the step or race with this path, or else all. Returns the repair of its `cause`. */

@@ -127,7 +127,7 @@ const endDeferral = (run: WorkflowRun): Move | undefined => {
   const waiting = Array.from(run.waits.values(), ({ branch }) => branch).filter(
     (it) => it.deferred ?? it.outerCompensations[0]
   )
-  const busy = new Set([...waiting, ...run.branches.absent().filter(hasSuccess)].flatMap(({ lineage }) => lineage))
+  const busy = new Set([...waiting, ...run.branches.absent().filter(hasSuccess)].flatMap(({ ancestry }) => ancestry))
   const branch = [...run.branches.deferred].find((each) => !busy.has(each) || !run.compensationLog.isInside(each))
   return branch && { _tag: "interruptBranch", branch }
 }

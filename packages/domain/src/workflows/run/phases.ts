@@ -96,7 +96,7 @@ const exitOf = Effect.fnUntraced(function* (run: WorkflowRun, { fiber }: Branch)
   if (Exit.isFailure(exit) && run.stalls(exit.cause)) return yield* Effect.failCause(exit.cause)
   if (run.waits.size === 0) return exit
   run.branches.reason = Exit.isFailure(exit) ? "failed" : "lost"
-  const forks = [...run.waits.values()].flatMap(({ branch }) => (branch.step ? [] : branch.lineage.reverse()))
+  const forks = [...run.waits.values()].flatMap(({ branch }) => (branch.step ? [] : branch.ancestry.reverse()))
   for (const branch of forks) branch.fiber.interruptUnsafe()
   return (yield* drive(run, () => run.waits.size === 0)) ? exit : undefined
 })
