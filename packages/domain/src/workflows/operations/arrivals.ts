@@ -1,4 +1,4 @@
-/** Lets branches wait for signals, durable sleeps and races. Effect makes a `DurableDeferred` of each. */
+/** Lets coroutines wait for signals, durable sleeps and races. Effect makes a `DurableDeferred` of each. */
 import * as Cause from "effect/Cause"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
@@ -24,13 +24,13 @@ const keyOf = ({ state }: WorkflowRun, name: string): string =>
     ? `${name} (for ${state.undoes})`
     : name
 
-/** Returns the stored winner of a race, or `None` to let Effect run its branches. */
+/** Returns the stored winner of a race, or `None` to let Effect run its coroutines. */
 const enterRace = Effect.fnUntraced(function* (run: WorkflowRun, race: Signal) {
   const { history, journal } = run
   const name = keyOf(run, race.name)
-  const branch = run.branchOf(yield* Effect.fiber)
+  const coroutine = run.coroutineOf(yield* Effect.fiber)
   const label = labelOf("signal", name)
-  const path = history.newPath(branch.path, label)
+  const path = history.newPath(coroutine.path, label)
   const [id, winner] = [idOf(path), journal.get("signal", name)]
   // A race may be interrupted, and be decided only when a loop or a retry comes to it again.
   const wasInterrupted = history.hasEventsInside(id) && history.eventOf(id) === undefined
@@ -38,9 +38,9 @@ const enterRace = Effect.fnUntraced(function* (run: WorkflowRun, race: Signal) {
     history.passInside(id)
     return Option.some(yield* run.outcome({ kind: "signal", name }, race, path))
   }
-  branch.nextRace = {
+  coroutine.nextRace = {
     path,
-    outer: branch.race,
+    outer: coroutine.race,
     finalizersBefore: countFinalizers(run.instance.scope),
     mustReplay: false
   }
@@ -77,22 +77,22 @@ export const signalItself = Effect.fnUntraced(function* (
   value: Outcome
 ) {
   const [name, at] = [keyOf(run, given), yield* run.guard(now)]
-  const branch = run.branchOf(yield* Effect.fiber)
+  const coroutine = run.coroutineOf(yield* Effect.fiber)
   const label = labelOf("signal", name)
-  const race = name.startsWith(prefixes.race) ? branch.race : undefined
+  const race = name.startsWith(prefixes.race) ? coroutine.race : undefined
   const stored = run.journal.get("signal", name)
   const cause = Exit.isFailure(exit) ? exit.cause : undefined
   // A race that has a winner keeps it, so no resume may repeat what has failed inside.
   const repair = race && run.failures.take(cause, race.path)
   if (cause !== undefined) {
     // A signal that has only passed on a failure is forgotten with it.
-    if (race === undefined) run.failures.before(branch).at(-1)?.labels.push(label)
-    else run.failures.add(label, branch.parent ?? branch, cause, repair)
+    if (race === undefined) run.failures.before(coroutine).at(-1)?.labels.push(label)
+    else run.failures.add(label, coroutine.parent ?? coroutine, cause, repair)
   }
   // Broken code may not come to a compensation inside the race. After a rollback, a replay must still find it.
   const mustReplay =
     race === undefined
-      ? branch.race === undefined && branch.step === undefined && run.state._tag === "running"
+      ? coroutine.race === undefined && coroutine.step === undefined && run.state._tag === "running"
       : race.mustReplay ||
         (stored === undefined && run.compensationLog.missing.length > 0) ||
         countFinalizers(run.instance.scope) > race.finalizersBefore

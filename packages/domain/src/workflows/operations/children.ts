@@ -60,7 +60,7 @@ export const startChild = Effect.fnUntraced(function* (
     return
   }
   yield* run.ask({ kind, name, work: { _tag: "outside", start } })
-  if (!isDetached) run.owned.hold(run.branchOf(yield* Effect.fiber), name)
+  if (!isDetached) run.owned.hold(run.coroutineOf(yield* Effect.fiber), name)
 })
 
 export const awaitChild = Effect.fnUntraced(function* (
@@ -78,7 +78,7 @@ export const awaitChild = Effect.fnUntraced(function* (
 
 /**
  * Effect offers an item at each replay, and then waits for its signal. Here the offer is only noted, and becomes the work of
- * that wait. So a branch that has lost offers nothing, and each attempt and each resume gets an item of its own.
+ * that wait. So a coroutine that has lost offers nothing, and each attempt and each resume gets an item of its own.
  */
 export const takeOverItem = Effect.fnUntraced(function* (run: WorkflowRun, item: Item) {
   if (!item.name.startsWith(prefixes.item) || item.store.engine !== run.shared.store.engine) return false

@@ -15,7 +15,7 @@ import { InWorkflow } from "../../transaction/run/inWorkflow.ts"
 import { isInTransaction } from "../../transaction/run/runTransaction.ts"
 import * as Tx from "../../transaction/Tx.ts"
 import { OnWait } from "../../transaction/waiting/OnWait.ts"
-import type { Branch } from "../run/Branch.ts"
+import type { Coroutine } from "../run/Coroutine.ts"
 import type { Probe } from "../run/DataWaits.ts"
 import { allowsWork } from "../run/nextMove.ts"
 import type { StepState, Wait, Work } from "../run/Wait.ts"
@@ -117,10 +117,10 @@ const unusable = ({ activity, run, wait }: Step, defect: unknown): StepState => 
 
 const storeOutcome = Effect.fnUntraced(function* (
   { activity, entryOf, run, wait }: Step,
-  branch: Branch,
+  coroutine: Coroutine,
   exit: AnyExit
 ) {
-  for (const child of run.owned.takeFrom(branch)) wait.children.add(child)
+  for (const child of run.owned.takeFrom(coroutine)) wait.children.add(child)
   const entry = yield* entryOf(yield* encodeExit(activity, exit))
   const cause = Exit.isFailure(exit) ? exit.cause : undefined
   const repair = run.failures.take(cause, wait.path)
@@ -134,12 +134,12 @@ const storeOutcome = Effect.fnUntraced(function* (
 const runToEnd = Effect.fnUntraced(function* (step: Step, transactor: Transactor | false) {
   const { activity, run, wait } = step
   const { journal } = run
-  const branch = run.branchOf(yield* Effect.fiber)
+  const coroutine = run.coroutineOf(yield* Effect.fiber)
   const ran = yield* (transactor ? runTransactional(step, transactor) : activity.execute).pipe(
     Effect.catchCauseIf(run.stalls, (cause) => {
       // An interrupt need not wait for the end of an outage, unless a compensation depends on the step.
       const isGivenUp =
-        run.state._tag === "stopping" && wait.compensations.length === 0 && wait.branch.step === undefined
+        run.state._tag === "stopping" && wait.compensations.length === 0 && wait.coroutine.step === undefined
       return isGivenUp ? Effect.interrupt : stall(step, cause)
     }),
     Effect.tapCauseIf(Cause.hasDies, (cause) => {
@@ -152,9 +152,9 @@ const runToEnd = Effect.fnUntraced(function* (step: Step, transactor: Transactor
   if (run.state._tag === "closed") return idle
   if (Exit.isSuccess(ran) && ran.value._tag === "Complete") {
     const { exit } = ran.value
-    if (Exit.isFailure(exit)) return yield* storeOutcome(step, branch, exit)
+    if (Exit.isFailure(exit)) return yield* storeOutcome(step, coroutine, exit)
     if (transactor) return idle
-    const stored = Effect.andThen(withoutPromise("step", exit), storeOutcome(step, branch, exit))
+    const stored = Effect.andThen(withoutPromise("step", exit), storeOutcome(step, coroutine, exit))
     return yield* Effect.catchDefect(stored, (defect) => Effect.succeed(unusable(step, defect)))
   }
   journal.remove("begun", wait.name, "later")
@@ -198,7 +198,7 @@ const workOf = (run: WorkflowRun, activity: AnyActivity, context: Context.Contex
       Context.add(CurrentStep, wait),
       Context.add(InWorkflow, (holds) => void (wait.holds = holds ?? wait.holds))
     )
-    return run.branches.fork(running, inside, wait).fiber
+    return run.coroutines.fork(running, inside, wait).fiber
   }
   return { _tag: transactor ? "transactional" : "plain", start, isVoid: activity.successSchema.ast._tag === "Void" }
 }

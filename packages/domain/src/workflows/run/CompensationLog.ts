@@ -2,7 +2,7 @@
  * Keeps the journal's list of what must be undone, and compares it with the compensations of today's code.
  *
  * Effect registers a compensation only if its step returns to a fiber that is not interrupted. But a step may succeed
- * after its branch has lost a race, or after another branch has failed. So inside `withCompensation` an interruption
+ * after its coroutine has lost a race, or after another coroutine has failed. So inside `withCompensation` an interruption
  * waits until the work has settled, and its compensation is registered.
  */
 import * as Effect from "effect/Effect"
@@ -11,7 +11,7 @@ import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import { countFinalizers, type Finalizer, finalizersOf, type Frame, framesOf } from "../../interop/compensations.ts"
 import { unnamedFinalizers } from "../stored/entries.ts"
 import { notUndone } from "../stored/timeline.ts"
-import type { Branch, Compensation } from "./Branch.ts"
+import type { Coroutine, Compensation } from "./Coroutine.ts"
 import type { RunState } from "./RunState.ts"
 import type { Wait } from "./Wait.ts"
 
@@ -28,18 +28,20 @@ export class CompensationLog {
     this.#run = run
   }
 
-  /** Returns the calls of `withCompensation` that a running or blocked branch is in, the outermost first. */
-  around(branch: Branch): ReadonlyArray<Compensation> {
-    const own = framesOf(branch.fiber).flatMap((frame) => this.#byFrame.get(frame) ?? this.#adopt(frame, branch) ?? [])
-    return own.length === 0 ? branch.outerCompensations : [...branch.outerCompensations, ...own]
+  /** Returns the calls of `withCompensation` that a running or blocked coroutine is in, the outermost first. */
+  around(coroutine: Coroutine): ReadonlyArray<Compensation> {
+    const own = framesOf(coroutine.fiber).flatMap(
+      (frame) => this.#byFrame.get(frame) ?? this.#adopt(frame, coroutine) ?? []
+    )
+    return own.length === 0 ? coroutine.outerCompensations : [...coroutine.outerCompensations, ...own]
   }
 
-  /** Whether the branch's own fiber is inside `withCompensation`. */
-  isInside(branch: Branch): boolean {
-    return this.around(branch).length > branch.outerCompensations.length
+  /** Whether the coroutine's own fiber is inside `withCompensation`. */
+  isInside(coroutine: Coroutine): boolean {
+    return this.around(coroutine).length > coroutine.outerCompensations.length
   }
 
-  #adopt(frame: Frame, branch: Branch): Compensation | undefined {
+  #adopt(frame: Frame, coroutine: Coroutine): Compensation | undefined {
     const run = this.#run
     if (!run.shared.recognizer.isCompensation(frame)) {
       if (run.shared.recognizer.isOfOtherCopy(frame))
@@ -50,18 +52,18 @@ export class CompensationLog {
     }
     if (run.state._tag === "finalizing") {
       // The workflow's scope has closed with the failure. So Effect would undo this part of a compensation at once.
-      if (branch.step === undefined) frame.payload = () => Effect.void
+      if (coroutine.step === undefined) frame.payload = () => Effect.void
       return undefined
     }
     const compensation: Compensation = { labels: new Set(), hasSkipped: false }
     this.#byFrame.set(frame, compensation)
-    if (branch.step !== undefined) return compensation
+    if (coroutine.step !== undefined) return compensation
     const register = frame.payload
     frame.payload = (value) =>
       Effect.map(this.#register(compensation, register(value)), () => {
-        if (branch.deferred !== undefined && !this.isInside(branch)) run.branches.interrupt(branch)
+        if (coroutine.deferred !== undefined && !this.isInside(coroutine)) run.coroutines.interrupt(coroutine)
       })
-    run.branches.deferInterruptions(branch, () => run.state._tag !== "closed" && this.isInside(branch))
+    run.coroutines.deferInterruptions(coroutine, () => run.state._tag !== "closed" && this.isInside(coroutine))
     return compensation
   }
 
@@ -83,10 +85,10 @@ export class CompensationLog {
     )
   }
 
-  asked({ branch, compensations, label }: Wait): void {
+  asked({ coroutine, compensations, label }: Wait): void {
     if (compensations.length === 0) return
     this.#reached.add(label)
-    branch.replayRaces()
+    coroutine.replayRaces()
   }
 
   /** Records work that may need undoing before it begins, so that the journal has it no later than the success. */

@@ -8,10 +8,10 @@
 import type * as Cause from "effect/Cause"
 import * as Predicate from "effect/Predicate"
 import { choiceOf, isTimer, isWork, partsOf, type Path, prefixes, type Repair } from "../stored/entries.ts"
-import type { Branch, OuterStep } from "./Branch.ts"
+import type { Coroutine, OuterStep } from "./Coroutine.ts"
 
 export interface Failed {
-  readonly branch: Branch
+  readonly coroutine: Coroutine
   /** Of the attempts that have failed since the last success, of the failures inside them, and of their backoffs. */
   readonly labels: Array<string>
   readonly errors: ReadonlyArray<unknown>
@@ -38,31 +38,31 @@ const contentsOf = (cause: Cause.Cause<unknown>): Set<unknown> => {
 
 /** Whether the code of a step may react to a failure. The finalizers of an interrupted step react to those around it. */
 const mayReactTo = (failed: Failed, step: OuterStep | undefined): boolean =>
-  failed.branch.step === step || (step?.interruption !== undefined && mayReactTo(failed, step.branch.step))
+  failed.coroutine.step === step || (step?.interruption !== undefined && mayReactTo(failed, step.coroutine.step))
 
 export class Failures {
   /** By the names that operators use, the latest last. */
   readonly #all = new Map<string, Failed>()
 
   /** `inner` is the repair of what has failed inside a step or a race. */
-  add(label: string, branch: Branch, cause: Cause.Cause<unknown>, inner?: Repair): void {
+  add(label: string, coroutine: Coroutine, cause: Cause.Cause<unknown>, inner?: Repair): void {
     const [name, forget] = [choiceOf(label), inner?.forget ?? []]
     const earlier = this.#all.get(name)
     const others = Object.entries(inner?.choices ?? {}).filter(([, labels]) => !forget.includes(labels[0]!))
     for (const [other, labels] of others)
-      this.#all.set(other, { branch, labels: [...labels, label], errors: [], isFollowed: true, needsOperator: true })
+      this.#all.set(other, { coroutine, labels: [...labels, label], errors: [], isFollowed: true, needsOperator: true })
     const labels = [label, ...forget, ...(earlier?.needsOperator === false ? earlier.labels : [])]
     const needsOperator = forget.length === 0 && others.length > 0
     this.#all.delete(name)
-    this.#all.set(name, { branch, labels, errors: errorsOf(cause), isFollowed: false, needsOperator })
+    this.#all.set(name, { coroutine, labels, errors: errorsOf(cause), isFollowed: false, needsOperator })
   }
 
   succeeded(label: string): void {
     if (this.#all.size > 0) this.#all.delete(choiceOf(label))
   }
 
-  /** Notes that a branch asks for something. That follows all failures in the same code: the function, or one step. */
-  asked(label: string, { step }: Branch, hasCompensation: boolean): void {
+  /** Notes that a coroutine asks for something. That follows all failures in the same code: the function, or one step. */
+  asked(label: string, { step }: Coroutine, hasCompensation: boolean): void {
     const [, name] = partsOf(label)
     // A backoff and a further attempt belong to their failure.
     if (name.includes(prefixes.retry)) return
@@ -73,21 +73,23 @@ export class Failures {
     }
   }
 
-  /** Returns the failures that a branch may know of. Those of its living siblings are not among them. */
-  before({ ancestry }: Branch): Array<Failed> {
-    return [...this.#all.values()].filter(({ branch }) => branch.fiber.pollUnsafe() ?? ancestry.includes(branch))
+  /** Returns the failures that a coroutine may know of. Those of its living siblings are not among them. */
+  before({ ancestry }: Coroutine): Array<Failed> {
+    return [...this.#all.values()].filter(
+      ({ coroutine }) => coroutine.fiber.pollUnsafe() ?? ancestry.includes(coroutine)
+    )
   }
 
   /** Takes out the failures inside the step or race with this path, or else all. Returns the repair of its `cause`. */
   take(cause: Cause.Cause<unknown> | undefined, outer: Path = []): Repair {
-    const inside = [...this.#all].filter(([, { branch }]) => outer.every((part, i) => branch.path[i] === part))
+    const inside = [...this.#all].filter(([, { coroutine }]) => outer.every((part, i) => coroutine.path[i] === part))
     for (const [name] of inside) this.#all.delete(name)
     const [all, contents] = [inside.map(([, failed]) => failed), cause && contentsOf(cause)]
     // Equal strings may come from different steps.
     const isOnlyOne = (error: unknown) => all.filter(({ errors }) => errors.includes(error)).length === 1
     const named = all.filter(({ errors }) => errors.some((error) => contents?.has(error) && isOnlyOne(error)))
     const isLast = ({ isFollowed }: Failed) => !isFollowed
-    // A race fails with an error of each branch. A failure that is left out may be behind one of these.
+    // A race fails with an error of each coroutine. A failure that is left out may be behind one of these.
     const count = Math.max(1, cause ? errorsOf(cause).length : 0)
     const explainsAll = (some: Array<Failed>) =>
       some.length === all.length || some.reduce((sum, { errors }) => sum + (errors.length || 1), 0) >= count

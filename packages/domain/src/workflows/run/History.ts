@@ -1,12 +1,12 @@
 /**
  * The order in which the waits of an execution have ended. Pure.
  *
- * Each wait ends by one *event*: the run gives it its outcome, or drops it because its branch was interrupted. A replay takes
- * the same events in the same order. So the same branches win and lose, and the same compensations are registered. An outcome
- * is *late* if an interrupted branch gets it only for its compensation.
+ * Each wait ends by one *event*: the run gives it its outcome, or drops it because its coroutine was interrupted. A replay takes
+ * the same events in the same order. So the same coroutines win and lose, and the same compensations are registered. An outcome
+ * is *late* if an interrupted coroutine gets it only for its compensation.
  *
  * Most waits begin as the result of an event. One that begins after a promise or a timer gets an event for that, too. Otherwise
- * a replay could interrupt its branch before that has come as far as the first time.
+ * a replay could interrupt its coroutine before that has come as far as the first time.
  */
 import { labelIn, labelOf, type Path, type HistoryEvent } from "../stored/entries.ts"
 
@@ -26,7 +26,7 @@ const isInsideStep = (path: Path): boolean => path.slice(0, -1).some((part) => p
 
 const gives = (how: HistoryEvent[0]): boolean => how === "given" || how === "late"
 
-/** A forgotten failure no longer interrupts other branches. So the drops after it are forgotten, too. */
+/** A forgotten failure no longer interrupts other coroutines. So the drops after it are forgotten, too. */
 const without = (events: ReadonlyArray<HistoryEvent>, labels: ReadonlyArray<string>): Array<HistoryEvent> => {
   const isForgotten = ([how, path]: HistoryEvent) => how !== "asked" && labels.includes(labelIn(path.at(-1)!))
   const first = events.findIndex(isForgotten)
@@ -72,7 +72,7 @@ export class History {
     }
   }
 
-  /** Names the next wait with this label. Several branches or attempts may wait for one signal. */
+  /** Names the next wait with this label. Several coroutines or attempts may wait for one signal. */
   newPath(around: Path, label: string): Path {
     const key = idOf([...around, label])
     const count = (this.#counts.get(key) ?? 0) + 1

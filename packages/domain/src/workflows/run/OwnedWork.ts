@@ -1,16 +1,16 @@
-/** Decides which children and queued items to stop, because no branch of a run needs them any more. */
+/** Decides which children and queued items to stop, because no coroutine of a run needs them any more. */
 import type { Entry, Owned } from "../stored/entries.ts"
 import { resultOf } from "../stored/timeline.ts"
-import type { Branch, Interruption } from "./Branch.ts"
+import type { Coroutine, Interruption } from "./Coroutine.ts"
 import type { RunState } from "./RunState.ts"
 import { isCancelled, type Request } from "./Wait.ts"
 
 export class OwnedWork {
   readonly #run: RunState
-  /** For each child, how many living branches have started it without waiting. */
+  /** For each child, how many living coroutines have started it without waiting. */
   readonly #holders = new Map<string, number>()
   readonly #releasedByFailure = new Set<string>()
-  /** The items that branches have offered, by the names of the signals that they will wait for. */
+  /** The items that coroutines have offered, by the names of the signals that they will wait for. */
   readonly offers = new Map<string, Request>()
 
   constructor(run: RunState) {
@@ -33,25 +33,25 @@ export class OwnedWork {
     journal.put("owned", name, { ...entry, value: { ...entry.value, state } }, "beforeWork")
   }
 
-  /** Lets a child live as long as a branch, and then as long as the branch around it. */
-  hold(branch: Branch, name: string): void {
+  /** Lets a child live as long as a coroutine, and then as long as the coroutine around it. */
+  hold(coroutine: Coroutine, name: string): void {
     this.#holders.set(name, (this.#holders.get(name) ?? 0) + 1)
-    branch.children.push(name)
-    branch.replayRaces()
+    coroutine.children.push(name)
+    coroutine.replayRaces()
   }
 
-  /** Takes its children from the branch of a step that has ended, and returns their names. They go on. */
-  takeFrom(branch: Branch): ReadonlyArray<string> {
-    for (const name of branch.children) this.#holders.set(name, this.#holders.get(name)! - 1)
-    return branch.children.splice(0)
+  /** Takes its children from the coroutine of a step that has ended, and returns their names. They go on. */
+  takeFrom(coroutine: Coroutine): ReadonlyArray<string> {
+    for (const name of coroutine.children) this.#holders.set(name, this.#holders.get(name)! - 1)
+    return coroutine.children.splice(0)
   }
 
   orphan(names: ReadonlyArray<string>): void {
-    const { branches, history, state } = this.#run
+    const { coroutines, history, state } = this.#run
     for (const name of names) {
       this.#holders.set(name, this.#holders.get(name)! - 1)
       // In a replay, the child may have been started anew since.
-      if (state._tag !== "closed" && history.next === undefined) this.release(name, branches.reason)
+      if (state._tag !== "closed" && history.next === undefined) this.release(name, coroutines.reason)
     }
   }
 

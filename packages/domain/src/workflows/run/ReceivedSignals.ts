@@ -1,12 +1,12 @@
 /**
- * The signals that a branch has received. Pure.
+ * The signals that a coroutine has received. Pure.
  *
  * A signal has one value. A loop that waits for it in each round would book one payment again and again, so the run refuses
- * the second wait. Parallel branches may each receive a signal once, and so may each attempt of a retry.
+ * the second wait. Parallel coroutines may each receive a signal once, and so may each attempt of a retry.
  */
 export class ReceivedSignals {
   readonly #outer: ReceivedSignals | undefined
-  /** How many the outer branch had when this one began. Later ones have come side by side with this branch. */
+  /** How many the outer coroutine had when this one began. Later ones have come side by side with this coroutine. */
   readonly #inherited: number
   /** For each attempt and label, how many came before it. */
   readonly #positions = new Map<string, number>()
@@ -27,7 +27,7 @@ export class ReceivedSignals {
       this.#positions.set(`${each} ${label}`, this.#positions.size)
   }
 
-  /** Leaves the signals of a branch that has ended to the branch around it. */
+  /** Leaves the signals of a coroutine that has ended to the coroutine around it. */
   passOn(): void {
     const outer = this.#outer
     if (outer === undefined) return

@@ -7,7 +7,7 @@ import type { Store } from "../../store/Store.ts"
 import type { Ref } from "../stored/entries.ts"
 import type { Executions } from "../stored/Executions.ts"
 import type { Journal } from "../stored/Journal.ts"
-import type { Branches } from "./Branches.ts"
+import type { Coroutines } from "./Coroutines.ts"
 import type { DataWaits } from "./DataWaits.ts"
 import type { History } from "./History.ts"
 import type { Wait } from "./Wait.ts"
@@ -48,7 +48,7 @@ export interface RunState {
   readonly instance: WorkflowInstance["Service"]
   readonly journal: Journal
   readonly history: History
-  readonly branches: Branches
+  readonly coroutines: Coroutines
   readonly waits: ReadonlyMap<string, Wait>
   readonly nowMillis: number
   state: State

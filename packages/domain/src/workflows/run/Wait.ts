@@ -1,11 +1,11 @@
-/** Something that a branch has asked its run for, and has not got yet. */
+/** Something that a coroutine has asked its run for, and has not got yet. */
 import type * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { AnyFiber } from "../../interop/fibers.ts"
 import type { Store } from "../../store/Store.ts"
 import type { Transaction } from "../../transaction/Tx.ts"
 import type { Entry } from "../stored/entries.ts"
-import type { Compensation, OuterStep } from "./Branch.ts"
+import type { Compensation, OuterStep } from "./Coroutine.ts"
 import type { Probe } from "./DataWaits.ts"
 
 /** A part of a run's commit. */
@@ -61,12 +61,12 @@ export interface Wait extends Request, OuterStep {
   readonly compensations: ReadonlyArray<Compensation>
   readonly headStart: HeadStart | undefined
   state: StepState
-  /** The names of the children that the step leaves to its branch. */
+  /** The names of the children that the step leaves to its coroutine. */
   readonly children: Set<string>
   /** The fiber of the step's code. */
   fiber: AnyFiber | undefined
   resume: (self: Effect.Effect<Entry>) => void
 }
 
-/** Whether its branch will not go on, so that the wait must start nothing new. */
-export const isCancelled = (wait: Wait): boolean => wait.interruption !== undefined || wait.branch.isDoomed
+/** Whether its coroutine will not go on, so that the wait must start nothing new. */
+export const isCancelled = (wait: Wait): boolean => wait.interruption !== undefined || wait.coroutine.isDoomed

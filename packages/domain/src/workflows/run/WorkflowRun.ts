@@ -1,8 +1,8 @@
 /**
  * One run of an execution, in the process that has its job: a replay of its journal, and then new work.
  *
- * A branch that asks for a step, a signal, a sleep or a child only joins the list of waits, and blocks. `drive.ts` starts
- * work and ends the waits, one at a time. So no branch sees a suspension until the whole run is closed.
+ * A coroutine that asks for a step, a signal, a sleep or a child only joins the list of waits, and blocks. `drive.ts` starts
+ * work and ends the waits, one at a time. So no coroutine sees a suspension until the whole run is closed.
  */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
@@ -26,8 +26,8 @@ import { WorkflowFailed } from "../stored/Executions.ts"
 import type { Journal } from "../stored/Journal.ts"
 import { decodeExit, type Schemas, stalls } from "../stored/outcomes.ts"
 import { describe } from "../stored/timeline.ts"
-import { type Branch, onRun } from "./Branch.ts"
-import { Branches } from "./Branches.ts"
+import { type Coroutine, onRun } from "./Coroutine.ts"
+import { Coroutines } from "./Coroutines.ts"
 import { CompensationLog } from "./CompensationLog.ts"
 import { Failures } from "./Failures.ts"
 import { History, idOf } from "./History.ts"
@@ -70,10 +70,10 @@ export class WorkflowRun implements RunState {
   readonly compensationLog: CompensationLog = new CompensationLog(this)
   readonly failures = new Failures()
   readonly owned: OwnedWork = new OwnedWork(this)
-  readonly branches: Branches = new Branches({
+  readonly coroutines: Coroutines = new Coroutines({
     changed: () => this.changed(),
-    compensationsAround: (branch) => this.compensationLog.around(branch),
-    joins: (branch, others) => this.#checkJoin(branch, others),
+    compensationsAround: (coroutine) => this.compensationLog.around(coroutine),
+    joins: (coroutine, others) => this.#checkJoin(coroutine, others),
     orphaned: (children) => this.owned.orphan(children)
   })
   state: State
@@ -83,7 +83,7 @@ export class WorkflowRun implements RunState {
   readonly resumed = new Map<string, HeadStart>()
   /** The labels of the new steps that the run has passed on the way to its compensations. */
   readonly skipped: Array<string> = []
-  /** How often branches have asked for each label. A wait that was dropped does not count, and a race counts at its end. */
+  /** How often coroutines have asked for each label. A wait that was dropped does not count, and a race counts at its end. */
   readonly uses = new Map<string, number>()
   /** The defects of the steps that this run has run. The journal keeps no stack. */
   readonly defects = new Map<string, unknown>()
@@ -121,7 +121,7 @@ export class WorkflowRun implements RunState {
 
   /** Whether anything can happen beside one wait. */
   get hasRivals(): boolean {
-    return this.waits.size > 1 || this.branches.absent().length > 0
+    return this.waits.size > 1 || this.coroutines.absent().length > 0
   }
 
   get lastEventMillis(): number {
@@ -172,14 +172,14 @@ export class WorkflowRun implements RunState {
    * The steps of a fork must be undone only if the fork began inside `withCompensation`. If only its join is inside, a failure
    * during the join would leave them done. They may have begun by now, so the execution stalls instead of failing.
    */
-  #checkJoin(branch: Branch, others: ReadonlyArray<Branch>): void {
-    const innermost = branch.step === undefined ? this.compensationLog.around(branch).at(-1) : undefined
+  #checkJoin(coroutine: Coroutine, others: ReadonlyArray<Coroutine>): void {
+    const innermost = coroutine.step === undefined ? this.compensationLog.around(coroutine).at(-1) : undefined
     if (innermost === undefined || others.every((other) => other.outerCompensations.includes(innermost))) return
     const text = `${this.label} has stalled, because withCompensation waits for a fiber that was forked outside of it. The steps of that fiber could not be undone. Nothing is lost. Put withCompensation directly around the step, inside the fork, and deploy that`
     this.#break(Cause.fail(new Error(text)))
   }
 
-  /** Runs a part of the engine for a branch. The engine's interface has no errors, so an error ends the run. */
+  /** Runs a part of the engine for a coroutine. The engine's interface has no errors, so an error ends the run. */
   guard<A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, never, Exclude<R, Store>> {
     const guarded = Effect.catch(asEngine(self, this.shared), (error) =>
       this.abandon(Cause.fail(this.storage.explain(error)))
@@ -204,25 +204,25 @@ export class WorkflowRun implements RunState {
       journal.put("undoing", label, { at, value: state.undoes }, "later")
   }
 
-  branchOf(fiber: AnyFiber): Branch {
-    return this.branches.of(fiber, fiber.getRef(CurrentStep))
+  coroutineOf(fiber: AnyFiber): Coroutine {
+    return this.coroutines.of(fiber, fiber.getRef(CurrentStep))
   }
 
-  /** Blocks until the run gives the wait its entry. If the branch is interrupted, blocks until the run drops the wait. */
+  /** Blocks until the run gives the wait its entry. If the coroutine is interrupted, blocks until the run drops the wait. */
   ask(request: Request, path?: Path): Effect.Effect<Entry> {
     return Effect.withFiber((fiber) => {
-      const branch = this.branchOf(fiber)
+      const coroutine = this.coroutineOf(fiber)
       // Only a replay asks for the stored winner of a race. In the compensation log, it would differ from those of the first run.
       const owesNothing = isTimer(request.name) || request.name.startsWith(prefixes.race)
-      const compensations = owesNothing ? [] : this.compensationLog.around(branch)
+      const compensations = owesNothing ? [] : this.compensationLog.around(coroutine)
       return Effect.callback<Entry>((resume) => {
         if (this.state._tag === "closed") return resume(suspendFiber)
-        const wait = this.#add(request, { branch, compensations, resume }, path)
+        const wait = this.#add(request, { coroutine, compensations, resume }, path)
         return Effect.callback<void>((dropped) => {
           if (!this.waits.has(wait.id) || this.state._tag === "closed") return dropped(Effect.void)
-          wait.interruption = this.branches.reason
+          wait.interruption = this.coroutines.reason
           // A replay enters no interrupted step, so only the history knows what its finalizers have done.
-          for (const label of this.history.givenInside(wait.id, "later")) this.failures.asked(label, branch, false)
+          for (const label of this.history.givenInside(wait.id, "later")) this.failures.asked(label, coroutine, false)
           wait.resume = () => dropped(Effect.void)
           this.changed()
         }, onRun)
@@ -234,7 +234,7 @@ export class WorkflowRun implements RunState {
    * Counts a wait, and says why a person must mend the code before it can end, if so. A job keeps only 500 characters of its
    * failure, so these texts must stay short.
    */
-  #faultOf({ attempt, branch: { signals, step }, compensations, id, kind, label, name }: Wait): string | undefined {
+  #faultOf({ attempt, coroutine: { signals, step }, compensations, id, kind, label, name }: Wait): string | undefined {
     if (step !== undefined && compensations.length > 0)
       return `It has a compensation inside ${describe(step.label)}. No replay would find it, so its work was not started. Move withCompensation out of that step, deploy, and resume`
     if (step?.holds !== undefined && !(kind === "step" && isTimer(name)))
@@ -254,24 +254,24 @@ export class WorkflowRun implements RunState {
 
   #add(
     { kind, name, work }: Request,
-    { branch, compensations, resume }: Pick<Wait, "branch" | "compensations" | "resume">,
+    { coroutine, compensations, resume }: Pick<Wait, "coroutine" | "compensations" | "resume">,
     given: Path | undefined
   ): Wait {
     const label = labelOf(kind, name)
-    const path = given ?? this.history.newPath(branch.path, label)
-    if (!branch.isDoomed) this.failures.asked(label, branch, compensations.length > 0)
+    const path = given ?? this.history.newPath(coroutine.path, label)
+    if (!coroutine.isDoomed) this.failures.asked(label, coroutine, compensations.length > 0)
     const wait: Wait = {
       kind,
       name,
       work,
-      branch,
+      coroutine,
       compensations,
       resume,
       label,
       path,
       id: idOf(path),
       headStart: this.#lastEvent.headStart,
-      attempt: branch.fiber.getRef(CurrentAttempt),
+      attempt: coroutine.fiber.getRef(CurrentAttempt),
       state: { _tag: "idle" },
       holds: undefined,
       children: new Set(),
@@ -283,9 +283,10 @@ export class WorkflowRun implements RunState {
     if (fault !== undefined) wait.state = { _tag: "paused", fault }
     this.waits.set(wait.id, wait)
     const isNew = !this.history.noteAsked(wait.id)
-    if (isNew && this.branches.hasReturned && branch.step === undefined) this.journal.addEvent(["asked", path], "later")
+    if (isNew && this.coroutines.hasReturned && coroutine.step === undefined)
+      this.journal.addEvent(["asked", path], "later")
     this.compensationLog.asked(wait)
-    if (branch.step !== undefined) branch.step.innerWaits++
+    if (coroutine.step !== undefined) coroutine.step.innerWaits++
     this.noteUndoing(label)
     this.changed()
     return wait
@@ -301,11 +302,11 @@ export class WorkflowRun implements RunState {
     const label = labelOf(kind, name)
     const entry = yield* this.ask(request, path)
     const exit = yield* this.decode(label, schemas, entry)
-    const branch = this.branchOf(yield* Effect.fiber)
-    if (name.includes(prefixes.retry)) this.failures.before(branch).at(-1)?.labels.push(label)
+    const coroutine = this.coroutineOf(yield* Effect.fiber)
+    if (name.includes(prefixes.retry)) this.failures.before(coroutine).at(-1)?.labels.push(label)
     else if (Exit.isSuccess(exit)) this.failures.succeeded(label)
     // Nobody would send a signal from outside again.
-    else if (isWork(label)) this.failures.add(label, branch, exit.cause, entry.repair)
+    else if (isWork(label)) this.failures.add(label, coroutine, exit.cause, entry.repair)
     return exit
   }
 
@@ -332,16 +333,16 @@ export class WorkflowRun implements RunState {
     this.waits.delete(wait.id)
     // A replay enters no finished step or race, so only the history knows which signals have come there.
     for (const label of this.history.givenInside(wait.id))
-      if (!isWork(label)) wait.branch.signals.add(label, wait.attempt)
-    if (wait.branch.step !== undefined) wait.branch.step.innerWaits--
+      if (!isWork(label)) wait.coroutine.signals.add(label, wait.attempt)
+    if (wait.coroutine.step !== undefined) wait.coroutine.step.innerWaits--
     this.#lastEvent = { millis: this.nowMillis, headStart }
-    this.branches.reason = wait.interruption ?? "lost"
-    this.branches.hasReturned = false
+    this.coroutines.reason = wait.interruption ?? "lost"
+    this.coroutines.hasReturned = false
   }
 
   /** Gives a wait its entry. Without `isLogged`, each replay gives it as soon as it is asked for. */
   give(wait: Wait, entry: Entry, isLogged: boolean): void {
-    const { branch, compensations, kind, label, name, path } = wait
+    const { coroutine, compensations, kind, label, name, path } = wait
     const isNewSignal = kind === "signal" && !isTimer(name) && this.history.eventOf(wait.id) === undefined
     const headStart = isNewSignal ? { cameMillis: entry.at, givenMillis: this.nowMillis } : wait.headStart
     const isLate = isCancelled(wait)
@@ -350,9 +351,9 @@ export class WorkflowRun implements RunState {
     this.noteEvent(isLate ? "late" : "given", path, isLogged ? urgency : "never")
     this.history.noteGiven(label)
     this.#remove(wait, isTimer(name) ? undefined : headStart)
-    if (!isWork(label)) branch.signals.add(label, wait.attempt)
+    if (!isWork(label)) coroutine.signals.add(label, wait.attempt)
     if (!isFailure(entry)) for (const { labels } of compensations) labels.add(label)
-    for (const child of entry.children ?? []) this.owned.hold(branch, child)
+    for (const child of entry.children ?? []) this.owned.hold(coroutine, child)
     wait.resume(Effect.succeed(entry))
   }
 
@@ -375,7 +376,7 @@ export class WorkflowRun implements RunState {
     else this.journal.put("begun", name, { ...begun, value: "lost" }, "later")
   }
 
-  /** Ends a cancelled wait whose work has settled, and lets its branch unwind. */
+  /** Ends a cancelled wait whose work has settled, and lets its coroutine unwind. */
   drop(wait: Wait, isLogged: boolean): void {
     const isNew = this.history.eventOf(wait.id) === undefined
     this.noteEvent("dropped", wait.path, isLogged ? "beforeWork" : "never")
@@ -385,25 +386,25 @@ export class WorkflowRun implements RunState {
     if (isNew && wait.work?._tag === "outside") this.owned.release(wait.name, wait.interruption)
     const entry = this.journal.get(wait.kind, wait.name)
     for (const child of entry?.children ?? []) if (isNew) this.owned.release(child, wait.interruption)
-    // The function never sees the failure of this step. So it is repeated with the one that has ended its branch.
+    // The function never sees the failure of this step. So it is repeated with the one that has ended its coroutine.
     if (wait.kind === "step" && entry && isFailure(entry) && wait.interruption !== "lost")
       this.failures
-        .before(wait.branch)
+        .before(wait.coroutine)
         .at(-1)
         ?.labels.push(wait.label, ...(entry.repair?.forget ?? []))
-    if (wait.interruption === undefined) this.branches.interrupt(wait.branch)
+    if (wait.interruption === undefined) this.coroutines.interrupt(wait.coroutine)
     else wait.resume(Effect.interrupt)
   }
 
   /** Starts the function or a finalizer. */
-  fork<R>(self: Effect.Effect<unknown, unknown, R>, context: Context.Context<R>): Branch {
+  fork<R>(self: Effect.Effect<unknown, unknown, R>, context: Context.Context<R>): Coroutine {
     // Effect interrupts the forks of a fiber before it reports the fiber's end.
     const noteEnd = (exit: AnyExit) =>
-      Effect.sync(() => void (this.branches.reason = Exit.isFailure(exit) ? "failed" : "lost"))
-    return this.branches.fork<R>(Effect.scoped(Effect.onExit(self, noteEnd)), context)
+      Effect.sync(() => void (this.coroutines.reason = Exit.isFailure(exit) ? "failed" : "lost"))
+    return this.coroutines.fork<R>(Effect.scoped(Effect.onExit(self, noteEnd)), context)
   }
 
-  /** Interrupts all branches, and waits for their ends. Steps end first, because they may use the function's resources. */
+  /** Interrupts all coroutines, and waits for their ends. Steps end first, because they may use the function's resources. */
   readonly close: Effect.Effect<void> = Effect.gen(() => this.#close());
 
   *#close() {
@@ -411,11 +412,12 @@ export class WorkflowRun implements RunState {
     const waits = [...this.waits.values()]
     this.waits.clear()
     for (const areSteps of [true, false]) {
-      const isMeant = ({ step }: Branch) => (step !== undefined) === areSteps
-      const roots = this.branches.roots.filter(isMeant)
+      const isMeant = ({ step }: Coroutine) => (step !== undefined) === areSteps
+      const roots = this.coroutines.roots.filter(isMeant)
       this.instance.suspended ||= roots.length > 0
-      for (const branch of [...roots, ...this.branches.deferred].filter(isMeant)) this.branches.interrupt(branch)
-      for (const wait of waits) if (isMeant(wait.branch)) wait.resume(suspendFiber)
+      for (const coroutine of [...roots, ...this.coroutines.deferred].filter(isMeant))
+        this.coroutines.interrupt(coroutine)
+      for (const wait of waits) if (isMeant(wait.coroutine)) wait.resume(suspendFiber)
       yield* Fiber.awaitAll(roots.map(({ fiber }) => fiber))
     }
   }

@@ -94,8 +94,8 @@ const interruptFunction = (run: WorkflowRun): void => {
   run.noteEvent("given", stopPath, "beforeWork")
   if (run.state._tag === "finalizing") return
   if (run.state._tag !== "collecting") run.state = { _tag: "unwinding" }
-  run.branches.reason = "failed"
-  for (const { fiber, step } of run.branches.roots) if (step === undefined) fiber.interruptUnsafe()
+  run.coroutines.reason = "failed"
+  for (const { fiber, step } of run.coroutines.roots) if (step === undefined) fiber.interruptUnsafe()
 }
 
 const make = (run: WorkflowRun, fiber: AnyFiber, move: Move): Action | void => {
@@ -109,7 +109,7 @@ const make = (run: WorkflowRun, fiber: AnyFiber, move: Move): Action | void => {
     case "abort":
       move.wait.state = { _tag: "aborting" }
       run.giveUp(move.wait)
-      run.branches.reason = "lost"
+      run.coroutines.reason = "lost"
       return move.wait.fiber!.interruptUnsafe()
     case "release":
       return run.owned.release(move.wait.name)
@@ -119,8 +119,8 @@ const make = (run: WorkflowRun, fiber: AnyFiber, move: Move): Action | void => {
       return run.history.discard(move.wait.id)
     case "passHistory":
       return run.history.passUntil(move.until)
-    case "interruptBranch":
-      return run.branches.interrupt(move.branch)
+    case "interruptCoroutine":
+      return run.coroutines.interrupt(move.coroutine)
     case "interruptFunction":
       return interruptFunction(run)
     case "readInbox":
@@ -154,7 +154,7 @@ export const drive = Effect.fnUntraced(function* (run: WorkflowRun, isDone: () =
     const { instance, journal, state, storage } = run
     if (state._tag === "closed") return state.broken === undefined ? false : yield* Effect.failCause(state.broken)
     if (journal.hasUnsaved("now")) yield* storage.save()
-    else if (!run.branches.isQuiet) yield* run.nextChange(fiber)
+    else if (!run.coroutines.isQuiet) yield* run.nextChange(fiber)
     else if (storage.inbox === "hasNews") yield* storage.readInbox
     // The workflow's own code has called `Workflow.suspend`.
     else if (instance.suspended && state._tag !== "stopping" && state._tag !== "collecting") suspend(run)

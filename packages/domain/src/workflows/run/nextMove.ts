@@ -1,5 +1,5 @@
 /**
- * Decides what a run does when all its branches are blocked. It only reads the run; `drive.ts` makes the move.
+ * Decides what a run does when all its coroutines are blocked. It only reads the run; `drive.ts` makes the move.
  *
  * The first rule that applies counts: repeat the history, settle what is cancelled, give what has come, stop if the
  * execution is interrupted, start work, and else wait or suspend.
@@ -7,7 +7,7 @@
 import * as Latch from "effect/Latch"
 import { isInterruptible } from "../../interop/fibers.ts"
 import { type Entry, isFailure, isTimer, labelOf, type Path } from "../stored/entries.ts"
-import type { Branch, OuterStep } from "./Branch.ts"
+import type { Coroutine, OuterStep } from "./Coroutine.ts"
 import { idOf, type StoredEvent } from "./History.ts"
 import { type HeadStart, isCancelled, type Wait } from "./Wait.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
@@ -16,7 +16,7 @@ export type Move =
   | { readonly _tag: "give"; readonly wait: Wait; readonly entry: Entry; readonly isLogged: boolean }
   | { readonly _tag: "drop"; readonly wait: Wait; readonly isLogged: boolean }
   | { readonly _tag: "skip" | "abort" | "release" | "revive"; readonly wait: Wait }
-  | { readonly _tag: "interruptBranch"; readonly branch: Branch }
+  | { readonly _tag: "interruptCoroutine"; readonly coroutine: Coroutine }
   | { readonly _tag: "passHistory"; readonly until: number }
   | { readonly _tag: "start"; readonly waits: ReadonlyArray<Wait> }
   | { readonly _tag: "wait"; readonly untilMillis: number }
@@ -26,7 +26,7 @@ export type Move =
 export const stopPath: Path = [`${labelOf("interrupt", "")}#1`]
 const stopId = idOf(stopPath)
 
-/** How long a run waits for an absent branch that may ask for something earlier, in milliseconds. */
+/** How long a run waits for an absent coroutine that may ask for something earlier, in milliseconds. */
 const patienceMillis = 1_000
 
 /** A sleep that ends within so many milliseconds stays in its run. A suspension would cost four commits and a replay. */
@@ -63,7 +63,8 @@ const answerTo = (run: WorkflowRun, wait: Wait, millis = run.storage.knownMillis
   return entryOf(run, wait) ?? rung
 }
 
-const hasAbsent = (run: WorkflowRun, step?: OuterStep): boolean => run.branches.absent(step).some((it) => it.isAwaited)
+const hasAbsent = (run: WorkflowRun, step?: OuterStep): boolean =>
+  run.coroutines.absent(step).some((it) => it.isAwaited)
 
 /** Whether a step does something now. One that only waits for data, or for signals that came after `before`, does not. */
 const isInFlight = (run: WorkflowRun, wait: Wait, before = Infinity): boolean => {
@@ -73,14 +74,14 @@ const isInFlight = (run: WorkflowRun, wait: Wait, before = Infinity): boolean =>
   const isAnswered = (inner: Wait) =>
     (answerTo(run, inner)?.at ?? Infinity) < (inner.kind === "signal" ? before : Infinity)
   const isBusy = (inner: Wait) => isInFlight(run, inner, before) || canStart(run, inner) || isAnswered(inner)
-  return [...run.waits.values()].some((inner) => inner.branch.step === wait && isBusy(inner))
+  return [...run.waits.values()].some((inner) => inner.coroutine.step === wait && isBusy(inner))
 }
 
 /** Whether the state of the run allows new work for a wait. A step that runs may finish with all its parts. */
 export const allowsWork = ({ state: { _tag } }: WorkflowRun, wait: Wait): boolean =>
   _tag !== "closed" &&
   !isCancelled(wait) &&
-  (wait.branch.step !== undefined || (_tag !== "stopping" && _tag !== "collecting"))
+  (wait.coroutine.step !== undefined || (_tag !== "stopping" && _tag !== "collecting"))
 
 /** Whether a crash has cut off a plain step that must end before anything is undone. */
 const mustSettle = ({ journal }: WorkflowRun, { interruption, kind, name }: Wait): boolean =>
@@ -114,22 +115,23 @@ const start = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undefined =
   return firsts.length === 0 ? undefined : { _tag: "start", waits: firsts }
 }
 
-/** A branch that is doomed still gets a success, for its compensation. */
+/** A coroutine that is doomed still gets a success, for its compensation. */
 const endOf = (wait: Wait, entry: Entry, isLogged: boolean): Move =>
   wait.interruption !== undefined || (isFailure(entry) && isCancelled(wait))
     ? { _tag: "drop", wait, isLogged }
     : { _tag: "give", wait, entry, isLogged }
 
-/** A deferred interruption ends with the last wait below its branch, unless a success is on its way to a compensation. */
+/** A deferred interruption ends with the last wait below its coroutine, unless a success is on its way to a compensation. */
 const endDeferral = (run: WorkflowRun): Move | undefined => {
-  if (run.branches.deferred.size === 0) return undefined
-  const hasSuccess = (branch: Branch) => run.compensationLog.around(branch).some(({ labels }) => labels.size > 0)
-  const waiting = Array.from(run.waits.values(), ({ branch }) => branch).filter(
+  if (run.coroutines.deferred.size === 0) return undefined
+  const hasSuccess = (coroutine: Coroutine) =>
+    run.compensationLog.around(coroutine).some(({ labels }) => labels.size > 0)
+  const waiting = Array.from(run.waits.values(), ({ coroutine }) => coroutine).filter(
     (it) => it.deferred ?? it.outerCompensations[0]
   )
-  const busy = new Set([...waiting, ...run.branches.absent().filter(hasSuccess)].flatMap(({ ancestry }) => ancestry))
-  const branch = [...run.branches.deferred].find((each) => !busy.has(each) || !run.compensationLog.isInside(each))
-  return branch && { _tag: "interruptBranch", branch }
+  const busy = new Set([...waiting, ...run.coroutines.absent().filter(hasSuccess)].flatMap(({ ancestry }) => ancestry))
+  const coroutine = [...run.coroutines.deferred].find((each) => !busy.has(each) || !run.compensationLog.isInside(each))
+  return coroutine && { _tag: "interruptCoroutine", coroutine }
 }
 
 /** The waits that have no stored event. */
@@ -148,16 +150,16 @@ const repeat = (run: WorkflowRun, event: StoredEvent): Move | undefined => {
   if (event.how === "dropped") return isCancelled(wait) ? { _tag: "drop", wait, isLogged: true } : undefined
   const entry = answerTo(run, wait, Infinity)
   if (entry === undefined) return { _tag: "revive", wait }
-  // A timer may have interrupted the branch while its step ran. The stored outcome must not overtake that timer.
-  const isEarly = event.how === "late" && !isCancelled(wait) && run.branches.absent().length > 0
+  // A timer may have interrupted the coroutine while its step ran. The stored outcome must not overtake that timer.
+  const isEarly = event.how === "late" && !isCancelled(wait) && run.coroutines.absent().length > 0
   const latestMillis = run.lastEventMillis + (entry.took ?? 0) + run.shared.settleMillis
   return (isEarly ? waitUntil(run, latestMillis) : undefined) ?? endOf(wait, entry, true)
 }
 
-/** Waits for an absent branch. The run has much more patience if the history or the compensation log says that it will come back. */
+/** Waits for an absent coroutine. The run has much more patience if the history or the compensation log says that it will come back. */
 const waitForAbsent = (run: WorkflowRun): Move | undefined => {
   const isExpected = (run.history.next?.how ?? "given") !== "given"
-  if (isExpected ? run.branches.absent().length === 0 : !hasAbsent(run)) return undefined
+  if (isExpected ? run.coroutines.absent().length === 0 : !hasAbsent(run)) return undefined
   const isNeeded = isExpected || run.compensationLog.missing.length > 0
   return waitUntil(run, run.lastEventMillis + (isNeeded ? run.shared.settleMillis : patienceMillis))
 }
@@ -187,7 +189,7 @@ const giveStep = (run: WorkflowRun, waits: ReadonlyArray<Wait>, isLogged: boolea
 }
 
 /**
- * No branch is ready for the next stored event. Its branch may be absent, or behind a step that has no event: a lone one, or
+ * No coroutine is ready for the next stored event. Its coroutine may be absent, or behind a step that has no event: a lone one, or
  * one that a deploy has added. Later events wait for these, and else the run passes the gap.
  */
 const crossGap = (run: WorkflowRun, fresh: ReadonlyArray<Wait>): Move | undefined => {
@@ -196,7 +198,7 @@ const crossGap = (run: WorkflowRun, fresh: ReadonlyArray<Wait>): Move | undefine
   const later = earliest(stored, (event) => repeat(run, event) && event.position)
   if (later !== undefined && later.position < (history.next?.position ?? Infinity)) return repeat(run, later)
   if (history.next === undefined) return undefined
-  // A step without an event has ended after the absent branch came back, or else it would have an event.
+  // A step without an event has ended after the absent coroutine came back, or else it would have an event.
   const ready =
     (history.next.how === "asked" ? waitForAbsent(run) : undefined) ??
     settle(run, fresh, later === undefined) ??
@@ -204,7 +206,7 @@ const crossGap = (run: WorkflowRun, fresh: ReadonlyArray<Wait>): Move | undefine
     waitForAbsent(run)
   if (ready !== undefined) return ready
   if (later === undefined)
-    return run.branches.absent().length > 0 ? { _tag: "passHistory", until: Infinity } : undefined
+    return run.coroutines.absent().length > 0 ? { _tag: "passHistory", until: Infinity } : undefined
   const isBusy = fresh.some((wait) => isInFlight(run, wait))
   // The events after the gap may stop the same child again, and its end would cause the next replay.
   const added = fresh.filter(({ name }) => run.owned.stateOf(name) !== "stopped")
@@ -249,7 +251,7 @@ const settle = (run: WorkflowRun, waits: ReadonlyArray<Wait>, isLogged: boolean)
 
 /**
  * A crash may have cut off a step before the journal knew that it waits for a signal. So if a signal has come before a
- * timer, and no other branch has taken it, the step may ask for it first.
+ * timer, and no other coroutine has taken it, the step may ask for it first.
  */
 const leadAfterCrash = (run: WorkflowRun, step: Wait, timer: Wait, at: number): HeadStart | undefined => {
   const { history, journal, startMillis } = run
@@ -266,7 +268,7 @@ const leadAfterCrash = (run: WorkflowRun, step: Wait, timer: Wait, at: number): 
 
 /** Returns until when a step holds back an arrival that was overdue before the step could begin. */
 const headStartEnd = (run: WorkflowRun, step: Wait, arrival: Wait, at: number): number => {
-  if (step.kind !== "step" || isTimer(step.name) || arrival.branch.step !== undefined) return 0
+  if (step.kind !== "step" || isTimer(step.name) || arrival.coroutine.step !== undefined) return 0
   const lead =
     run.resumed.get(step.name) ??
     (isTimer(arrival.name) ? (step.headStart ?? leadAfterCrash(run, step, arrival, at)) : undefined)
@@ -274,7 +276,7 @@ const headStartEnd = (run: WorkflowRun, step: Wait, arrival: Wait, at: number): 
   return lead.givenMillis + Math.min(Math.max(at - lead.cameMillis, patienceMillis), run.shared.settleMillis)
 }
 
-/** Whether a signal has come, or a sleep has ended, before `at`, and no branch has asked for it. */
+/** Whether a signal has come, or a sleep has ended, before `at`, and no coroutine has asked for it. */
 const hasUnasked = ({ history, journal }: WorkflowRun, at: number): boolean => {
   const isUnasked = (name: string) => !history.wasGiven(labelOf("signal", name))
   return (
@@ -286,13 +288,13 @@ const hasUnasked = ({ history, journal }: WorkflowRun, at: number): boolean => {
 /** After an interrupt, the function gets only what has come before. A time limit may still end a step that hangs. */
 const isInTime = (run: WorkflowRun, wait: Wait, at: number): boolean => {
   const { _tag } = run.state
-  if ((_tag !== "stopping" && _tag !== "collecting") || wait.branch.step || run.history.wasGiven(wait.label))
+  if ((_tag !== "stopping" && _tag !== "collecting") || wait.coroutine.step || run.history.wasGiven(wait.label))
     return true
   if (_tag === "collecting") return false
   return at <= run.journal.get("interrupt")!.at || (isTimer(wait.name) && stepsToSettle(run).length > 0)
 }
 
-/** Gives the earliest of the signals, sleeps and children that branches wait for. */
+/** Gives the earliest of the signals, sleeps and children that coroutines wait for. */
 const giveArrival = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undefined => {
   const wait = earliest(waits, (each) => {
     const at = answerTo(run, each)?.at
@@ -304,10 +306,10 @@ const giveArrival = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undef
   if (waits.some(({ state }) => state._tag === "committing")) return waitUntil(run, Infinity)
   const ahead = waits.filter((step) => headStartEnd(run, step, wait, entry.at) > run.nowMillis)
   if (ahead[0] !== undefined) {
-    const inner = waits.filter(({ branch }) => branch.step !== undefined)
+    const inner = waits.filter(({ coroutine }) => coroutine.step !== undefined)
     return start(run, [...ahead, ...inner]) ?? waitUntil(run, headStartEnd(run, ahead[0], wait, entry.at))
   }
-  const mayBeOvertaken = hasAbsent(run, wait.branch.step) && hasUnasked(run, entry.at)
+  const mayBeOvertaken = hasAbsent(run, wait.coroutine.step) && hasUnasked(run, entry.at)
   return (
     (mayBeOvertaken ? waitUntil(run, run.storage.knownMillis + patienceMillis) : undefined) ?? endOf(wait, entry, true)
   )
@@ -327,14 +329,15 @@ const stop = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undefined =>
   return waitForAbsent(run) ?? skipNewStep(run, waits) ?? { _tag: last }
 }
 
-/** A timer or a promise ends by itself. A semaphore or a queue may wait for a branch that waits for days. */
-const comesBack = ({ blockedOn }: Branch): boolean => blockedOn === undefined || Latch.isLatch(blockedOn)
+/** A timer or a promise ends by itself. A semaphore or a queue may wait for a coroutine that waits for days. */
+const comesBack = ({ blockedOn }: Coroutine): boolean => blockedOn === undefined || Latch.isLatch(blockedOn)
 
-/** A suspension would wait for an uninterruptible branch, after it has ended the branch that could wake that one. */
-const keepsRun = (branch: Branch): boolean => branch.isAwaited && (comesBack(branch) || !isInterruptible(branch.fiber))
+/** A suspension would wait for an uninterruptible coroutine, after it has ended the coroutine that could wake that one. */
+const keepsRun = (coroutine: Coroutine): boolean =>
+  coroutine.isAwaited && (comesBack(coroutine) || !isInterruptible(coroutine.fiber))
 
 const rest = (run: WorkflowRun, waits: ReadonlyArray<Wait>, dueMillis: number): Move => {
-  const absent = run.branches.absent()
+  const absent = run.coroutines.absent()
   const isBusy = waits.some((wait) => isInFlight(run, wait)) || absent.some(keepsRun)
   if (isBusy || (absent.length > 0 && run.waits.size === 0 && hasAbsent(run)))
     return { _tag: "wait", untilMillis: dueMillis }
@@ -380,11 +383,11 @@ const leave = (run: WorkflowRun, move: Move & { _tag: "start" | "wait" }): Move 
   const waits = [...run.waits.values()]
   const parts = start(
     run,
-    waits.filter(({ branch }) => branch.step !== undefined)
+    waits.filter(({ coroutine }) => coroutine.step !== undefined)
   )
   if (parts !== undefined) return parts
   const isBusy = waits.some((wait) => isInFlight(run, wait))
-  if (move._tag === "wait") return isBusy || run.branches.absent().some(keepsRun) ? move : { _tag: "suspend" }
+  if (move._tag === "wait") return isBusy || run.coroutines.absent().some(keepsRun) ? move : { _tag: "suspend" }
   return isBusy ? { _tag: "wait", untilMillis: firstDue(run, waits, run.nowMillis) } : { _tag: "suspend" }
 }
 

@@ -12,7 +12,7 @@ import { labelOf, type Repair } from "../stored/entries.ts"
 import { decodeExit, encodeExit } from "../stored/outcomes.ts"
 import type { Question } from "../stored/reopen.ts"
 import { describe, listOf } from "../stored/timeline.ts"
-import type { Branch } from "./Branch.ts"
+import type { Coroutine } from "./Coroutine.ts"
 import type { Probe } from "./DataWaits.ts"
 import { drive, lacksCompensations } from "./drive.ts"
 import { dueOf } from "./nextMove.ts"
@@ -76,9 +76,9 @@ const pauseOf = (run: WorkflowRun, isInCompensation: boolean): Halted | Suspende
   for (const { state } of waits)
     if (state._tag === "paused" && state.fault !== undefined) return haltedFor(state.fault, isInCompensation)
   if (run.stopped.isOpen()) return { _tag: "Suspended", labels: [], dueMillis: nowMillis, probes: [] }
-  // A semaphore or a queue in memory most likely waits for another branch. If it does not, only a later run can find out.
+  // A semaphore or a queue in memory most likely waits for another coroutine. If it does not, only a later run can find out.
   const lookAgainMillis = Math.max(minLookAgainMillis, (nowMillis - journal.get("start")!.at) / 2)
-  const latest = run.branches.absent().some(({ isAwaited }) => isAwaited) ? nowMillis + lookAgainMillis : Infinity
+  const latest = run.coroutines.absent().some(({ isAwaited }) => isAwaited) ? nowMillis + lookAgainMillis : Infinity
   const shown = waits.filter(({ kind, state }) => kind === "signal" || state._tag === "waitsForData")
   const stopping = run.owned.namesIn("stopping").map((name) => labelOf("signal", name))
   return {
@@ -89,15 +89,15 @@ const pauseOf = (run: WorkflowRun, isInCompensation: boolean): Halted | Suspende
   }
 }
 
-/** Drives a branch to its end, and then ends the fibers that it has detached. Returns `undefined` if the run must pause. */
-const exitOf = Effect.fnUntraced(function* (run: WorkflowRun, { fiber }: Branch) {
+/** Drives a coroutine to its end, and then ends the fibers that it has detached. Returns `undefined` if the run must pause. */
+const exitOf = Effect.fnUntraced(function* (run: WorkflowRun, { fiber }: Coroutine) {
   if (!(yield* drive(run, () => fiber.pollUnsafe() !== undefined))) return undefined
   const exit = fiber.pollUnsafe()!
   if (Exit.isFailure(exit) && run.stalls(exit.cause)) return yield* Effect.failCause(exit.cause)
   if (run.waits.size === 0) return exit
-  run.branches.reason = Exit.isFailure(exit) ? "failed" : "lost"
-  const forks = [...run.waits.values()].flatMap(({ branch }) => (branch.step ? [] : branch.ancestry.reverse()))
-  for (const branch of forks) branch.fiber.interruptUnsafe()
+  run.coroutines.reason = Exit.isFailure(exit) ? "failed" : "lost"
+  const forks = [...run.waits.values()].flatMap(({ coroutine }) => (coroutine.step ? [] : coroutine.ancestry.reverse()))
+  for (const coroutine of forks) coroutine.fiber.interruptUnsafe()
   return (yield* drive(run, () => run.waits.size === 0)) ? exit : undefined
 })
 
@@ -151,11 +151,11 @@ const finalize = Effect.fnUntraced(function* (
     if (label !== undefined && Exit.isSuccess(ending)) continue
     run.state = { _tag: "finalizing", undoes: label ?? labelOf("finalizers", `${finalizers.length}`) }
     run.failures.take(undefined)
-    const branch = run.fork(
+    const coroutine = run.fork(
       run.compensationLog.isDone(finalizer) ? Effect.void : Effect.suspend(() => finalizer(ending)),
       context
     )
-    const exit = yield* exitOf(run, branch)
+    const exit = yield* exitOf(run, coroutine)
     if (exit === undefined) {
       const pause = pauseOf(run, true)
       if (pause._tag === "Halted") return allOf([...halts, pause])

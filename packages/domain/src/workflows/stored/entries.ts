@@ -36,7 +36,7 @@ export type Halt = Repair & {
 /**
  * Work outside the execution: a child, or an item of a `DurableQueue`. Its outcome is the signal with the same name.
  *
- * `released`: no branch needs it any more. `stopping`: it has been told so, and its outcome will come. `stopped`: none will.
+ * `released`: no coroutine needs it any more. `stopping`: it has been told so, and its outcome will come. `stopped`: none will.
  * `isUndone`: a compensation has covered it as a whole, although it may not have succeeded.
  */
 export type Owned = { readonly state: "running" | "released" | "stopping" | "stopped"; readonly isUndone?: true } & (
@@ -122,14 +122,14 @@ export const Entry = Schema.Struct({
   took: Schema.optionalKey(Schema.Finite),
   /** That of the failures inside a step or a race that has failed. */
   repair: Schema.optionalKey(Repair),
-  /** The names of the children that a step has started without waiting. The branch around the step owns them. */
+  /** The names of the children that a step has started without waiting. The coroutine around the step owns them. */
   children: Schema.optionalKey(Schema.Array(Schema.String)),
   /** Set for a step of a handler that began after the function had got its interrupt. */
   unwinds: Schema.optionalKey(Schema.Boolean),
   /** The label of the work whose compensation has run this step, or the position of a finalizer without one. */
   undoes: Schema.optionalKey(Schema.String),
   /**
-   * Set for a signal that each replay sends again: one of the function itself, or the winner of a race whose branches add
+   * Set for a signal that each replay sends again: one of the function itself, or the winner of a race whose coroutines add
    * compensations or keep children.
    */
   mustReplay: Schema.optionalKey(Schema.Boolean)

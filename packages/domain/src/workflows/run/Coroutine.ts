@@ -12,21 +12,21 @@ export interface Compensation {
   hasSkipped: boolean
 }
 
-/** What a branch knows of the step in whose code it runs. */
+/** What a coroutine knows of the step in whose code it runs. */
 export interface OuterStep {
   readonly label: string
   readonly path: Path
-  /** The branch that waits for the step. */
-  readonly branch: Branch
+  /** The coroutine that waits for the step. */
+  readonly coroutine: Coroutine
   /** How many waits the step's code has. */
   innerWaits: number
   /** The last lock, permit or leased item that the step's code has asked for. */
   holds: string | undefined
-  /** Set once the branch is interrupted. It stays blocked until the run drops the wait. */
+  /** Set once the coroutine is interrupted. It stays blocked until the run drops the wait. */
   interruption: Interruption | undefined
 }
 
-/** A `DurableDeferred.raceAll` whose branches run. */
+/** A `DurableDeferred.raceAll` whose coroutines run. */
 export interface Race {
   readonly path: Path
   readonly outer: Race | undefined
@@ -34,13 +34,13 @@ export interface Race {
   mustReplay: boolean
 }
 
-/** Why a branch is interrupted: another has won its race, or has failed. */
+/** Why a coroutine is interrupted: another has won its race, or has failed. */
 export type Interruption = "lost" | "failed"
 
-export class Branch {
+export class Coroutine {
   readonly fiber: AnyFiber
-  readonly parent: Branch | undefined
-  /** The fiber of the function, the finalizer or the step to which the branch belongs. */
+  readonly parent: Coroutine | undefined
+  /** The fiber of the function, the finalizer or the step to which the coroutine belongs. */
   readonly #root: AnyFiber
   readonly step: OuterStep | undefined
   readonly race: Race | undefined
@@ -50,14 +50,14 @@ export class Branch {
   /** The race for which Effect is about to fork this fiber. */
   nextRace: Race | undefined
   blockedOn: object | undefined
-  /** The names of the children that the branch has started without waiting for them. */
+  /** The names of the children that the coroutine has started without waiting for them. */
   readonly children: Array<string> = []
   /** An interruption that the fiber gets once its compensation is registered. */
   deferred: { readonly reason: Interruption; readonly interrupt: () => void } | undefined
 
   constructor(
     fiber: AnyFiber,
-    parent: Branch | undefined,
+    parent: Coroutine | undefined,
     step: OuterStep | undefined,
     outer: ReadonlyArray<Compensation>
   ) {
@@ -66,24 +66,24 @@ export class Branch {
     this.#root = parent === undefined ? fiber : parent.#root
     this.step = step
     this.outerCompensations = outer
-    this.signals = new ReceivedSignals((parent ?? step?.branch)?.signals)
+    this.signals = new ReceivedSignals((parent ?? step?.coroutine)?.signals)
     this.race = parent?.nextRace ?? parent?.race
     if (parent !== undefined) parent.nextRace = undefined
   }
 
-  /** The races and steps around the branch. */
+  /** The races and steps around the coroutine. */
   get path(): Path {
     return this.race?.path ?? this.step?.path ?? []
   }
 
-  /** This branch, and those around it. */
-  get ancestry(): Array<Branch> {
-    const all: Array<Branch> = [this]
+  /** This coroutine, and those around it. */
+  get ancestry(): Array<Coroutine> {
+    const all: Array<Coroutine> = [this]
     for (let outer = this.parent; outer !== undefined; outer = outer.parent) all.push(outer)
     return all
   }
 
-  /** Whether the branch would be interrupted by now, had no compensation deferred that, and were it not detached. */
+  /** Whether the coroutine would be interrupted by now, had no compensation deferred that, and were it not detached. */
   get isDoomed(): boolean {
     if (!isInterruptible(this.fiber)) return false
     if (this.deferred !== undefined) return true
@@ -96,12 +96,12 @@ export class Branch {
     return on === this.fiber || (Array.isArray(on) && on.includes(this.fiber))
   }
 
-  /** Whether the function or the step waits for this branch. It does not for one that it has only forked. */
+  /** Whether the function or the step waits for this coroutine. It does not for one that it has only forked. */
   get isAwaited(): boolean {
     return this.parent === undefined || (this.#isJoined && this.parent.isAwaited)
   }
 
-  /** Makes each replay run the races around this branch. Effect would only return their stored winners. */
+  /** Makes each replay run the races around this coroutine. Effect would only return their stored winners. */
   replayRaces(): void {
     for (let race = this.race; race !== undefined; race = race.outer) race.mustReplay = true
   }
