@@ -62,7 +62,7 @@ const rejected: Readonly<Record<string, ReadonlyArray<Example>>> = {
     ...imports("server/src/monitoring/*.ts", "../admin/status.ts"),
     ...texts("server/src/collections/locks/*.ts", `import type { X } from "../../serve/locks/lockHandlers.ts"`),
     ...imports("server/src/serve/*.ts", "../admin/status.ts", "../client/calls/retry.ts"),
-    ...imports("server/src/serve/calls/*.ts", "../live/Reader.ts", "../collectionHandlers.ts", "../../cli/weft.ts"),
+    ...imports("server/src/serve/calls/*.ts", "../live/Subscriber.ts", "../collectionHandlers.ts", "../../cli/weft.ts"),
     ["server/src/RemoteStore.ts", `import { x } from "./StoreServer.ts"`],
     ...imports("backends/src/internal/redis/*.ts", "../file/Database.ts", "../../FileBackend.ts"),
     ...imports("backends/src/internal/file/maintenance/*.ts", "../../ceph/Head.ts"),

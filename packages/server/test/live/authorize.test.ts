@@ -89,11 +89,11 @@ it.each(Object.entries(places))("a write runs a private query once, and checks n
       const { counts, local, visit } = yield* team(yield* place)
       const users = ["ada", "bob", "cy", "dee"]
       for (const user of users) yield* local(edit(user, true))
-      const readers = yield* Effect.forEach(users, visit)
+      const subscribers = yield* Effect.forEach(users, visit)
       Object.assign(counts, { runs: 0, checks: 0 })
       for (let n = 5; n < 15; n++) {
         yield* local(edits.add(1))
-        for (const { shows } of readers) yield* shows(n)
+        for (const { shows } of subscribers) yield* shows(n)
       }
       expect(counts).toEqual({ runs: 10, checks: 0 })
     })
@@ -103,33 +103,33 @@ it.each(Object.entries(places))("a write runs a private query once, and checks n
 const seed = Prng.chooseSeed()
 
 it.each(Object.entries(places))(
-  `a reader gets only versions at which it is a member: %s (WEFT_SEED=${seed})`,
+  `a subscriber gets only versions at which it is a member: %s (WEFT_SEED=${seed})`,
   (_, place) =>
     run(
       Effect.gen(function* () {
         const random = Prng.make(seed)
         const { local, visit } = yield* team(yield* place)
         const users = ["ada", "bob", "cy"]
-        const readers = yield* Effect.forEach(users, visit)
+        const subscribers = yield* Effect.forEach(users, visit)
         const history = [users.map(() => false)]
-        const settle = Effect.forEach(readers, ({ shows }, i) =>
+        const settle = Effect.forEach(subscribers, ({ shows }, i) =>
           shows(history.at(-1)![i] ? history.length - 1 : "Denied")
         )
         for (let step = 0; step < (isFullScale ? 2000 : 60); step++) {
           const [i, isMember] = [random.below(users.length), random.chance(0.6)]
           history.push(history.at(-1)!.with(i, isMember))
           yield* local(edit(users[i]!, isMember))
-          if (random.chance(0.03)) yield* readers[i]!.failOver
+          if (random.chance(0.03)) yield* subscribers[i]!.failOver
           yield* random.chance(0.3) ? settle : Effect.yieldNow
         }
         yield* settle
-        for (const [i, { seen }] of readers.entries())
+        for (const [i, { seen }] of subscribers.entries())
           expect(seen.filter((n) => n !== "Denied" && !history[Number(n)]?.[i])).toEqual([])
       })
     )
 )
 
-it("a refused reader causes no runs", () =>
+it("a refused subscriber causes no runs", () =>
   run(
     Effect.gen(function* () {
       const { counts, local, visit } = yield* team()

@@ -47,7 +47,7 @@ const start = Effect.gen(function* () {
 it.each([
   ["noticed", 1001],
   ["unnoticed", 10_001]
-] as const)("a new reader gets no old result, although another reader has stayed: %s", (name, millis) =>
+] as const)("a new subscriber gets no old result, although another subscriber has stayed: %s", (name, millis) =>
   run(
     Effect.gen(function* () {
       const { client, remote, time } = yield* start

@@ -290,7 +290,7 @@ test("a frame without the progress is not shown", function* () {
   link.losesResponses = true
   edit("one", "a")
   yield* Effect.andThen(untilStored("a"), goOffline)
-  // Another reader has the result there already.
+  // Another subscriber has the result there already.
   const other = yield* client()
   yield* Effect.andThen(other.failOver, other.follow(log))
   yield* Effect.all([mayAnswer.close, failOver, failOver])

@@ -1,4 +1,4 @@
-/** What many readers of a query cost, and that none of them gets what is meant for another. */
+/** What many subscribers of a query cost, and that none of them gets what is meant for another. */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -43,7 +43,7 @@ const chat = Effect.fnUntraced(function* (options: Parameters<typeof world>[1] =
     latest: ServerQuery.make("latest", {
       payload: { room: Schema.String },
       success,
-      // On a slow machine, a new reader would cause another run.
+      // On a slow machine, a new subscriber would cause another run.
       lifetime: Infinity,
       run: ({ room }) => {
         counts.runs++
@@ -79,18 +79,18 @@ it.each([false, true])(
     run(
       Effect.gen(function* () {
         const { client, counts, hall, local } = yield* chat({ users, audit })
-        const readers = yield* Effect.forEach(Array.from({ length: 12 }), (_, i) =>
+        const subscribers = yield* Effect.forEach(Array.from({ length: 12 }), (_, i) =>
           client({ token: i % 2 ? users.ada : users.bob })
         )
-        for (const { follow } of readers) yield* follow(hall)
+        for (const { follow } of subscribers) yield* follow(hall)
         expect(counts).toEqual({ runs: 1, encodings: 1 })
-        const before = readers.map(({ link }) => link.received)
+        const before = subscribers.map(({ link }) => link.received)
         for (let n = 50; n < 70; n++) {
           yield* local(say("hall", n))
-          yield* until(() => readers.every(({ valueOf }) => valueOf(hall)?.[0]?.n === n))
+          yield* until(() => subscribers.every(({ valueOf }) => valueOf(hall)?.[0]?.n === n))
         }
         expect(counts).toEqual({ runs: 21, encodings: 21 })
-        for (const [i, { link, valueOf }] of readers.entries()) {
+        for (const [i, { link, valueOf }] of subscribers.entries()) {
           expect(valueOf(hall)).toEqual(yield* local(last("hall")))
           // A WebSocket with only the new message would take half of this.
           expect((link.received - before[i]!) / 20).toBeLessThan(2 * (JSON.stringify([messageOf(60)]).length + 2))
@@ -99,7 +99,7 @@ it.each([false, true])(
     )
 )
 
-it("a shared query that begins to read the identity runs for each reader from then on", () =>
+it("a shared query that begins to read the identity runs for each subscriber from then on", () =>
   run(
     Effect.gen(function* () {
       const { client, local, remote } = yield* chat({ users })
@@ -121,7 +121,7 @@ it("a shared query that begins to read the identity runs for each reader from th
     })
   ))
 
-it("a query whose payload Schema reads the identity runs for each reader", () =>
+it("a query whose payload Schema reads the identity runs for each subscriber", () =>
   run(
     Effect.gen(function* () {
       const decode = SchemaGetter.transformEffect((name: string) =>
@@ -141,7 +141,7 @@ it("a query whose payload Schema reads the identity runs for each reader", () =>
     })
   ))
 
-it("what the readers of a user have not been told is bounded, also over TCP, and the largest reader ends", () =>
+it("what the subscribers of a user have not been told is bounded, also over TCP, and the largest subscriber ends", () =>
   run(
     Effect.gen(function* () {
       const { client, hall, local } = yield* chat({ users, maxClientBytes: 640_000 })
@@ -171,7 +171,7 @@ it("what the readers of a user have not been told is bounded, also over TCP, and
     })
   ))
 
-it("each reader of a shared query needs the right, and gets nothing of the commit that takes it", () =>
+it("each subscriber of a shared query needs the right, and gets nothing of the commit that takes it", () =>
   run(
     Effect.gen(function* () {
       const { client, hall, local } = yield* chat({ users })
@@ -192,7 +192,7 @@ it("each reader of a shared query needs the right, and gets nothing of the commi
     })
   ))
 
-it("a reader that reads nothing holds up no other, and then gets the newest result after a short backlog", () =>
+it("a subscriber that reads nothing holds up no other, and then gets the newest result after a short backlog", () =>
   run(
     Effect.gen(function* () {
       const { client, counts, hall, local } = yield* chat()
@@ -214,7 +214,7 @@ it("a reader that reads nothing holds up no other, and then gets the newest resu
     })
   ))
 
-it("a query stops with its last reader, and each counts as a call of its connection", () =>
+it("a query stops with its last subscriber, and each counts as a call of its connection", () =>
   run(
     Effect.gen(function* () {
       const { client, counts, local, remote } = yield* chat({ maxCalls: 4 })
@@ -235,7 +235,7 @@ it("a query stops with its last reader, and each counts as a call of its connect
     })
   ))
 
-it("functions and queries get the services of the server's Layer, and readers still share a run", () =>
+it("functions and queries get the services of the server's Layer, and subscribers still share a run", () =>
   run(
     Effect.gen(function* () {
       class Rates extends Context.Service<Rates, { readonly next: () => number }>()("shop/Rates") {}
@@ -249,14 +249,14 @@ it("functions and queries get the services of the server's Layer, and readers st
       let runs = 0
       const { client } = yield* Effect.provideService(world(all), Rates, { next: () => ++runs })
       const { quote, rate } = Collections.remote(all)
-      const readers = [yield* client(), yield* client()] as const
-      for (const { follow } of readers) yield* follow(rate.with({}))
-      expect(readers.map(({ valueOf }) => valueOf(rate.with({})))).toEqual([1, 1])
-      expect(yield* readers[0].use(quote({}))).toBe(2)
+      const subscribers = [yield* client(), yield* client()] as const
+      for (const { follow } of subscribers) yield* follow(rate.with({}))
+      expect(subscribers.map(({ valueOf }) => valueOf(rate.with({})))).toEqual([1, 1])
+      expect(yield* subscribers[0].use(quote({}))).toBe(2)
     })
   ))
 
-it("a reader shares nothing if its connection has a service of the application", () =>
+it("a subscriber shares nothing if its connection has a service of the application", () =>
   run(
     Effect.gen(function* () {
       const Tenant = Context.Reference("shop/Tenant", { defaultValue: () => "none" })

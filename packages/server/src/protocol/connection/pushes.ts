@@ -1,6 +1,6 @@
 /**
  * Parts of a stream that the client does not acknowledge. `effect/rpc` waits for an acknowledgement after each part. With
- * 1,000 readers of one live query, reading these and passing each frame through its layers took most of the server's time.
+ * 1,000 subscribers of one live query, reading these and passing each frame through its layers took most of the server's time.
  *
  * So on Weft's own WebSockets, a server writes most frames itself, as a `Push`. The others go the usual way. Their
  * acknowledgements bound what a slow client has not read.

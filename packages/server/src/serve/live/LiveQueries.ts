@@ -1,4 +1,4 @@
-/** The live queries of a server: its readers, and the queries that they share. docs/internals/LIVE.md has the design. */
+/** The live queries of a server: its subscribers, and the queries that they share. docs/internals/LIVE.md has the design. */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
@@ -26,7 +26,7 @@ import { failForCaller } from "../errors/redactErrors.ts"
 import { Account, CurrentAccount, type Memory } from "../limits/Memory.ts"
 import { Upgraded } from "../net/Upgraded.ts"
 import { behindError, JointRuns } from "./agreement.ts"
-import { Reader, type Surroundings } from "./Reader.ts"
+import { Subscriber, type Surroundings } from "./Subscriber.ts"
 import { ServedQuery } from "./ServedQuery.ts"
 import { type Setting, SharedQuery } from "./SharedQuery.ts"
 
@@ -41,13 +41,17 @@ const isKnownKey = (key: string): boolean => /^(@weft|[@~]?effect)\//.test(key)
 
 /**
  * Middleware of the application may have given a connection another store, or services of its own such as a tenant. A
- * shared run would not see them, so such a reader shares nothing.
+ * shared run would not see them, so such a subscriber shares nothing.
  */
-const mayShare = (reader: Context.Context<never>, server: Context.Context<never>, store: StoreKey<any>): boolean => {
-  for (const [key, service] of reader.mapUnsafe) {
+const mayShare = (
+  subscriber: Context.Context<never>,
+  server: Context.Context<never>,
+  store: StoreKey<any>
+): boolean => {
+  for (const [key, service] of subscriber.mapUnsafe) {
     if (!isKnownKey(key) && service !== server.mapUnsafe.get(key)) return false
   }
-  return Context.getUnsafe(reader, store).capabilities === Context.getOrUndefined(server, store)?.capabilities
+  return Context.getUnsafe(subscriber, store).capabilities === Context.getOrUndefined(server, store)?.capabilities
 }
 
 /** Fails if the store is behind the client. Only one whose reads may lag can catch up. Any other has lost commits. */
@@ -86,15 +90,15 @@ interface Served {
 
 export class LiveQueries {
   readonly #guard: Guards
-  /** That of the handlers' Layer. It has nothing of any reader, and no caller. */
+  /** That of the handlers' Layer. It has nothing of any subscriber, and no caller. */
   readonly #context: Context.Context<never>
   readonly #served = new Map<string, Served>()
   /** The queries of the progress of mutations. They need no right, because a user reaches only its own entries. */
   readonly #ofProgress = new Set<ServedQuery>()
-  readonly #readers = new Map<string, Reader>()
+  readonly #subscribers = new Map<string, Subscriber>()
   readonly #queries = new Map<string, SharedQuery>()
   readonly #jointRuns = new JointRuns()
-  /** For readers whose connections have no account: those over TCP, or over a transport of the application. */
+  /** For subscribers whose connections have no account: those over TCP, or over a transport of the application. */
   readonly #memory: Memory
   /** The read of a right can fail in the store. That error travels in a frame, and not as the end of the stream. */
   readonly #failForCaller = failForCaller("live queries")
@@ -120,53 +124,53 @@ export class LiveQueries {
     }
   }
 
-  /** Streams the frames of a new reader. */
+  /** Streams the frames of a new subscriber. */
   open(store: StoreKey<any>, opening: Opening, call: Call): Stream.Stream<Frame, StoreError> {
     const start = Effect.contextWith((context: Context.Context<never>) =>
       Effect.sync(() => {
-        const reader = new Reader(withSignatures(opening), this.#surroundingsOf(store, call, context))
-        this.#readers.set(opening.name, reader)
-        return reader
+        const subscriber = new Subscriber(withSignatures(opening), this.#surroundingsOf(store, call, context))
+        this.#subscribers.set(opening.name, subscriber)
+        return subscriber
       })
     )
-    const end = (reader: Reader) =>
+    const end = (subscriber: Subscriber) =>
       Effect.sync(() => {
-        if (this.#readers.get(opening.name) === reader) this.#readers.delete(opening.name)
-        reader.close()
+        if (this.#subscribers.get(opening.name) === subscriber) this.#subscribers.delete(opening.name)
+        subscriber.close()
       })
-    const pullOf = (reader: Reader) =>
+    const pullOf = (subscriber: Subscriber) =>
       Effect.map(Upgraded, (webSocket) => {
         const push =
           webSocket === undefined || call.requestId === undefined
             ? () => false
             : pusher(call.requestId, webSocket.sendNow)
-        return Effect.map(reader.next(push), (frame) => [frame] as const)
+        return Effect.map(subscriber.next(push), (frame) => [frame] as const)
       })
     return Stream.scoped(Stream.fromPull(Effect.flatMap(Effect.acquireRelease(start, end), pullOf)))
   }
 
-  /** Returns `false` if this server has no such reader. */
+  /** Returns `false` if this server has no such subscriber. */
   change(change: Change): Effect.Effect<boolean> {
     return Effect.map(currentCaller, ({ user }) => {
-      const reader = this.#readerOf(change.name, user)
-      reader?.change(withSignatures(change))
-      return reader !== undefined
+      const subscriber = this.#subscriberOf(change.name, user)
+      subscriber?.change(withSignatures(change))
+      return subscriber !== undefined
     })
   }
 
-  /** Runs a call that writes. If it succeeds, the reader of its client reports it. */
+  /** Runs a call that writes. If it succeeds, the subscriber of its client reports it. */
   reporting<A, E, R>({ headers }: Call, write: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
     const named = liveCallOf(headers[liveHeader])
     if (named === undefined) return write
     return Effect.tap(
       write,
-      Effect.map(currentCaller, ({ user }) => this.#readerOf(named.name, user)?.report(named.call))
+      Effect.map(currentCaller, ({ user }) => this.#subscriberOf(named.name, user)?.report(named.call))
     )
   }
 
-  #readerOf(name: string, user: string | undefined): Reader | undefined {
-    const reader = this.#readers.get(name)
-    return reader?.user === user ? reader : undefined
+  #subscriberOf(name: string, user: string | undefined): Subscriber | undefined {
+    const subscriber = this.#subscribers.get(name)
+    return subscriber?.user === user ? subscriber : undefined
   }
 
   readonly #withCommonPermit: Setting["withCommonPermit"] = (label, query) =>

@@ -40,7 +40,7 @@ export class ServedQuery {
   /** The name by which users have the right. */
   readonly name: string
   readonly lifetimeMillis: number | undefined
-  /** The step `authorize`, as a query of its own. Any value admits the reader, and an error replaces the result. */
+  /** The step `authorize`, as a query of its own. Any value admits the subscriber, and an error replaces the result. */
   readonly authorization: ServedQuery | undefined
   readonly #query: QueryBody<unknown, unknown, unknown>
   readonly #decode: (json: string) => Effect.Effect<unknown, StoreError>

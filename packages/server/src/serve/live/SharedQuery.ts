@@ -1,6 +1,6 @@
 /**
- * One query with one payload, and its newest result, for all readers that follow it. It runs when a reader needs a
- * result and the last one is outdated. So slow readers cause no runs, and nothing piles up for them.
+ * One query with one payload, and its newest result, for all subscribers that follow it. It runs when a subscriber needs a
+ * result and the last one is outdated. So slow subscribers cause no runs, and nothing piles up for them.
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
@@ -29,8 +29,8 @@ import { errorMark, maxHoldMillis } from "../../protocol/live/liveFrames.ts"
 import type { ResultText } from "./ResultText.ts"
 import { type Outcome, type ServedQuery } from "./ServedQuery.ts"
 
-/** A new reader gets no older result of a query that depends on the time, in milliseconds. A crowd still shares a run. */
-const maxAgeForNewReaderMillis = 1000
+/** A new subscriber gets no older result of a query that depends on the time, in milliseconds. A crowd still shares a run. */
+const maxAgeForNewSubscriberMillis = 1000
 
 /**
  * A run that is late for so long starts again, in milliseconds. Each restart doubles the time, so a slow query still ends.
@@ -89,7 +89,7 @@ export interface Setting {
   readonly store: StoreKey<any>
   /** The context of the transactions. */
   readonly context: Context.Context<never>
-  /** The context of the one reader for which the query runs. `undefined`: it runs for many, and for no identity. */
+  /** The context of the one subscriber for which the query runs. `undefined`: it runs for many, and for no identity. */
   readonly personal: Context.Context<never> | undefined
   /** For the runs of several users. One of them must not be able to delay the others by filling its own lane. */
   readonly withCommonPermit: (label: string, query: object) => WithPermit
@@ -103,7 +103,7 @@ export class SharedQuery {
   /** The body of a run. */
   readonly body: Effect.Effect<Outcome, StoreError, any>
   result: Result | undefined
-  /** Whether a shared run has asked for the identity. It then has no results, and each reader must run it alone. */
+  /** Whether a shared run has asked for the identity. It then has no results, and each subscriber must run it alone. */
   readsIdentity = false
   /** What the body and the encoding see beside the context of the transaction. */
   readonly #identity: Context.Context<never>
@@ -131,7 +131,7 @@ export class SharedQuery {
     this.body = Effect.provideContext(body, this.#identity)
   }
 
-  /** Whether a run has taken too long. Readers go on without it, and are woken when it ends. */
+  /** Whether a run has taken too long. Subscribers go on without it, and are woken when it ends. */
   get isLate(): boolean {
     return this.#inTime?.isOpen() === true
   }
@@ -151,20 +151,20 @@ export class SharedQuery {
   }
 
   /**
-   * Called for a new reader. The cause of an error may be outside of the store, and may have passed. Any query may have
+   * Called for a new subscriber. The cause of an error may be outside of the store, and may have passed. Any query may have
    * read `Date.now()` unnoticed. While one tab stays open, even a reload would never get another result.
    */
   forgetIfInDoubt(): void {
     const { result } = this
     if (result === undefined) return
     const dependsOnTime = Number.isFinite(result.run?.attempt.wakeMillis)
-    const maxAge = this.served.lifetimeMillis ?? (dependsOnTime ? maxAgeForNewReaderMillis : defaultLifetimeMillis)
+    const maxAge = this.served.lifetimeMillis ?? (dependsOnTime ? maxAgeForNewSubscriberMillis : defaultLifetimeMillis)
     if (result.text?.mark === errorMark || this.#nowMillis() - this.#endedMillis > maxAge) this.#outdate(result)
   }
 
   /**
    * Finds out whether a result of this query holds at a later version and time. Returns the wait for the store's response,
-   * or `undefined` if this process knows the answer. All readers share one question. The store answers only for its present
+   * or `undefined` if this process knows the answer. All subscribers share one question. The store answers only for its present
    * version, so `from` may rise beyond `version`.
    */
   extend(result: Result, version: number, millis: number): Effect.Effect<void> | undefined {
@@ -202,9 +202,9 @@ export class SharedQuery {
       : Effect.provideContext(this.served.textOf(outcome, this.result?.text, this.setting.store), this.#identity)
   }
 
-  /** Called when the last reader has left. */
+  /** Called when the last subscriber has left. */
   close(): void {
-    // A reader may still wait for thousands of other queries, and hold this one meanwhile.
+    // A subscriber may still wait for thousands of other queries, and hold this one meanwhile.
     this.result = undefined
     this.#fiber?.interruptUnsafe()
     this.#timer?.interruptUnsafe()
@@ -253,7 +253,7 @@ export class SharedQuery {
       const outcome = Exit.isSuccess(exit) ? exit.value.value : Exit.failCause(exit.cause)
       return Effect.flatMap(this.textOf(outcome), (text) => {
         this.#timer?.interruptUnsafe()
-        // The readers of an equal text keep sharing their patches.
+        // The subscribers of an equal text keep sharing their patches.
         const earlier = this.result?.text
         const result = new Result(
           text?.equals(earlier) === true ? earlier : text,
@@ -273,7 +273,7 @@ export class SharedQuery {
         return Effect.map(changed, () => this.#outdate(result))
       })
     })
-    // A run in memory ends before the fork returns, and its readers may have begun the next one by then.
+    // A run in memory ends before the fork returns, and its subscribers may have begun the next one by then.
     const fiber = this.#fork(
       Effect.withFiber((own) => {
         this.#fiber = own
@@ -281,7 +281,7 @@ export class SharedQuery {
       })
     )
     if (this.#inTime !== inTime || fiber.pollUnsafe() !== undefined || this.followers.size === 0) return
-    // A request to another service may never get a response. No commit and no new reader would end that run.
+    // A request to another service may never get a response. No commit and no new subscriber would end that run.
     const warn = Effect.suspend(() => this.#warnOfRestart(restartMillis))
     const restart = Effect.map(Effect.delay(warn, restartMillis), () => this.#start(2 * restartMillis))
     this.#timer = this.#fork(Effect.andThen(Effect.delay(inTime.open, maxHoldMillis), restart))
@@ -292,7 +292,7 @@ export class SharedQuery {
     if (this.#nowMillis() < (quietUntilMillis.get(served) ?? -Infinity)) return Effect.void
     quietUntilMillis.set(served, this.#nowMillis() + warningPauseMillis)
     return Effect.logWarning(
-      `The live query "${served.name}" has had no result for ${lateMillis} ms, and starts again. Its readers get no update meanwhile. If the store is up, give what its authorize and run wait for an Effect.timeout`
+      `The live query "${served.name}" has had no result for ${lateMillis} ms, and starts again. Its subscribers get no update meanwhile. If the store is up, give what its authorize and run wait for an Effect.timeout`
     )
   }
 }

@@ -1,6 +1,6 @@
 /**
- * Finds one version of the store at which a result of each query of a reader holds. Queries run independently, for
- * many readers, and not every store can read at an earlier version. So there are three steps, each rarer than the last:
+ * Finds one version of the store at which a result of each query of a subscriber holds. Queries run independently, for
+ * many subscribers, and not every store can read at an earlier version. So there are three steps, each rarer than the last:
  *
  * 1. Take the newest results, and extend the older ones to the version of the newest.
  * 2. Run those again that don't hold there.
@@ -27,7 +27,7 @@ export interface Agreement {
 
 type Results = ReadonlyArray<Result>
 
-/** The transactions that run several queries at the moment. Readers with the same busy queries share one. */
+/** The transactions that run several queries at the moment. Subscribers with the same busy queries share one. */
 export class JointRuns {
   readonly #running = new Map<string, Fiber.Fiber<Results | undefined>>()
 
@@ -109,7 +109,7 @@ export function* agree(
     }
     moveToNewest()
     const wanted = version
-    // A question that another reader has asked earlier may get an older version. The second one can't.
+    // A question that another subscriber has asked earlier may get an older version. The second one can't.
     for (let asks = 0; asks < 2 && all.some(isBehind); asks++) {
       const extend = (query: SharedQuery) =>
         isBehind(query) ? query.extend(results.get(query)!, version, millis) : undefined

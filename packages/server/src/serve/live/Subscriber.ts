@@ -1,5 +1,5 @@
 /**
- * The live queries of one client in one store. While the client owes an acknowledgement, its reader makes no
+ * The live queries of one client in one store. While the client owes an acknowledgement, its subscriber makes no
  * frames. It then holds one text for each query, however much the store changes.
  */
 import * as Effect from "effect/Effect"
@@ -31,10 +31,10 @@ import type { Follower, Result, SharedQuery } from "./SharedQuery.ts"
 
 type Body = Effect.Effect<Outcome, StoreError, any>
 
-/** For whom a query runs. `withAuthorize`: for one reader, in one transaction with the step `authorize`. */
+/** For whom a query runs. `withAuthorize`: for one subscriber, in one transaction with the step `authorize`. */
 type Way = "shared" | "personal" | "withAuthorize"
 
-/** What a reader needs of its server and its connection. */
+/** What a subscriber needs of its server and its connection. */
 export interface Surroundings {
   readonly user: string | undefined
   readonly withPermit: (label: string) => WithPermit
@@ -45,7 +45,7 @@ export interface Surroundings {
     wanted: Wanted,
     follow: (served: ServedQuery, body: Body, authorize: Body | undefined) => Effect.Effect<never>
   ) => Fiber.Fiber<never, StoreError>
-  /** Returns the query with a key. `isPersonal`: it is to run for this reader alone. */
+  /** Returns the query with a key. `isPersonal`: it is to run for this subscriber alone. */
   readonly join: (follower: Follower, key: string, served: ServedQuery, body: Body, isPersonal: boolean) => SharedQuery
   readonly leave: (follower: Follower, query: SharedQuery) => void
   readonly runJointly: (queries: ReadonlyArray<SharedQuery>) => Effect.Effect<ReadonlyArray<Result> | undefined>
@@ -63,9 +63,9 @@ class Subscription implements Follower {
   /** Opens when there is a `query`, an `authorization` or a `refusal`. */
   readonly admitted = Latch.makeUnsafe()
   fiber: Fiber.Fiber<unknown, unknown> | undefined
-  /** A reader that `authorization` refuses has none, so it causes no runs. */
+  /** A subscriber that `authorization` refuses has none, so it causes no runs. */
   query: SharedQuery | undefined
-  /** The step `authorize` of the query, which runs for this reader alone. */
+  /** The step `authorize` of the query, which runs for this subscriber alone. */
   authorization: SharedQuery | undefined
   /** Sets `query` and `way`. */
   join: ((way: Way) => void) | undefined
@@ -113,12 +113,12 @@ class Subscription implements Follower {
     return isSame ? [this.id, Number(isCurrent)] : [this.id, Number(isCurrent), ...text.patchFrom(earlier)]
   }
 
-  /** Whether the newest result of `authorization` admits the reader. It may be behind. */
+  /** Whether the newest result of `authorization` admits the subscriber. It may be behind. */
   isAuthorized({ results }: Agreement): boolean {
     return this.authorization !== undefined && results.get(this.authorization)?.text?.mark === valueMark
   }
 
-  /** The result of a late run may be from before the reader was admitted. */
+  /** The result of a late run may be from before the subscriber was admitted. */
   #isTooOld({ results }: Agreement): boolean {
     if (this.way === "withAuthorize") return false
     return (results.get(this.query!)?.until ?? -1) < results.get(this.authorization!)!.from
@@ -127,7 +127,7 @@ class Subscription implements Follower {
   /**
    * Returns how the query must run from now on, if that changes.
    *
-   * What `authorize` reads may change during each run of a slow query. The reader would then never get a result. So after
+   * What `authorize` reads may change during each run of a slow query. The subscriber would then never get a result. So after
    * two such runs in a row, one transaction runs both.
    */
   nextWay(agreement: Agreement): Way | undefined {
@@ -171,7 +171,7 @@ class Subscription implements Follower {
 /** What a call takes in memory until a frame has reported it. */
 const reportBytes = 32
 
-export class Reader {
+export class Subscriber {
   readonly #around: Surroundings
   readonly #subscriptions = new Map<number, Subscription>()
   /** Open if the client may need a frame. */
@@ -233,7 +233,7 @@ export class Reader {
     for (const id of removed) this.#remove(id)
     if (this.#subscriptions.size + added.length > maxLiveQueries) this.#end(tooManyQueries())
     if (this.#failure !== undefined) return
-    // One frame must answer the whole change, and a frame can begin as soon as anything wakes this reader.
+    // One frame must answer the whole change, and a frame can begin as soon as anything wakes this subscriber.
     const news = added.flatMap((wanted) => (this.#subscriptions.has(wanted.id) ? [] : [this.#add(wanted)]))
     this.#answered.push(...answered)
     this.#isAfterOthers ||= answered.length > 0
@@ -398,7 +398,7 @@ export class Reader {
   }
 }
 
-/** If `authorize` refuses, the query has no result, as if it waited. The reader gets the refusal from its `authorization`. */
+/** If `authorize` refuses, the query has no result, as if it waited. The subscriber gets the refusal from its `authorization`. */
 const ifAuthorized = (authorize: Body, body: Body): Body =>
   Effect.flatMap(authorize, (outcome) =>
     Exit.isSuccess(outcome) && Option.isSome(outcome.value) ? body : Effect.succeed(Exit.succeed(Option.none()))
