@@ -48,23 +48,23 @@ export interface History {
   readonly fenced: ReadonlyArray<FencedSchema>
   /** The numbers of the schemas of which `migrate` has left no value. */
   readonly retired: ReadonlyArray<number>
-  /** The schemas that `migrate` is about to retire. No process has written under one since `generation` began. */
-  readonly retiring: ReadonlyArray<{ readonly number: number; readonly generation: number }>
+  /** The schemas that `migrate` is about to retire. No process has written under one since `revision` began. */
+  readonly retiring: ReadonlyArray<{ readonly number: number; readonly revision: number }>
   /** Schemas from before the collection was dropped. */
   readonly dropped: ReadonlyArray<number>
   /** Whether a drop has begun and not ended. */
   readonly isDropping: boolean
   /** Set if that drop is part of a reset, after which all processes go on. */
   readonly isReset?: true
-  /** The generation that the last drop has begun (`generation.ts`), or 0. */
+  /** The revision that the last drop has begun (`revision.ts`), or 0. */
   readonly droppedIn: number
 }
 
-/** A schema whose values `migrate` has converted to the schema `to`, and the generation that began then. */
+/** A schema whose values `migrate` has converted to the schema `to`, and the revision that began then. */
 export interface FencedSchema {
   readonly number: number
   readonly to: number
-  readonly generation: number
+  readonly revision: number
   /** Set when the schema has come into use again. */
   readonly isLifted?: true
 }

@@ -28,15 +28,15 @@ import * as Operation from "../transaction/run/Operation.ts"
 import { Codec } from "./Codec.ts"
 import { Comparison, labelOf, mismatchOf, type Reading, type Retirable, type Verdict } from "./Comparison.ts"
 import {
-  generationKey,
+  revisionKey,
   isFenced,
   isSuccessor,
   lifted,
-  raiseGeneration,
+  raiseRevision,
   usedSince,
   wasDropped,
   wasMigrated
-} from "./generation.ts"
+} from "./revision.ts"
 import { isIdentity, type Migration, type PreparedMigration } from "./Migration.ts"
 import type { ValueReader } from "./newerValues.ts"
 import * as Records from "./SchemaRecords.ts"
@@ -58,7 +58,7 @@ export interface KnownSchemas {
   registered?: { readonly tx: TxView; readonly key: Key; readonly value: Value; readonly number: number } | undefined
   /** How to read the values of each schema number. `undefined`: with the collection's own codec, as they are. */
   readonly readings: Map<number, Reading | undefined>
-  /** The generation since which this process uses the collection (`generation.ts`). */
+  /** The revision since which this process uses the collection (`revision.ts`). */
   readonly since: number
   readonly fence: WriteFence
   readonly purpose: Purpose
@@ -102,7 +102,7 @@ export interface Findings {
 /**
  * Why a collection is opened, if not to `use` it:
  * - `check` records nothing in the store.
- * - `repair` accepts old values. It is for `removeUnreadable`, and for `migrate` in a new generation.
+ * - `repair` accepts old values. It is for `removeUnreadable`, and for `migrate` in a new revision.
  * - `migrate` may also lift a fence.
  * - `retire` also accepts the schemas that `migrate` may retire.
  */
@@ -113,8 +113,8 @@ interface Opened {
   readonly store: object
   readonly comparison: Comparison
   readonly verdicts: ReadonlyArray<Verdict>
-  readonly generation: number
-  /** The cell of the generation. */
+  readonly revision: number
+  /** The cell of the revision. */
   readonly cell: Cell | undefined
   readonly firstSchema: WriteFence["firstSchema"]
 }
@@ -277,7 +277,7 @@ export class Registration {
     const { mustMigrateFirst = false, store } = this.#options
     const compared = Operation.make(store, `${this.name}.open`, (tx): Opened => {
       const { usuallyAbsent } = this
-      const key = generationKey(this.name)
+      const key = revisionKey(this.name)
       Records.prefetchStored(tx, this.name, usuallyAbsent === undefined ? [key] : [key, usuallyAbsent])
       if (usuallyAbsent !== undefined) getUsuallyAbsent(tx, usuallyAbsent)
       const comparison = this.#compare(tx)
@@ -285,7 +285,7 @@ export class Registration {
       const value = tx.get(key)
       const cell = value && { value, version: tx.versionOf(key) }
       const firstSchema = this.#firstSchema(tx, comparison.stored)
-      return { store: tx.store, comparison, verdicts, generation: tx.counter(key), cell, firstSchema }
+      return { store: tx.store, comparison, verdicts, revision: tx.counter(key), cell, firstSchema }
     })
     return Effect.flatMap(compared, (opened) => {
       const { comparison, verdicts } = opened
@@ -374,18 +374,18 @@ export class Registration {
   }
 
   /** Decides whether this process may write, by what `migrate` and `drop` have done since it first opened the collection. */
-  #rightToWrite({ cell, comparison, firstSchema, generation, store, verdicts }: Opened, purpose: Purpose) {
-    const before = usedSince(store, this.name, this.#usedIn(store)?.since, generation)
+  #rightToWrite({ cell, comparison, firstSchema, revision, store, verdicts }: Opened, purpose: Purpose) {
+    const before = usedSince(store, this.name, this.#usedIn(store)?.since, revision)
     const mayLift = isSuccessor(comparison, verdicts, purpose === "migrate")
-    const since = mayLift && purpose === "migrate" ? generation : before
+    const since = mayLift && purpose === "migrate" ? revision : before
     const found = comparison.fence
-    const isRefused = found !== undefined && (found.generation > since || (found.isLifted !== true && !mayLift))
+    const isRefused = found !== undefined && (found.revision > since || (found.isLifted !== true && !mayLift))
     const fence: WriteFence = {
       firstSchema,
-      key: generationKey(this.name),
+      key: revisionKey(this.name),
       cell,
       refusal: isRefused ? wasMigrated(this.name) : undefined,
-      // Many transactions may notice the new generation. Those that come late need not open the collection once more.
+      // Many transactions may notice the new revision. Those that come late need not open the collection once more.
       renew: Effect.suspend(() =>
         this.fenceIn(store) === fence ? this.#open(purpose === "migrate" ? "repair" : purpose) : Effect.void
       )
@@ -514,10 +514,10 @@ export class Registration {
     return verdicts.some(({ dependsOnValues, mismatch }) => mismatch !== undefined && dependsOnValues !== true)
   }
 
-  /** Marks all stored schemas as dropped, and registers this one. Returns the generation that begins. */
+  /** Marks all stored schemas as dropped, and registers this one. Returns the revision that begins. */
   replaceSchemas(tx: TxView): number {
     const { records } = this.readStored(tx)
-    const droppedIn = raiseGeneration(tx, this.name)
+    const droppedIn = raiseRevision(tx, this.name)
     const own = records.find(({ text }) => text === this.text)?.number
     const dropped = records.map(({ number }) => number).filter((number) => number !== own)
     if (own === undefined) this.#addRecord(tx, records)

@@ -13,15 +13,15 @@ import { type KeySpan } from "../store/scan.ts"
 import { inSmallSteps } from "../store/StepLimit.ts"
 import { type StoreKey, storeIn } from "../transaction/engine/StoreKey.ts"
 import type { Item } from "../transaction/kernel/TxView.ts"
-import { generationKey } from "./generation.ts"
+import { revisionKey } from "./revision.ts"
 import { keysBelow, type SchemaRecord } from "./SchemaRecords.ts"
 
 /** Most cells of one read. */
 const pageCells = 1024
 
-/** All keys of a collection, without its schemas and its generation. */
+/** All keys of a collection, without its schemas and its revision. */
 export const keysOf = (name: string): KeySpan => ({
-  start: successor(generationKey(name)),
+  start: successor(revisionKey(name)),
   end: keysBelow(encodePart(name)).end
 })
 

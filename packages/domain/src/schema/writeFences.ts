@@ -1,6 +1,6 @@
 /**
  * Makes a commit check that the collections which it writes have not been migrated or dropped since this process opened
- * them (`schema/generation.ts`).
+ * them (`schema/revision.ts`).
  *
  * Each collection has one cell for that, which the process has read when it opened the collection. The commit names that
  * version, so the check costs no read. The cell joins the read set only at the commit. A transaction that waits would
@@ -30,7 +30,7 @@ export interface WriteFence {
   refusal: StoreError | undefined
   /**
    * Set while the process knows of no Schema in the collection. Another process may then create it with any kind or Schema,
-   * which begins no generation. `key` is a cell that this would change, and `version` its version at the opening. `isOwn`
+   * which begins no revision. `key` is a cell that this would change, and `version` its version at the opening. `isOwn`
    * says whether a value of the cell is this process's Schema.
    */
   firstSchema: { readonly key: Key; readonly version: Version; readonly isOwn: (value: Value) => boolean } | undefined

@@ -366,7 +366,7 @@ describe.each(["in memory", "far away"])("%s", (where) => {
       yield* inCurrent(Effect.repeat(current.set("b", initial), { times: 1 }))
       yield* inNew(Migrations.migrate(DMap.make("map", { key, value: Widest, migrations })))
       yield* inOld(fails(reader.set("c", one), "SchemaMismatch"))
-      // The new generation costs it no retry of its own policy.
+      // The new revision costs it no retry of its own policy.
       yield* inCurrent(Tx.transactWith({ retry: Schedule.recurs(0) })(current.set("c", initial)))
     })
   )

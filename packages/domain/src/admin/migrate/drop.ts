@@ -1,6 +1,6 @@
 /**
  * Removes all cells of a collection, in steps. The first step marks the collection, so that no process opens what is
- * left of it. It also raises the generation, so that no process which has it open can write. The last step marks its
+ * left of it. It also raises the revision, so that no process which has it open can write. The last step marks its
  * schemas as dropped. Their numbers stay taken, because running processes and change streams still know them.
  */
 import * as Effect from "effect/Effect"
@@ -11,7 +11,7 @@ import { type Key, successor } from "../../core/keys/Key.ts"
 import { encode } from "../../core/keys/KeyCodec.ts"
 import { shared } from "../../core/SystemKeys.ts"
 import { retentionKey } from "../../jobs/stored/states/retention.ts"
-import { noteOwnDrop, raiseGeneration } from "../../schema/generation.ts"
+import { noteOwnDrop, raiseRevision } from "../../schema/revision.ts"
 import {
   keysBelow,
   noHistory,
@@ -39,7 +39,7 @@ export interface DropProgress {
 /** Most cells that one transaction removes. */
 const cellsPerStep = 512
 
-/** Marks the collection. Returns the generation of the drop, which is an earlier one if there is nothing to drop. */
+/** Marks the collection. Returns the revision of the drop, which is an earlier one if there is nothing to drop. */
 const begin = (
   tx: TxView,
   name: string,
@@ -49,8 +49,8 @@ const begin = (
   if (history.isDropping) return { existed: true, droppedIn: history.droppedIn }
   const isEmpty = records.length === history.dropped.length && tx.range({ ...keysOf(name), limit: 1 }).length === 0
   if (isEmpty) return { existed: false, droppedIn: history.droppedIn }
-  const generation = raiseGeneration(tx, name)
-  const droppedIn = isFencing ? generation : history.droppedIn
+  const revision = raiseRevision(tx, name)
+  const droppedIn = isFencing ? revision : history.droppedIn
   writeHistory(tx, name, { ...history, isDropping: true, droppedIn, ...(!isFencing && { isReset: true }) })
   // Index cells go before their entries. A process that has the map open must not trust what is left of them.
   tx.delete(generationsKey(encode([name, null])))
@@ -131,7 +131,7 @@ export const dropInSteps = <E, R>(
 const isOfServer = (name: string): boolean => name.startsWith("weft.")
 
 /**
- * Drops a collection without fencing off any process. The new generation only makes them open it again. The first
+ * Drops a collection without fencing off any process. The new revision only makes them open it again. The first
  * transaction also removes cells, so no process sees a small collection half dropped.
  */
 const resetOne = Effect.fnUntraced(function* (store: StoreKey<any>, name: string) {

@@ -10,7 +10,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { Collection } from "../../collections/base/Collection.ts"
 import { successor } from "../../core/keys/Key.ts"
 import { toCounter } from "../../core/values/Value.ts"
-import { noteOwnDrop } from "../../schema/generation.ts"
+import { noteOwnDrop } from "../../schema/revision.ts"
 import { keysOf } from "../../schema/valueCells.ts"
 import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
 import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
@@ -41,11 +41,11 @@ const isEmpty = (tx: TxView, { name, registration }: Collection<any>): boolean =
 export const replaceIfEmpty = (base: Collection<any>): Effect.Effect<void, StoreError, any> =>
   Effect.gen(function* () {
     const { name, registration, store } = base
-    const generation = yield* Operation.make(store, `${name}.migrate`, (tx) =>
+    const revision = yield* Operation.make(store, `${name}.migrate`, (tx) =>
       registration.isKeptOut(tx) && isEmpty(tx, base) ? registration.replaceSchemas(tx) : undefined
     )
-    if (generation === undefined) return
+    if (revision === undefined) return
     const { engine }: StoreShape = yield* store
-    noteOwnDrop(engine, name, generation)
+    noteOwnDrop(engine, name, revision)
     engine.forgetOpened()
   })

@@ -4,7 +4,7 @@
  * A value does not need its schema if this process sees all of it, as when it lacks the misspelt field. Such a value only
  * gets this process's schema number. If one value needs a schema, all values of that schema stay as they are.
  *
- * No process is fenced off. The schemas are marked as `retiring` in a new generation, so a process that still writes under
+ * No process is fenced off. The schemas are marked as `retiring` in a new revision, so a process that still writes under
  * one opens the collection again, and its write removes the mark. A schema is retired if a later scan finds no value of it,
  * and it still has the mark.
  */
@@ -16,7 +16,7 @@ import type { Collection } from "../../collections/base/Collection.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import * as ShapeOrder from "../../core/values/ShapeOrder.ts"
 import type { Retirable } from "../../schema/Comparison.ts"
-import { raiseGeneration } from "../../schema/generation.ts"
+import { raiseRevision } from "../../schema/revision.ts"
 import { scan } from "../../store/scan.ts"
 import { inSmallSteps } from "../../store/StepLimit.ts"
 import { thenPause } from "../../store/thenPause.ts"
@@ -60,10 +60,10 @@ export class Retirement {
         despiteOutages(store, Stream.runForEach(this.#candidates, step))
       yield* forEachPage((items) => this.#survey(items))
       if (this.#unneeded.size === 0) return 0
-      const generation = yield* this.#withoutOpening((tx) => this.#mark(tx))
+      const revision = yield* this.#withoutOpening((tx) => this.#mark(tx))
       yield* forEachPage((items) => this.#renumber(items.map(({ key }) => key)))
       yield* this.#keepThoseWithValues
-      yield* this.#withoutOpening((tx) => this.#retire(tx, generation))
+      yield* this.#withoutOpening((tx) => this.#retire(tx, revision))
       return this.#renumbered
     })
   }
@@ -123,16 +123,16 @@ export class Retirement {
     return Array.from(this.#unneeded.values(), ({ record }) => record.number)
   }
 
-  /** Returns the generation that begins. The marks of another call of `migrate` stay, so that both can finish. */
+  /** Returns the revision that begins. The marks of another call of `migrate` stay, so that both can finish. */
   #mark(tx: TxView): number {
     const { name, registration } = this.#base
     const { history } = registration.readStored(tx)
-    const generation = raiseGeneration(tx, name)
+    const revision = raiseRevision(tx, name)
     const added = this.#numbers
       .filter((number) => !history.retiring.some((each) => each.number === number))
-      .map((number) => ({ number, generation }))
+      .map((number) => ({ number, revision }))
     registration.writeHistory(tx, { ...history, retiring: [...history.retiring, ...added] })
-    return generation
+    return revision
   }
 
   #renumber(keys: Array<Key>): Work<void> {
@@ -175,11 +175,11 @@ export class Retirement {
     })
   }
 
-  /** A mark of a later generation says nothing about the time of this call's scan. */
-  #retire(tx: TxView, generation: number): void {
+  /** A mark of a later revision says nothing about the time of this call's scan. */
+  #retire(tx: TxView, revision: number): void {
     const { migratedKey, registration } = this.#base
     const { history } = registration.readStored(tx)
-    const done = history.retiring.filter((each) => each.generation <= generation && this.#numbers.includes(each.number))
+    const done = history.retiring.filter((each) => each.revision <= revision && this.#numbers.includes(each.number))
     registration.writeHistory(tx, {
       ...history,
       retired: [...new Set([...history.retired, ...done.map(({ number }) => number)])],

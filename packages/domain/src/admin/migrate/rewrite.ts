@@ -15,7 +15,7 @@ import type { Collection } from "../../collections/base/Collection.ts"
 import type { Entry } from "../../core/commits/Commit.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { format, formatEntry } from "../../core/keys/KeyDecode.ts"
-import { isFenced, raiseGeneration } from "../../schema/generation.ts"
+import { isFenced, raiseRevision } from "../../schema/revision.ts"
 import { readPage } from "../../schema/valueCells.ts"
 import { scan } from "../../store/scan.ts"
 import { thenPause } from "../../store/thenPause.ts"
@@ -170,12 +170,12 @@ export class Rewriter<E, R> {
     if (numbers.length === 0) return false
     const { name, registration, values } = this.#base
     const to = values.registerSchema(tx)
-    const generation = raiseGeneration(tx, name)
+    const revision = raiseRevision(tx, name)
     const { history } = registration.readStored(tx)
     const others = history.fenced.filter(({ number }) => !numbers.includes(number))
     registration.writeHistory(tx, {
       ...history,
-      fenced: [...others, ...numbers.map((number) => ({ number, to, generation }))]
+      fenced: [...others, ...numbers.map((number) => ({ number, to, revision }))]
     })
     return true
   }

@@ -272,7 +272,7 @@ const stream = <K, V>(
     const { expiring } = base
     const committed = sourceAt(base, source, record.version)
     const changes = [...record.changes.filter(({ key }) => key >= start && key < end).entries()]
-    return base[base.beginsGeneration(record) ? "checkedOperation" : "operation"]("changes", (tx) =>
+    return base[base.beginsRevision(record) ? "checkedOperation" : "operation"]("changes", (tx) =>
       base.values
         .convertAll(changes, ([index, change]) => {
           const expiry = change.after === undefined ? undefined : expiryOf(change.after.value)

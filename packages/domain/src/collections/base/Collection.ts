@@ -22,7 +22,7 @@ import { hasExpired } from "../../due/renewals.ts"
 import { type ExpiringCollection, scheduleEviction } from "../../due/scheduleEviction.ts"
 import { Codec } from "../../schema/Codec.ts"
 import { CollectionValues, type Migrates } from "../../schema/CollectionValues.ts"
-import { generationKey } from "../../schema/generation.ts"
+import { revisionKey } from "../../schema/revision.ts"
 import type { KeyOf } from "../../schema/Key.ts"
 import type { Migration } from "../../schema/Migration.ts"
 import { newerReads } from "../../schema/newerValues.ts"
@@ -232,7 +232,7 @@ export class Collection<A> {
 
   /**
    * Makes an operation whose result does not come from decoded values, such as a size or keys. After a drop, the same
-   * cells may belong to another collection, and only values have a schema number that tells. So it reads the generation.
+   * cells may belong to another collection, and only values have a schema number that tells. So it reads the revision.
    */
   checkedOperation<B>(label: string, run: (tx: TxView) => B): Effect.Effect<B, StoreError, any> {
     return this.operation(label, (tx) => readWithFence(tx, this.registration.fenceIn(tx.store), run))
@@ -250,14 +250,14 @@ export class Collection<A> {
     return this.#hooks.examiner?.(tx) ?? (({ key, value }) => this.values.examine(tx, value, key))
   }
 
-  /** The ranges that a change stream must follow besides its own, for `beginsGeneration` and `markOf`. */
+  /** The ranges that a change stream must follow besides its own, for `beginsRevision` and `markOf`. */
   get upkeepRanges(): ReadonlyArray<KeySpan> {
-    return [generationKey(this.name), this.migratedKey].map((start) => ({ start, end: successor(start) }))
+    return [revisionKey(this.name), this.migratedKey].map((start) => ({ start, end: successor(start) }))
   }
 
   /** Whether a commit may have dropped the collection. A change stream then needs a `checkedOperation`. */
-  beginsGeneration({ changes }: CommitRecord): boolean {
-    const key = generationKey(this.name)
+  beginsRevision({ changes }: CommitRecord): boolean {
+    const key = revisionKey(this.name)
     return changes.some((change) => change.key === key)
   }
 

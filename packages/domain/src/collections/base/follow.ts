@@ -108,7 +108,7 @@ class Follower<K, V> {
       if (change._tag !== "Commit") return []
       const { atMillis, changes, id: origin, version } = change
       const isLocal = origin.client === clientId
-      this.#mayBeDropped ||= this.#base.beginsGeneration(change)
+      this.#mayBeDropped ||= this.#base.beginsRevision(change)
       const mark = this.#base.markOf(change)
       return changes
         .filter(({ key }) => key >= start && key < end)

@@ -1,7 +1,7 @@
 /** A row of `toSql` names its Schema by a fingerprint, because a restore or an import may give it another number. */
 import { murmur3 } from "../../core/keys/murmur3.ts"
 import type { Shape } from "../../core/values/Shape.ts"
-import { isFenced } from "../../schema/generation.ts"
+import { isFenced } from "../../schema/revision.ts"
 import { readStored, type SchemaRecord } from "../../schema/SchemaRecords.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
 

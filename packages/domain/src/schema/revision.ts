@@ -1,9 +1,9 @@
 /**
  * Decides which processes may still write to a collection after `migrate` and `drop`.
  *
- * The *generation* of a collection is a counter in the cell `(name)`, which only these two raise. Every commit checks
+ * The *revision* of a collection is a counter in the cell `(name)`, which only these two raise. Every commit checks
  * that cell (`writeFences.ts`). If it has changed, the process opens the collection again, and learns from the `History`
- * what has happened since the generation in which it first opened it.
+ * what has happened since the revision in which it first opened it.
  */
 import { sharedByCopies } from "../backend/copies.ts"
 import { schemaMismatch } from "../backend/errors.ts"
@@ -17,38 +17,38 @@ import { type Comparison, mismatchOf, type Verdict, withoutValues } from "./Comp
 import type { FencedSchema, History } from "./SchemaRecords.ts"
 
 /** The first key of a collection. Each commit contains it, so it is as short as possible. */
-export const generationKey = (name: string): Key => encodePart(name)
+export const revisionKey = (name: string): Key => encodePart(name)
 
 /**
- * Begins the next generation of a collection, and returns it. A restore may lower the counter, and a process that knows
+ * Begins the next revision of a collection, and returns it. A restore may lower the counter, and a process that knows
  * a number from before would then overlook a later fence with that number. So each epoch of the store has higher numbers.
  */
-export const raiseGeneration = (tx: TxView, name: string): number => {
-  const next = Math.max(tx.counter(generationKey(name)), Version.make(tx.epoch, 0)) + 1
-  tx.set(generationKey(name), fromCounter(next))
+export const raiseRevision = (tx: TxView, name: string): number => {
+  const next = Math.max(tx.counter(revisionKey(name)), Version.make(tx.epoch, 0)) + 1
+  tx.set(revisionKey(name), fromCounter(next))
   return next
 }
 
-/** For each open store, the generations in which this process has dropped collections. */
+/** For each open store, the revisions in which this process has dropped collections. */
 const ownDrops = sharedByCopies("ownDrops", () => new WeakMap<object, Map<string, number>>())
 
 /** The most drops that a process remembers. A handle from before an older drop fails as in any other process. */
 const maxOwnDrops = 10_000
 
 /** A process that drops a collection knows that it is gone. So its handles may use the next collection of that name. */
-export const noteOwnDrop = (store: object, name: string, generation: number): void => {
+export const noteOwnDrop = (store: object, name: string, revision: number): void => {
   const drops = ownDrops.get(store) ?? new Map<string, number>()
   drops.delete(name)
-  ownDrops.set(store, drops.set(name, generation))
+  ownDrops.set(store, drops.set(name, revision))
   if (drops.size > maxOwnDrops) drops.delete(drops.keys().next().value!)
 }
 
 /**
- * Returns the generation since which a handle uses a collection. `before` is the result of its last opening, if there was
- * one. A restore may have lowered the generation since.
+ * Returns the revision since which a handle uses a collection. `before` is the result of its last opening, if there was
+ * one. A restore may have lowered the revision since.
  */
-export const usedSince = (store: object, name: string, before: number | undefined, generation: number): number =>
-  Math.min(generation, Math.max(before ?? generation, ownDrops.get(store)?.get(name) ?? 0))
+export const usedSince = (store: object, name: string, before: number | undefined, revision: number): number =>
+  Math.min(revision, Math.max(before ?? revision, ownDrops.get(store)?.get(name) ?? 0))
 
 /** Whether a schema is fenced off for processes that start now. */
 export const isFenced = ({ fenced }: History, number: number): boolean =>
