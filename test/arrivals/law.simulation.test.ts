@@ -40,6 +40,6 @@ describe("no take starves", () => {
   it(`beside offers to a queue that is nearly empty (WEFT_SEED=${seed})`, async () =>
     expect(await longest("queue.offer to takers", { processes: 1, callsPerRoundTrip: 2, calls: 800 })).toBeLessThan(30))
 
-  it(`beside the claims of its own process (WEFT_SEED=${seed})`, async () =>
+  it(`beside the allotments of its own process (WEFT_SEED=${seed})`, async () =>
     expect(await longest("queue.poll", { processes: 3, callsPerRoundTrip: 8, calls: 800 })).toBeLessThan(60))
 })

@@ -61,19 +61,19 @@ const noReply = StoreError.make(
 
 /**
  * Makes a store that counts its calls. It loses the reply to every `loseEvery`th commit. `open` starts a process. With `dies`, that reaches
- * the store no more after its first commit for which `isClaim` holds.
+ * the store no more after its first commit for which `isAllotment` holds.
  */
-export const make = (isClaim: (request: CommitRequest) => boolean, loseEvery = Infinity) => {
+export const make = (isAllotment: (request: CommitRequest) => boolean, loseEvery = Infinity) => {
   const server = MemoryBackend.make()
-  const counts = { calls: 0, commits: 0, claims: 0, conflicts: 0, priorities: 0 }
+  const counts = { calls: 0, commits: 0, allotments: 0, conflicts: 0, priorities: 0 }
   const open = (dies = false) => {
     let isDead = false
     const there = Effect.suspend(() => (isDead ? Effect.fail(noReply) : Effect.sleep(1)))
     const commit: typeof server.commit = (requests) =>
       Effect.flatMap(server.commit(requests), (replies) => {
-        if (requests.some(isClaim)) counts.claims++
+        if (requests.some(isAllotment)) counts.allotments++
         counts.priorities += requests.filter(isPriority).length
-        isDead ||= dies && requests.some(isClaim)
+        isDead ||= dies && requests.some(isAllotment)
         counts.conflicts += replies.filter(({ _tag }) => _tag === "Conflict").length
         return ++counts.commits % loseEvery === 0 ? Effect.fail(noReply) : Effect.succeed(replies)
       })

@@ -193,12 +193,12 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
         const first = this.cells.oldestUnawaited(tx, compiled, watcher.templates, "removeExpired")
         return first === undefined ? [] : [first]
       }
-      const taking = watcher.claims.take({
+      const taking = watcher.allotments.take({
         accept: (tx, found) => this.cells.take(tx, found),
         label: "takeIfPresent",
         compiled,
         wanted: () => 1,
-        skipsClaimed: true,
+        skipsAllotted: true,
         byRead: (tx) => this.takeFound(tx, search)
       })
       return blockingTakes.takeFound(this.cells, taking)

@@ -21,7 +21,7 @@ const addsTicket = ({ writes }: CommitRequest): boolean =>
   writes.some((write) => write._tag === "Append" && Buffer.from(write.value.bytes).includes("shown"))
 
 /** A take that waits reads its session. */
-const isClaim = (request: CommitRequest): boolean =>
+const isAllotment = (request: CommitRequest): boolean =>
   addsTicket(request) && !request.reads.some(({ key }) => key.startsWith(prefixes.exists))
 
 type Step = Effect.Effect<unknown, StoreError, Store>
@@ -42,7 +42,7 @@ const addMany = Effect.forEach(tasks, (i) => bag.out(["task", i]), { concurrency
 
 /** Each process calls `consume` until all tasks have arrived. Checks that each arrives once, and that none is left. */
 const drain = async (processes: number, consume: Consume, options: Options = {}) => {
-  const { counts, open } = FarStore.make(options.rival === undefined ? isClaim : addsTicket, options.loseEvery)
+  const { counts, open } = FarStore.make(options.rival === undefined ? isAllotment : addsTicket, options.loseEvery)
   const got = Array.from({ length: processes }, (): Array<number> => [])
   const sim = Sim.make({ seed: 1 })
   const program = Effect.gen(function* () {
@@ -72,7 +72,7 @@ const drain = async (processes: number, consume: Consume, options: Options = {})
     return cost
   })
   const cost = await sim.run(Effect.scoped(program))
-  return { ...cost, claims: counts.claims, priorities: counts.priorities, got }
+  return { ...cost, allotments: counts.allotments, priorities: counts.priorities, got }
 }
 
 const take: Consume = (got) => Effect.map(bag.take(task), ([, n]) => got.push(n))
@@ -89,9 +89,9 @@ it.each([
   ["take", take],
   ["takeLeased", lease],
   ["takeIfPresent", poll]
-])("%s: one process makes no claim, and more processes do more, in order", async (_, consume) => {
+])("%s: one process needs no allotment, and more processes do more, in order", async (_, consume) => {
   const [one, four, many] = [await drain(1, consume), await drain(4, consume), await drain(16, consume)]
-  expect(one.claims).toBe(0)
+  expect(one.allotments).toBe(0)
   expect(four.millis).toBeLessThan(one.millis / 2)
   expect(many.millis).toBeLessThan(four.millis / 2)
   expect(many.conflicts).toBeLessThan(tasks.length / 4)
@@ -99,33 +99,33 @@ it.each([
   for (const own of many.got) expect(own).toEqual(own.toSorted((a, b) => a - b))
 })
 
-it("a taker that waits for other tuples doesn't slow the claims down", async () => {
+it("a taker that waits for other tuples doesn't slow the allotments down", async () => {
   const { conflicts, callsPerTask } = await drain(4, take, { beside: bag.take([any, -1]) })
   expect(conflicts).toBeLessThan(tasks.length / 10)
   expect(callsPerTask).toBeLessThan(6)
 })
 
-it("claims leave a tuple to an earlier taker with another template, until its session ends", async () => {
+it("allotments leave a tuple to an earlier taker with another template, until its session ends", async () => {
   const arrived: Array<number> = []
   const consume: Consume = (got) => Effect.map(bag.take(task), ([, n]) => arrived.push(n) + got.push(n))
   await drain(4, consume, { rival: bag.take([any, 100]) })
   expect(arrived.at(-1)).toBe(100)
 })
 
-it("claims skip expired tuples", async () => {
+it("allotments skip expired tuples", async () => {
   const expiring = bag.out(["task", -1], { timeToLive: 1 })
   const fill = Effect.forEach(tasks, (i) => Effect.andThen(i % 40 === 9 ? expiring : Effect.void, bag.out(["task", i])))
   expect((await drain(4, take, { fill })).callsPerTask).toBeLessThan(7)
 })
 
-it("takers that have waited go on with claims, and don't hold up the producer", async () => {
+it("takers that have waited go on with allotments, and don't hold up the producer", async () => {
   const produce = Effect.forEach(tasks, (i) => bag.out(["task", i]), { concurrency: 8 })
   const { callsPerTask, priorities } = await drain(16, take, { beside: Effect.delay(produce, 200), fill: Effect.void })
   expect(priorities).toBe(0)
   expect(callsPerTask).toBeLessThan(15)
 })
 
-it("takeIfPresent and takeAll find the tasks behind those that are claimed", async () => {
+it("takeIfPresent and takeAll find the tasks behind those that are allotted", async () => {
   const mixed: Consume = (got, process) => {
     if (process > 0) return take(got, process)
     const rest = Effect.map(bag.takeAll(task), (all) => got.push(...all.map(([, n]) => n)))
@@ -138,9 +138,9 @@ it("takes lose no task if they are interrupted and replies are lost", async () =
   let takes = 0
   const impatient: Consume = (got) =>
     Effect.forEach([0, 1, 2], () => Effect.timeoutOption(take(got, 0), (takes++ % 29) + 0.5), { concurrency: 3 })
-  expect((await drain(4, impatient, { loseEvery: 11 })).claims).toBeGreaterThan(20)
+  expect((await drain(4, impatient, { loseEvery: 11 })).allotments).toBeGreaterThan(20)
 })
 
-it("the task that a dead process has claimed goes to another", async () => {
+it("the task that was allotted to a dead process goes to another", async () => {
   expect((await drain(4, take, { dying: 2 })).millis).toBeGreaterThan(5_000)
 })

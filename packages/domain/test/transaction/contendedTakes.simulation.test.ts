@@ -71,9 +71,9 @@ const expectAscending = (got: ReadonlyArray<ReadonlyArray<number>>): void => {
 it.each([
   ["take", take, 5],
   ["process", process, 8]
-])("%s: one consumer makes no claim, and 16 hardly conflict and take in order", async (_, consume, maxCalls) => {
+])("%s: one consumer needs no allotment, and 16 hardly conflict and take in order", async (_, consume, maxCalls) => {
   const [one, four, many] = [await drain(1, consume), await drain(4, consume), await drain(16, consume)]
-  expect(one.claims).toBe(0)
+  expect(one.allotments).toBe(0)
   expect(many.conflicts).toBeLessThan(items.length / 10)
   expect(many.callsPerItem).toBeLessThan(maxCalls)
   expect(four.millis).toBeLessThan(one.millis / 1.5)
@@ -81,22 +81,22 @@ it.each([
   expectAscending(many.got)
 })
 
-it("claims take by priority, and equal priorities in the order of their offers", async () => {
+it("allotments take by priority, and equal priorities in the order of their offers", async () => {
   const priorities = Array.from({ length: items.length / 8 }, (_, i) => (i * 7) % (items.length / 8))
   const fill = Effect.forEach(priorities, (n) => ranked.offerAll(items.slice(8 * n, 8 * n + 8), { priority: n - 20 }))
   const consume: Consume = (got, index) =>
     index % 2 === 0
       ? Effect.map(ranked.take, (item) => got.push(item))
       : ranked.process((item) => Effect.sync(() => got.push(item)))
-  const { claims, got } = await drain(4, consume, { fill })
-  expect(claims).toBeGreaterThan(100)
+  const { allotments, got } = await drain(4, consume, { fill })
+  expect(allotments).toBeGreaterThan(100)
   expectAscending(got)
 })
 
 it.each([
   ["queue", queue],
   ["priority queue", ranked]
-])("%s: claims take no delayed item early, and pass over none that is due", async (_, source) => {
+])("%s: allotments take no delayed item early, and pass over none that is due", async (_, source) => {
   const [delayed, others] = [items.slice(0, 8), items.slice(8)]
   const urgent = { delay: 200, priority: source === ranked ? -1 : 0 }
   let dueMillis = 0
@@ -111,7 +111,7 @@ it.each([
       takes.push({ item, began, ended })
       got.push(item)
     })
-  expect((await drain(4, consume, { fill })).claims).toBeGreaterThan(100)
+  expect((await drain(4, consume, { fill })).allotments).toBeGreaterThan(100)
   const ends = takes.filter(({ item }) => delayed.includes(item)).map(({ ended }) => ended)
   expect(Math.min(...ends)).toBeGreaterThanOrEqual(dueMillis)
   // A take that began after they were due got another item only when all of them were gone.
@@ -151,26 +151,26 @@ it("polls lose no item if replies are lost", async () => {
     Effect.flatMap(process % 2 === 0 ? Effect.map(queue.poll, Option.toArray) : queue.pollUpTo(3), (taken) =>
       got.push(...taken) > 0 && taken.length > 0 ? Effect.void : Effect.sleep(10)
     )
-  expect((await drain(4, poll, { loseEvery: 5 })).claims).toBeGreaterThan(100)
+  expect((await drain(4, poll, { loseEvery: 5 })).allotments).toBeGreaterThan(100)
 })
 
 it("takes lose no item if they are interrupted", async () => {
   let takes = 0
   const impatient: Consume = (got) =>
     Effect.forEach([0, 1, 2], () => Effect.timeoutOption(take(got, 0), (takes++ % 29) + 0.5), { concurrency: 3 })
-  expect((await drain(4, impatient, { loseEvery: 11 })).claims).toBeGreaterThan(50)
+  expect((await drain(4, impatient, { loseEvery: 11 })).allotments).toBeGreaterThan(50)
 })
 
 it("process loses no item and repeats none if it is interrupted before its handler", async () => {
   let takes = 0
   const impatient: Consume = (got) =>
     Effect.forEach([0, 1, 2], () => Effect.timeoutOption(process(got, 0), (takes++ % 29) + 0.5), { concurrency: 3 })
-  expect((await drain(4, impatient, { loseEvery: 11 })).claims).toBeGreaterThan(50)
+  expect((await drain(4, impatient, { loseEvery: 11 })).allotments).toBeGreaterThan(50)
 })
 
 it.each([
   ["take", take],
   ["process", process]
-])("%s: the claim of a process that dies goes back to the queue", async (_, consume) => {
+])("%s: the allotment of a process that dies goes back to the queue", async (_, consume) => {
   expect((await drain(4, consume, { dying: 2 })).millis).toBeGreaterThan(10_000)
 })

@@ -32,7 +32,7 @@ import type { Taken } from "./SpaceTypes.ts"
 import { rangeOf } from "./SpaceKeys.ts"
 import type { FoundTicket } from "./TakerQueue.ts"
 import { type TakeFailure, Templates } from "./TakerTickets.ts"
-import { TupleClaims } from "./TupleClaims.ts"
+import { TupleAllotments } from "./TupleAllotments.ts"
 import { type Offer, WaitingTakes } from "./WaitingTakes.ts"
 
 /** Most tickets for one look. A look begins again whenever it needs something that is not in memory. */
@@ -66,7 +66,7 @@ interface Taker {
 export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
   readonly readers = new Set<Reader<T>>()
   readonly templates: Templates
-  readonly claims: TupleClaims<T>
+  readonly allotments: TupleAllotments<T>
   private takeCount = 0
   private readonly takers = new Map<string, Taker>()
   private readonly takes: WaitingTakes<T>
@@ -90,7 +90,7 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
     this.store = store
     this.templates = new Templates(predicates, store.capabilities.user)
     this.takes = new WaitingTakes(this.templates, (nonce, offer) => this.offers.push([nonce, Effect.succeed(offer)]))
-    this.claims = new TupleClaims(cells, this.templates)
+    this.allotments = new TupleAllotments(cells, this.templates)
   }
 
   /** Waits until every later tuple will be seen. Call it when the take or reader is registered. */

@@ -40,7 +40,7 @@ import type { SpaceCells } from "./SpaceCells.ts"
 import type { Found, Taken, TicketKeys } from "./SpaceTypes.ts"
 import { takesPrefix } from "./SpaceKeys.ts"
 import { makeRecord } from "./TakerTickets.ts"
-import type { TakingOperation } from "./TupleClaims.ts"
+import type { TakingOperation } from "./TupleAllotments.ts"
 import type { Offer } from "./WaitingTakes.ts"
 
 /** What a take or read needs. */
@@ -93,7 +93,7 @@ const takeInGroup = <T extends ReadonlyArray<unknown>>(
           found((count = wanted(tx)))
           return count
         }
-        const taking = watcher.claims.take({
+        const taking = watcher.allotments.take({
           accept: (tx, due) => cells.take(tx, due),
           label: "take",
           operation: undoneIfUnknown(cells),
@@ -345,7 +345,7 @@ const takeUnderLease = <T extends ReadonlyArray<unknown>>(
     const session = yield* restore(Sessions.current(cells.base.store))
     const cleanupKey = takesPrefix(session.id) + encodePart(session.nextSlot())
     let isOpen = true
-    const first = watcher.claims.take<Key>({
+    const first = watcher.allotments.take<Key>({
       label: "takeLeased",
       compiled,
       wanted: () => 1,

@@ -68,8 +68,8 @@ export class QueueCells {
   readonly delayed: Key
   /** Prefix of the keys of items that were taken, but not acknowledged. */
   readonly inFlight: Key
-  /** Prefix of the items that are between the two commits of a claim (`QueueClaims.ts`). It lies within `inFlight`. */
-  readonly claimed: Key
+  /** Prefix of the items that are between the two commits of an allotment (`QueueAllotments.ts`). It lies within `inFlight`. */
+  readonly allotted: Key
   /** Prefix of the keys of dead letters. */
   readonly dead: Key
   /** Key of the counter of items in flight and dead letters. */
@@ -99,7 +99,7 @@ export class QueueCells {
     this.itemsEnd = prefixEnd(base.items)
     this.delayed = base.index + encodePart("delayed")
     this.inFlight = base.index + encodePart("inFlight")
-    this.claimed = this.inFlight + encodePart("claimed")
+    this.allotted = this.inFlight + encodePart("claimed")
     this.dead = base.index + encodePart("dead")
     this.taken = base.meta + encodePart("taken")
     this.capacity = new ShardedCapacity(base.meta + encodePart("capacity"), capacity)
@@ -436,7 +436,7 @@ export const undoDelivery = (tx: TxView, cleanup: RequeueItem): void => {
   if (value !== undefined) putBack(tx, { ...cleanup, backoff: undefined }, withoutLastDelivery(value))
 }
 
-/** Moves the items that are still under the prefix of a claim back to their positions in the queue. */
+/** Moves the items that are still under the prefix of an allotment back to their positions in the queue. */
 export const moveBack = (tx: TxView, { from, to }: MoveBack): void => {
   for (const { key, value } of tx.range({ start: from, end: prefixEnd(from) })) {
     tx.delete(key)

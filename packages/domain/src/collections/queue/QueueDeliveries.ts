@@ -17,7 +17,7 @@ import type { Collection } from "../base/Collection.ts"
 import { messageOf } from "./leases/describeCause.ts"
 import type { LeasedItem, ItemProvider, Unreadable } from "./leases/LeasedHandlers.ts"
 import { requeue as requeueCells, type QueueCells, undoDelivery } from "./QueueCells.ts"
-import type { QueueClaims } from "./QueueClaims.ts"
+import type { QueueAllotments } from "./QueueAllotments.ts"
 import type { Delivery } from "./QueueTypes.ts"
 import { UnreadableItems } from "./UnreadableItems.ts"
 
@@ -38,7 +38,7 @@ interface Queue<A> {
 }
 
 /** Takes items under a session. */
-export const itemProviderOf = <A>(queue: Queue<A>, claims: QueueClaims): ItemProvider<InFlight<A>> => {
+export const itemProviderOf = <A>(queue: Queue<A>, allotments: QueueAllotments): ItemProvider<InFlight<A>> => {
   const { base, cells } = queue
   const unreadable = new UnreadableItems(base, cells)
   const deliver = (tx: TxView, items: ReadonlyArray<Item>, session: Sessions.Session) =>
@@ -56,7 +56,7 @@ export const itemProviderOf = <A>(queue: Queue<A>, claims: QueueClaims): ItemPro
       if (items.length > 0) return deliver(tx, items, session)
       return isMore ? [{ isPrepared: true }] : cells.wait(tx, base)
     },
-    claiming: { claims, collect: deliver },
+    allotting: { allotments, collect: deliver },
     cancel
   }
 }

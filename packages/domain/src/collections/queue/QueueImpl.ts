@@ -36,7 +36,7 @@ import { ClientLeases } from "./leases/ClientLeases.ts"
 import { LeasedHandlers } from "./leases/LeasedHandlers.ts"
 import { type GraceOptions, withGraceOf } from "./leases/leasedRuns.ts"
 import type { QueueCells } from "./QueueCells.ts"
-import { QueueClaims, type TakeRequest } from "./QueueClaims.ts"
+import { QueueAllotments, type TakeRequest } from "./QueueAllotments.ts"
 import * as Deliveries from "./QueueDeliveries.ts"
 import type { Delivery, DPriorityQueue, PriorityOptions, Undelivered } from "./QueueTypes.ts"
 
@@ -69,7 +69,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   readonly cells: QueueCells
   readonly #strategy: "suspend" | "dropping" | "sliding"
   readonly take: Effect.Effect<A, StoreError, any>
-  readonly #claims: QueueClaims
+  readonly #allotments: QueueAllotments
   readonly #handlers: LeasedHandlers<Deliveries.InFlight<A>>
   #clientLeases: QueueForClients<A> | undefined
 
@@ -78,14 +78,14 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     this.base = base
     this.cells = cells
     this.#strategy = strategy
-    this.#claims = new QueueClaims(base, cells)
+    this.#allotments = new QueueAllotments(base, cells)
     const one = this.#takeRequest("take", 1, true)
     const takes = new GroupTakes<TakenItem<A>>(base, {
-      take: (wanted, found) => this.#claims.take({ ...one, wanted, found }),
+      take: (wanted, found) => this.#allotments.take({ ...one, wanted, found }),
       requeue: one.requeue
     })
     this.take = Effect.map(patiently(base.store, takes.takeOne), ({ value }) => value)
-    this.#handlers = new LeasedHandlers(Deliveries.itemProviderOf(this, this.#claims))
+    this.#handlers = new LeasedHandlers(Deliveries.itemProviderOf(this, this.#allotments))
   }
 
   // Offers -----------------------------------------------------------------------------------------------------------
@@ -205,11 +205,11 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   }
 
   /**
-   * Takes up to `max` items, by a claim if other processes compete. `min` is 0 or 1. With 1, waits for the first
+   * Takes up to `max` items, by an allotment if other processes compete. `min` is 0 or 1. With 1, waits for the first
    * item.
    */
   #takeSome(label: string, min: number, max: number): Effect.Effect<ReadonlyArray<A>, StoreError, any> {
-    return Effect.map(this.#claims.take({ ...this.#takeRequest(label, min), wanted: () => max }), valuesOf)
+    return Effect.map(this.#allotments.take({ ...this.#takeRequest(label, min), wanted: () => max }), valuesOf)
   }
 
   #takeRequest(label: string, min: number, isShared = false): Omit<TakeRequest<TakenItem<A>>, "wanted"> {
@@ -217,10 +217,10 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     return {
       label,
       byRead: (tx, max) => this.#takeItems(tx, min, max, isShared),
-      // If a claimed item is unreadable, the claim ends and its items go back. The take then reads, and fails there.
-      collect: (tx, claimed) =>
+      // If an allotted item is unreadable, the allotment ends and its items go back. The take then reads, and fails there.
+      collect: (tx, allotted) =>
         Result.getOrElse(
-          tryRead(() => this.#decodeNext(tx, claimed, isShared)),
+          tryRead(() => this.#decodeNext(tx, allotted, isShared)),
           () => []
         ).map(({ item, value }) => {
           cells.remove(tx, item)
@@ -339,7 +339,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     const ranges = [
       { start: cells.items, end: cells.itemsEnd },
       { start: cells.delayed, end: prefixEnd(cells.delayed) },
-      { start: cells.claimed, end: prefixEnd(cells.claimed) }
+      { start: cells.allotted, end: prefixEnd(cells.allotted) }
     ]
     return Items.clearInSteps(this.base, {
       size: (tx) => cells.size(tx),
@@ -390,7 +390,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
 
   get forClients(): QueueForClients<A> {
     return (this.#clientLeases ??= new ClientLeases({
-      provider: Deliveries.itemProviderOf(this, this.#claims),
+      provider: Deliveries.itemProviderOf(this, this.#allotments),
       handlers: this.#handlers,
       referenceOf: ({ cleanupKey }) => cleanupKey,
       heldAt: (tx, slot, session) => Deliveries.inFlightAt(this, tx, slot, session),

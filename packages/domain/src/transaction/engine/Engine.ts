@@ -49,7 +49,7 @@ import { Waiters } from "../waiting/Waiters.ts"
 import { refusalOfWait, waitForChange } from "../waiting/waitForChange.ts"
 import { QueuedWait, WaitQueues } from "../waiting/WaitQueues.ts"
 
-/** The takers of these collections share their work by claims, which a line would only delay. */
+/** The takers of these collections share their work by allotments, which a line would only delay. */
 const kindsWithoutLine = ["DQueue", "DPriorityQueue", "DJobs", "TupleSpace"]
 
 export class Engine extends StoreClient implements EngineParts {

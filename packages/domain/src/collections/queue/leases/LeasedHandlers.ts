@@ -22,7 +22,7 @@ import { refuseInTransaction, takeInstead } from "../../../transaction/run/onlyO
 import { despiteOutages, patiently } from "../../../transaction/run/patiently.ts"
 import type { Collection } from "../../base/Collection.ts"
 import { GroupTakes, type Source } from "../GroupTake.ts"
-import type { QueueClaims } from "../QueueClaims.ts"
+import type { QueueAllotments } from "../QueueAllotments.ts"
 import { exitWithinGrace, failIfInterruptedByItself, failUnlessGone, runWhileLeased } from "./leasedRuns.ts"
 
 /** An item that was taken and must be acknowledged. */
@@ -58,14 +58,14 @@ export interface ItemProvider<H extends LeasedItem> {
   /** Takes up to `count` items under a session that exists. Waits (`retry`) for the first one. */
   readonly take: (tx: TxView, count: number, session: Sessions.Session) => ReadonlyArray<H | Unreadable | Prepared>
   /**
-   * Only for collections that take by claims when processes compete (`QueueClaims.ts`). `collect` does for the claimed
+   * Only for collections that take by allotments when processes compete (`QueueAllotments.ts`). `collect` does for the allotted
    * items what `take` does for the items that it reads.
    */
-  readonly claiming?: {
-    readonly claims: QueueClaims
+  readonly allotting?: {
+    readonly allotments: QueueAllotments
     readonly collect: (
       tx: TxView,
-      claimed: ReadonlyArray<Item>,
+      allotted: ReadonlyArray<Item>,
       session: Sessions.Session
     ) => ReadonlyArray<H | Unreadable>
   }
@@ -98,7 +98,7 @@ const isHeld = <H extends LeasedItem>(taken: TakeAnswer<H>): taken is H => "sess
 const sourceOf = <H extends LeasedItem>({
   base,
   cancel,
-  claiming,
+  allotting,
   keys,
   take
 }: ItemProvider<H>): Source<TakeAnswer<H>> => {
@@ -126,7 +126,7 @@ const sourceOf = <H extends LeasedItem>({
           )
         const label = "process.take"
         const byRead = (tx: TxView, count: number) => underSession(tx, () => take(tx, count, session))
-        if (claiming === undefined) {
+        if (allotting === undefined) {
           const takeItems = base.operation(label, (tx) => {
             const answers = byRead(tx, wanted(tx))
             reportCount(taken.length)
@@ -134,10 +134,10 @@ const sourceOf = <H extends LeasedItem>({
           })
           return guard(takeItems)
         }
-        const collect = (tx: TxView, claimed: ReadonlyArray<Item>) =>
-          underSession(tx, () => claiming.collect(tx, claimed, session))
+        const collect = (tx: TxView, allotted: ReadonlyArray<Item>) =>
+          underSession(tx, () => allotting.collect(tx, allotted, session))
 
-        return guard(claiming.claims.take({ label, wanted, found: reportCount, byRead, collect, guard, requeue }))
+        return guard(allotting.allotments.take({ label, wanted, found: reportCount, byRead, collect, guard, requeue }))
       }),
     requeue
   }

@@ -1,5 +1,5 @@
 /**
- * The steps of a claim, each within one transaction (step 19 in docs/internals/TUPLES.md). Takers with equal templates
+ * The steps of an allotment, each within one transaction (step 19 in docs/internals/TUPLES.md). Takers with equal templates
  * get the matches in the order of their tickets. So the taker with n tickets ahead of it gets match n + 1, and needn't
  * wait until the others have taken theirs.
  */
@@ -13,13 +13,13 @@ import type { Found } from "./SpaceTypes.ts"
 import { type FoundTicket, matchesTicket } from "./TakerQueue.ts"
 import { fromValue, type Templates } from "./TakerTickets.ts"
 
-/** Most tickets that a claim reads of its own class, and of the masks on each side of its own. */
+/** Most tickets that an allotment reads of its own class, and of the masks on each side of its own. */
 const maxTickets = 4_096
-/** Most tickets that a take counts to decide on a claim. */
+/** Most tickets that a take counts to decide on an allotment. */
 const maxCompared = 64
 
-/** The takers of one claim, whose template has only values and `any`. */
-export interface Claimants<T extends ReadonlyArray<unknown>> {
+/** The takers of one allotment, whose template has only values and `any`. */
+export interface Takers<T extends ReadonlyArray<unknown>> {
   readonly cells: SpaceCells<T>
   readonly compiled: Compiled
   readonly templates: Templates
@@ -27,7 +27,7 @@ export interface Claimants<T extends ReadonlyArray<unknown>> {
 
 /** The queue of a template at one version. */
 export interface Queue {
-  /** Stamps of the tickets with this template, up to the last one of the claim. */
+  /** Stamps of the tickets with this template, up to the last one of the allotment. */
   readonly tickets: ReadonlyArray<Key>
   /** Stamps of the tuples for these tickets, as far as there are any. */
   readonly tuples: ReadonlyArray<Key>
@@ -36,22 +36,22 @@ export interface Queue {
 }
 
 /** Returns the prefix of the tickets of a template that has an index. */
-export const ticketsOf = <T extends ReadonlyArray<unknown>>({ cells, compiled }: Claimants<T>): Key =>
+export const ticketsOf = <T extends ReadonlyArray<unknown>>({ cells, compiled }: Takers<T>): Key =>
   cells.keys.tickets + templateClass(compiled, true)
 
 /**
- * Returns whether the template has tickets, and matches beyond theirs. A claim would get one then. `max` matches are in
+ * Returns whether the template has tickets, and matches beyond theirs. An allotment would get one then. `max` matches are in
  * memory. Adds nothing to the read set.
  */
-export const isBusy = <T extends ReadonlyArray<unknown>>(tx: TxView, claimants: Claimants<T>, max: number): boolean => {
-  const [tickets, entries] = [ticketsOf(claimants), entriesOf(claimants)]
+export const isBusy = <T extends ReadonlyArray<unknown>>(tx: TxView, takers: Takers<T>, max: number): boolean => {
+  const [tickets, entries] = [ticketsOf(takers), entriesOf(takers)]
   if (tx.peek(rangeOf(tickets, 1)).length === 0 || tx.peek(rangeOf(entries, max)).length === 0) return false
   const pages = [rangeOf(tickets, maxCompared), rangeOf(entries, maxCompared + 1)] as const
   tx.prefetch([], pages)
   return tx.peek(pages[1]).length > tx.peek(pages[0]).length
 }
 
-const entriesOf = <T extends ReadonlyArray<unknown>>({ cells, compiled }: Claimants<T>): Key =>
+const entriesOf = <T extends ReadonlyArray<unknown>>({ cells, compiled }: Takers<T>): Key =>
   cells.keys.entries + templateClass(compiled, true)
 
 /**
@@ -60,12 +60,12 @@ const entriesOf = <T extends ReadonlyArray<unknown>>({ cells, compiled }: Claima
  */
 export const readQueue = <T extends ReadonlyArray<unknown>>(
   tx: TxView,
-  claimants: Claimants<T>,
+  takers: Takers<T>,
   last: Key,
   expected: number
 ): Queue | undefined => {
-  const { cells, compiled, templates } = claimants
-  const own = ticketsOf(claimants)
+  const { cells, compiled, templates } = takers
+  const own = ticketsOf(takers)
   const ofArity = cells.keys.tickets + encodePart(compiled.arity)
   const ofMask = cells.keys.tickets + maskPrefix(compiled.arity, compiled.mask)
   const ranges = [
@@ -73,7 +73,7 @@ export const readQueue = <T extends ReadonlyArray<unknown>>(
     { start: ofArity, end: ofMask, limit: maxTickets },
     { start: prefixEnd(ofMask), end: prefixEnd(ofArity), limit: maxTickets }
   ]
-  const entries = entriesOf(claimants)
+  const entries = entriesOf(takers)
   tx.prefetch([cells.maskKey(compiled)], [...ranges, rangeOf(entries, expected)])
   const pages = ranges.map((range) => tx.range(range))
   if (!cells.isReady(tx, compiled) || pages.some(({ length }) => length === maxTickets)) return undefined
@@ -93,7 +93,7 @@ export const readQueue = <T extends ReadonlyArray<unknown>>(
 }
 
 /**
- * Returns the tuples of the claim's tickets, by the stamp of the ticket. Only these tuples join the read set, together
+ * Returns the tuples of the allotment's tickets, by the stamp of the ticket. Only these tuples join the read set, together
  * with `keys`, which the caller is about to read.
  *
  * - "outdated": another taker has got one of them, or this has removed an expired tuple. Read the queue again.
@@ -101,7 +101,7 @@ export const readQueue = <T extends ReadonlyArray<unknown>>(
  */
 export const tuplesFor = <T extends ReadonlyArray<unknown>>(
   tx: TxView,
-  { cells, compiled, templates }: Claimants<T>,
+  { cells, compiled, templates }: Takers<T>,
   { rivals, tickets, tuples }: Queue,
   own: ReadonlySet<Key>,
   keys: ReadonlyArray<Key>

@@ -2,7 +2,7 @@
  * Lets consumers in several processes take from one queue without conflicts.
  *
  * A take normally reads the first items and deletes them, in one commit. Consumers in several processes would all read
- * the same items, and all but one would conflict. So after a take has lost to another process, it makes a *claim*
+ * the same items, and all but one would conflict. So after a take has lost to another process, it asks for an *allotment*
  * instead, in two commits:
  * 1. The store moves the first items, whichever they are by then, to a prefix that only this take uses. That needs no
  *    read, so it can't conflict.
@@ -11,7 +11,7 @@
  * Between the two commits the items are still in the store, and the session has a cleanup action that moves them back.
  * So a lost reply or a dead process loses no item.
  *
- * Measured in simulated time, with a store that is 1 ms away: takers in 8 processes need 354 ms with claims, and 882 ms
+ * Measured in simulated time, with a store that is 1 ms away: takers in 8 processes need 354 ms with allotments, and 882 ms
  * without.
  *
  * A new item wakes a taker in every process that waits. All of them would try to commit, and only one can win. So a
@@ -40,10 +40,10 @@ import { shapeOf } from "./GroupTake.ts"
 import { moveBack, type QueueCells } from "./QueueCells.ts"
 
 /**
- * After a conflict, so many takes make claims. Then a take reads again, to find out whether the other consumers are
+ * After a conflict, so many takes ask for allotments. Then a take reads again, to find out whether the other consumers are
  * still there. A read needs only one commit.
  */
-const claimsPerConflict = 64
+const allotmentsPerConflict = 64
 
 /** Longest time that a woken take stands back, in milliseconds. */
 const maxStandBackMillis = 50
@@ -55,12 +55,12 @@ export interface TakeRequest<R> {
   readonly label: string
   /** Returns the most items to take. Each attempt calls it again, because more fibers may be waiting by then. */
   readonly wanted: (tx?: TxView) => number
-  /** Is told how many items the commit in flight takes at most, and after a claim how many it really took. */
+  /** Is told how many items the commit in flight takes at most, and after an allotment how many it really took. */
   readonly found?: (count: number) => void
-  /** Takes without a claim: reads up to `max` items and removes them. It may wait for items. */
+  /** Takes without an allotment: reads up to `max` items and removes them. It may wait for items. */
   readonly byRead: (tx: TxView, max: number) => ReadonlyArray<R>
-  /** Takes the items of a claim, by removing their cells. Items whose cells it leaves alone go back to the queue. */
-  readonly collect: (tx: TxView, claimed: ReadonlyArray<Item>) => ReadonlyArray<R>
+  /** Takes the items of an allotment, by removing their cells. Items whose cells it leaves alone go back to the queue. */
+  readonly collect: (tx: TxView, allotted: ReadonlyArray<Item>) => ReadonlyArray<R>
   /**
    * Wraps the transaction of `collect`. That transaction runs in the background, where the caller's own error handling
    * does not reach it.
@@ -70,11 +70,11 @@ export interface TakeRequest<R> {
   readonly requeue: (taken: ReadonlyArray<R>) => Effect.Effect<unknown, StoreError, any>
 }
 
-export class QueueClaims {
+export class QueueAllotments {
   readonly #base: Collection<any>
   readonly #cells: QueueCells
-  /** For each engine, how many more takes make a claim before a take reads again. */
-  readonly #claimsLeft = new WeakMap<Engine, number>()
+  /** For each engine, how many more takes ask for an allotment before a take reads again. */
+  readonly #allotmentsLeft = new WeakMap<Engine, number>()
   /**
    * For each engine that has lost a race for a new item and has taken nothing since: how long its woken takes stand
    * back.
@@ -87,25 +87,25 @@ export class QueueClaims {
   }
 
   /**
-   * Takes items. On a store across a network, it makes a claim if another process has recently won a conflict. Inside a
+   * Takes items. On a store across a network, it asks for an allotment if another process has recently won a conflict. Inside a
    * transaction or under a lock, it always reads.
    */
   take<R>(request: TakeRequest<R>): Taking<R> {
     return Effect.withFiber((fiber) => {
       const engine = shapeOf(fiber, this.#base)?.engine
-      // Claims pay only across a network. Processes that share a file write one at a time and rarely conflict, and the
+      // Allotments pay only across a network. Processes that share a file write one at a time and rarely conflict, and the
       // second commit would cost a second sync.
       if (engine?.backend.capabilities.reach !== "network")
         return this.#base.operation(request.label, (tx) => takeByRead(tx, request, request.wanted(tx)))
-      return this.#isClaiming(engine) ? this.#byClaim(engine, request) : this.#byRead(engine, request, true)
+      return this.#isAllotting(engine) ? this.#byAllotment(engine, request) : this.#byRead(engine, request, true)
     })
   }
 
-  #isClaiming(engine: Engine): boolean {
-    return (this.#claimsLeft.get(engine) ?? 0) > 0
+  #isAllotting(engine: Engine): boolean {
+    return (this.#allotmentsLeft.get(engine) ?? 0) > 0
   }
 
-  #byRead<R>(engine: Engine, request: TakeRequest<R>, mayClaim: boolean): Taking<R> {
+  #byRead<R>(engine: Engine, request: TakeRequest<R>, mayAllot: boolean): Taking<R> {
     let wokenMillis: number | undefined
     const read = this.#base.operation(request.label, (tx) => {
       const max = request.wanted(tx)
@@ -118,62 +118,62 @@ export class QueueClaims {
         this.#standBackMillis.set(engine, Math.min(2 * (tx.nowMillis() - wokenMillis), maxStandBackMillis))
         wokenMillis = undefined
       }
-      // Other takes of this process may have begun to claim meanwhile, and a read would lose to each of these claims.
-      // Takes of several items go on reading, because many of their claims would find the queue empty.
-      if (mayClaim && max === 1 && this.#isClaiming(engine)) return "claim"
-      // A claim is only for a queue that has all `max` items. A take that finds fewer has read to the end of the queue.
+      // Other takes of this process may have begun to ask for allotments meanwhile, and a read would lose to each of these allotments.
+      // Takes of several items go on reading, because many of their allotments would find the queue empty.
+      if (mayAllot && max === 1 && this.#isAllotting(engine)) return "allotment"
+      // An allotment is only for a queue that has all `max` items. A take that finds fewer has read to the end of the queue.
       // Its conflict may then have been with an offer, not with another consumer.
       const isContended =
-        mayClaim &&
+        mayAllot &&
         max > 0 &&
         hasLostToOtherProcess(tx) &&
         this.#cells.findAvailable(tx, max, (range) => tx.range(range)).length === max
-      return isContended ? "claim" : takeByRead(tx, request, max)
+      return isContended ? "allotment" : takeByRead(tx, request, max)
     })
     return Effect.flatMap(read, (taken) => {
       if (taken === "standBack")
         return Effect.delay(this.#byRead(engine, request, true), this.#standBackMillis.get(engine) ?? 0)
-      if (taken !== "claim") {
+      if (taken !== "allotment") {
         if (taken.length > 0) this.#standBackMillis.delete(engine)
         return Effect.succeed(taken)
       }
-      this.#claimsLeft.set(engine, claimsPerConflict)
-      return this.#byClaim(engine, request)
+      this.#allotmentsLeft.set(engine, allotmentsPerConflict)
+      return this.#byAllotment(engine, request)
     })
   }
 
-  #byClaim<R>(engine: Engine, request: TakeRequest<R>): Taking<R> {
+  #byAllotment<R>(engine: Engine, request: TakeRequest<R>): Taking<R> {
     const max = request.wanted()
     request.found?.(max)
-    this.#claimsLeft.set(engine, this.#claimsLeft.get(engine)! - 1)
-    return Effect.flatMap(this.#claimInBackground(engine, request, max), (taken) => {
+    this.#allotmentsLeft.set(engine, this.#allotmentsLeft.get(engine)! - 1)
+    return Effect.flatMap(this.#allotInBackground(engine, request, max), (taken) => {
       request.found?.(taken.length)
       if (taken.length > 0) {
         this.#standBackMillis.delete(engine)
         return Effect.succeed(taken)
       }
-      // The claim got nothing, so the take falls back to a read. Only a read can wait for an item, take delayed items
+      // The allotment got nothing, so the take falls back to a read. Only a read can wait for an item, take delayed items
       // that are due, and report an item that this process can't decode.
-      this.#claimsLeft.set(engine, 0)
+      this.#allotmentsLeft.set(engine, 0)
       return this.#byRead(engine, request, false)
     })
   }
 
   /**
-   * Runs a claim in a fiber of the engine. An interruption between its two commits would leave the items under the
-   * claim's prefix until the session ends. So the claim always runs to its end. If the caller was interrupted
+   * Runs an allotment in a fiber of the engine. An interruption between its two commits would leave the items under the
+   * allotment's prefix until the session ends. So the allotment always runs to its end. If the caller was interrupted
    * meanwhile, the items are then requeued.
    */
-  #claimInBackground<R>(engine: Engine, request: TakeRequest<R>, max: number): Taking<R> {
+  #allotInBackground<R>(engine: Engine, request: TakeRequest<R>, max: number): Taking<R> {
     return Effect.withFiber(({ context }) => {
       let result: Deferred.Deferred<ReadonlyArray<R>, StoreError> | undefined
       const start = Effect.suspend(() => {
         const ended = (result = Deferred.makeUnsafe())
-        const claim = Effect.onExit(this.#claim(request, max), (exit) =>
+        const allotment = Effect.onExit(this.#allot(request, max), (exit) =>
           Deferred.done(ended, Exit.hasInterrupts(exit) ? Exit.fail(closedError()) : exit)
         )
-        // The cast is right: the caller's context has the store and all else that the claim needs.
-        engine.fork(Effect.provideContext(Effect.ignore(claim), context) as Effect.Effect<void>, true)
+        // The cast is right: the caller's context has the store and all else that the allotment needs.
+        engine.fork(Effect.provideContext(Effect.ignore(allotment), context) as Effect.Effect<void>, true)
         return Deferred.await(ended)
       })
       return Effect.onInterrupt(start, () => {
@@ -187,29 +187,33 @@ export class QueueClaims {
     })
   }
 
-  #claim<R>(request: TakeRequest<R>, max: number): Taking<R> {
+  #allot<R>(request: TakeRequest<R>, max: number): Taking<R> {
     const { guard = identity, label } = request
     const base = this.#base
     const cells = this.#cells
     return Effect.flatMap(Sessions.current(base.store), (session) => {
       const slot = session.nextSlot()
-      const claim: MoveBack = { kind: "moveBack", from: cells.claimed + encodePart(session.id) + slot, to: cells.items }
-      // The first commit. It claims nothing while a delayed item is due, because that item must come first.
+      const allotment: MoveBack = {
+        kind: "moveBack",
+        from: cells.allotted + encodePart(session.id) + slot,
+        to: cells.items
+      }
+      // The first commit. It gets nothing while a delayed item is due, because that item must come first.
       //
       // It does not check that the session still exists. If the session has ended, other processes find the cleanup
       // action without a session, and run it.
-      const move = base.operation(`${label}.claim`, (tx) => {
+      const move = base.operation(`${label}.allot`, (tx) => {
         if (cells.isAnyDue(tx)) return false
-        Sessions.addCleanup(tx, session, slot, claim)
-        tx.take(claim.to, max, claim.from)
+        Sessions.addCleanup(tx, session, slot, allotment)
+        tx.take(allotment.to, max, allotment.from)
         return true
       })
       const end = (tx: TxView): void => {
-        moveBack(tx, claim)
+        moveBack(tx, allotment)
         Sessions.dropCleanup(tx, session, slot)
       }
       const collect = base.operation(label, (tx) => {
-        const range = { start: claim.from, end: prefixEnd(claim.from) }
+        const range = { start: allotment.from, end: prefixEnd(allotment.from) }
         tx.prefetch([session.existsKey], [range])
         const live = tx.range(range).filter((item) => {
           const isExpired = base.isExpired(tx, item.value, item.key)

@@ -1,8 +1,8 @@
 /**
  * Lets takers in several processes take from one space without conflicts (step 19 in docs/internals/TUPLES.md).
  *
- * A take normally reads the oldest matches and deletes them. Once another process has beaten it to them, it makes a
- * *claim* instead: it appends tickets, reads their positions, and takes the tuples at these positions. The tickets are
+ * A take normally reads the oldest matches and deletes them. Once another process has beaten it to them, it asks for an
+ * *allotment* instead: it appends tickets, reads their positions, and takes the tuples at these positions. The tickets are
  * ordinary ones, so they keep the order among all takers, and end with their session.
  */
 import * as Effect from "effect/Effect"
@@ -14,25 +14,25 @@ import { hasLostToOtherProcess } from "@weft/domain/internal"
 import * as Sessions from "@weft/domain/internal/Sessions"
 import type { StoreError } from "@weft/domain/StoreError"
 import { type Compiled, keyOfPlainTemplate } from "../core/Template.ts"
-import { type Claimants, isBusy, readQueue, ticketsOf, tuplesFor } from "./claimCells.ts"
+import { type Takers, isBusy, readQueue, ticketsOf, tuplesFor } from "./allotmentCells.ts"
 import type { SpaceCells } from "./SpaceCells.ts"
 import { takesPrefix } from "./SpaceKeys.ts"
 import type { Found } from "./SpaceTypes.ts"
 import { makeRecord, type Templates } from "./TakerTickets.ts"
 
-/** After so many claims without another taker ahead, a take reads again, because that is cheaper. */
-const maxLonelyClaims = 16
-/** How often a claim reads its position before it gives up. */
+/** After so many allotments without another taker ahead, a take reads again, because that is cheaper. */
+const maxLonelyAllotments = 16
+/** How often an allotment reads its position before it gives up. */
 const maxRounds = 8
-/** Least number of index entries that a claim reads. */
+/** Least number of index entries that an allotment reads. */
 const minEntries = 32
 /** Most templates to remember as contended. */
 const maxTemplates = 256
 
 type Taking<A> = Effect.Effect<ReadonlyArray<A>, StoreError, any>
 
-/** A ticket of a claim. */
-interface ClaimTicket {
+/** A ticket of an allotment. */
+interface AllotmentTicket {
   readonly cleanupKey: Key
   readonly nonce: string
 }
@@ -43,12 +43,12 @@ export interface TakeRequest<T, A> {
   readonly compiled: Compiled
   /** The most tuples to take. Each attempt asks again. */
   readonly wanted: (tx: TxView) => number
-  /** Takes up to `max` tuples without a claim. */
+  /** Takes up to `max` tuples without an allotment. */
   readonly byRead: (tx: TxView, max: number) => ReadonlyArray<A>
-  /** Whether `byRead` passes over the tuples of other takers. Otherwise it stops at them, and a claim follows. */
-  readonly skipsClaimed?: boolean
+  /** Whether `byRead` passes over the tuples of other takers. Otherwise it stops at them, and an allotment follows. */
+  readonly skipsAllotted?: boolean
   /** Takes the tuple of a ticket that was just removed. */
-  readonly accept: (tx: TxView, found: Found<T>, ticket: ClaimTicket) => A
+  readonly accept: (tx: TxView, found: Found<T>, ticket: AllotmentTicket) => A
   /** Runs each transaction that may take tuples. Default: as any operation. */
   readonly operation?: TakingOperation<A>
 }
@@ -60,13 +60,13 @@ export type TakingOperation<A> = <B extends ReadonlyArray<A> | undefined>(
 
 /** What this process knows of a template for which it competes with others. */
 interface Contention {
-  lonelyClaims: number
-  /** Number of tickets that the last claim found. */
+  lonelyAllotments: number
+  /** Number of tickets that the last allotment found. */
   tickets: number
 }
 
-/** The claims of one process in one space. */
-export class TupleClaims<T extends ReadonlyArray<unknown>> {
+/** The allotments of one process in one space. */
+export class TupleAllotments<T extends ReadonlyArray<unknown>> {
   readonly #cells: SpaceCells<T>
   readonly #templates: Templates
   readonly #contended = new Map<string, Contention>()
@@ -76,7 +76,7 @@ export class TupleClaims<T extends ReadonlyArray<unknown>> {
     this.#templates = templates
   }
 
-  /** Takes without waiting, by a claim if other processes take, too. The caller must not be interruptible. */
+  /** Takes without waiting, by an allotment if other processes take, too. The caller must not be interruptible. */
   take<A>(request: TakeRequest<T, A>): Taking<A> {
     const { base } = this.#cells
     const { byRead, compiled, wanted } = request
@@ -85,26 +85,26 @@ export class TupleClaims<T extends ReadonlyArray<unknown>> {
       const onlyRead = () => this.#taking(request, (tx) => byRead(tx, wanted(tx)))
       // Processes that share a file write one at a time, and a second commit would cost a second sync.
       if (name === undefined || shapeOf(fiber, base)?.engine.backend.capabilities.reach !== "network") return onlyRead()
-      const claimants = { cells: this.#cells, compiled, templates: this.#templates }
-      const byClaim = (contention: Contention) =>
-        Effect.flatMap(this.#claim(request, claimants, contention), (taken) => {
-          if (taken.length === 0 || contention.lonelyClaims >= maxLonelyClaims) this.#contended.delete(name)
+      const takers = { cells: this.#cells, compiled, templates: this.#templates }
+      const byAllotment = (contention: Contention) =>
+        Effect.flatMap(this.#allot(request, takers, contention), (taken) => {
+          if (taken.length === 0 || contention.lonelyAllotments >= maxLonelyAllotments) this.#contended.delete(name)
           return taken.length > 0 ? Effect.succeed(taken) : onlyRead()
         })
       const known = this.#contended.get(name)
-      if (known !== undefined) return byClaim(known)
+      if (known !== undefined) return byAllotment(known)
       const unlessContended = this.#taking(request, (tx) => {
         if (hasLostToOtherProcess(tx)) return undefined
         const max = wanted(tx)
         const taken = byRead(tx, max)
-        return taken.length === 0 && request.skipsClaimed !== true && isBusy(tx, claimants, max) ? undefined : taken
+        return taken.length === 0 && request.skipsAllotted !== true && isBusy(tx, takers, max) ? undefined : taken
       })
       return Effect.flatMap(unlessContended, (taken) => {
         if (taken !== undefined) return Effect.succeed(taken)
         if (this.#contended.size >= maxTemplates) this.#contended.clear()
-        const contention = { lonelyClaims: 0, tickets: 0 }
+        const contention = { lonelyAllotments: 0, tickets: 0 }
         this.#contended.set(name, contention)
-        return byClaim(contention)
+        return byAllotment(contention)
       })
     })
   }
@@ -113,22 +113,22 @@ export class TupleClaims<T extends ReadonlyArray<unknown>> {
     return operation?.(label, run) ?? this.#cells.base.operation(label, run)
   }
 
-  #claim<A>(request: TakeRequest<T, A>, claimants: Claimants<T>, contention: Contention): Taking<A> {
+  #allot<A>(request: TakeRequest<T, A>, takers: Takers<T>, contention: Contention): Taking<A> {
     const cells = this.#cells
     const { base } = cells
     return Effect.flatMap(Sessions.current(base.store), (session) => {
       const nonce = `${session.id}:${session.nextSlot()}`
       const record = makeRecord(session.id, nonce, request.compiled.fields)
       // It needn't check the session. If that has ended, observers find the cleanup actions as orphans.
-      const append = base.operation("claim", (tx) =>
-        Array.from({ length: request.wanted(tx) }, () => cells.appendTicket(tx, ticketsOf(claimants), record))
+      const append = base.operation("allot", (tx) =>
+        Array.from({ length: request.wanted(tx) }, () => cells.appendTicket(tx, ticketsOf(takers), record))
       )
-      const claim = Effect.flatMap(versionedOf(base.store, `${base.name}.claim`, append), ({ value, version }) => {
+      const allotment = Effect.flatMap(versionedOf(base.store, `${base.name}.allot`, append), ({ value, version }) => {
         const stamps = value.map((index) => stampBytes(version, index))
-        return this.#collect({ request, claimants, contention, session, nonce, stamps }, maxRounds)
+        return this.#collect({ request, takers, contention, session, nonce, stamps }, maxRounds)
       })
       const cancel = base.operation("requeue", (tx) => cells.cancelByNonce(tx, session.id, nonce))
-      return claim.pipe(
+      return allotment.pipe(
         Effect.onError((cause) => releaseInBackground(base.store, cancel, Exit.failCause(cause))),
         // The tuples of those ahead may be too large for one reply.
         Effect.catchIf(
@@ -140,28 +140,28 @@ export class TupleClaims<T extends ReadonlyArray<unknown>> {
   }
 
   /** Takes the tuples at the positions of the tickets, and removes all tickets. */
-  #collect<A>(claim: Claim<T, A>, roundsLeft: number): Taking<A> {
+  #collect<A>(allotment: Allotment<T, A>, roundsLeft: number): Taking<A> {
     const { base } = this.#cells
-    const { claimants, contention, request, session, stamps } = claim
+    const { takers, contention, request, session, stamps } = allotment
     const expected = Math.max(minEntries, 2 * Math.max(contention.tickets, stamps.length))
-    const look = base.operation("position", (tx) => readQueue(tx, claimants, stamps.at(-1)!, expected))
+    const look = base.operation("position", (tx) => readQueue(tx, takers, stamps.at(-1)!, expected))
     return Effect.flatMap(look, (queue) => {
       contention.tickets = queue?.tickets.length ?? 0
-      contention.lonelyClaims = contention.tickets > stamps.length ? 0 : contention.lonelyClaims + 1
+      contention.lonelyAllotments = contention.tickets > stamps.length ? 0 : contention.lonelyAllotments + 1
       const keys = [session.existsKey, ...stamps.map((stamp) => takesPrefix(session.id) + stamp)]
       const take = this.#taking(request, (tx) => {
-        const tuples = queue === undefined ? "irregular" : tuplesFor(tx, claimants, queue, new Set(stamps), keys)
+        const tuples = queue === undefined ? "irregular" : tuplesFor(tx, takers, queue, new Set(stamps), keys)
         if (tuples === "outdated" && roundsLeft > 1) return undefined
-        return this.#settle(tx, claim, typeof tuples === "string" ? new Map() : tuples)
+        return this.#settle(tx, allotment, typeof tuples === "string" ? new Map() : tuples)
       })
       return Effect.flatMap(take, (taken) =>
-        taken === undefined ? this.#collect(claim, roundsLeft - 1) : Effect.succeed(taken)
+        taken === undefined ? this.#collect(allotment, roundsLeft - 1) : Effect.succeed(taken)
       )
     })
   }
 
-  #settle<A>(tx: TxView, claim: Claim<T, A>, tuples: ReadonlyMap<Key, Found<T>>): ReadonlyArray<A> {
-    const { nonce, request, session, stamps } = claim
+  #settle<A>(tx: TxView, allotment: Allotment<T, A>, tuples: ReadonlyMap<Key, Found<T>>): ReadonlyArray<A> {
+    const { nonce, request, session, stamps } = allotment
     const isOpen = Sessions.exists(tx, session)
     return stamps.flatMap((stamp) => {
       const ticket = { nonce, cleanupKey: takesPrefix(session.id) + stamp }
@@ -172,10 +172,10 @@ export class TupleClaims<T extends ReadonlyArray<unknown>> {
   }
 }
 
-/** A claim whose tickets are in the store. */
-interface Claim<T extends ReadonlyArray<unknown>, A> {
+/** An allotment whose tickets are in the store. */
+interface Allotment<T extends ReadonlyArray<unknown>, A> {
   readonly request: TakeRequest<T, A>
-  readonly claimants: Claimants<T>
+  readonly takers: Takers<T>
   readonly contention: Contention
   readonly session: Sessions.Session
   readonly nonce: string
