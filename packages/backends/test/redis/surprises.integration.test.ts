@@ -206,7 +206,7 @@ onRedis("surprises of Redis", ({ fresh, server: shared }) => {
     })
   )
 
-  it.live("what the server refuses for now is sent again", () =>
+  it.live("a call that the server refuses for now is sent again", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const one = yield* serverOf({ "busy-reply-threshold": 10 })

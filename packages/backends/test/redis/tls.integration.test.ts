@@ -109,7 +109,7 @@ describeUnless(without, "Redis over TLS", () => {
     })
   )
 
-  it.live("what is no address is refused before anything is sent", () =>
+  it.live("an invalid address is refused before anything is sent", () =>
     Effect.forEach(["redis:", "http://127.0.0.1", "redis://ada:s3cret@:x"], (url) =>
       Effect.map(Effect.flip(Effect.scoped(open({ url }))), ({ message }) => {
         assert.match(message, /^InvalidInput: .*Nothing was opened/)

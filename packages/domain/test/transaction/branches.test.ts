@@ -77,7 +77,7 @@ for (const setup of setups) {
         })
       ))
 
-    it("what branches append stands in the order in which they ended", () =>
+    it("the appends of branches are in the order in which the branches ended", () =>
       run(
         Effect.gen(function* () {
           const append = (item: string) => raw.run((tx) => tx.append("q", tx.nextIndex(), "", text(item)))

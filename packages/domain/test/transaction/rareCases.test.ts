@@ -123,7 +123,7 @@ test("a defect in an effect of onCommit is logged, and neither fails the transac
   assert.strictEqual(yield* Cells.get("a"), 1)
 })
 
-test("what needs a transaction of its own dies inside another one", function* () {
+test("an operation that needs a transaction of its own dies inside another one", function* () {
   const read = Cells.get("a")
   const all: ReadonlyArray<Effect.Effect<unknown, unknown, Store>> = [
     Tx.explain(read),

@@ -87,7 +87,7 @@ for (const [name, backend] of Object.entries(backends)) {
         expect(() => Store.layer(backend(), options)).toThrow(RangeError)
     })
 
-    it("what is provided beside each other has stores of its own, even if the Layer is the same", async () => {
+    it("effects that are provided side by side have their own stores, even if the Layer is the same", async () => {
       const store = Store.layer(backend())
       const count = Effect.flatMap(raw.get("n"), (n) => Effect.as(raw.set("n", n + 1), n + 1))
       const apart = Effect.provide(count, store)
@@ -120,7 +120,7 @@ for (const [name, backend] of Object.entries(backends)) {
       )
     })
 
-    it("whoever waits for another transaction goes on when the store is closed", () =>
+    it("a fiber that waits for another transaction goes on when the store is closed", () =>
       Effect.runPromise(
         Effect.gen(function* () {
           const scope = yield* Scope.make()

@@ -107,7 +107,7 @@ export const txSuite = (setup: StoreSetup): void => {
         })
       ))
 
-    it("what follows the body of a function handles the failed transaction, not a part of it", () =>
+    it("a combinator after the body of a function handles the failed transaction, not a part of it", () =>
       run(
         Effect.gen(function* () {
           const put = Tx.fn("put")(

@@ -141,7 +141,7 @@ const learningLaws = (law: Law): void => {
     })
   )
 
-  law("what was learned is forgotten when it is old", (a) =>
+  law("a learned limit is forgotten when it is old", (a) =>
     Effect.gen(function* () {
       yield* refused(a, 0, 20)
       yield* TestClock.adjust("80 seconds")

@@ -137,7 +137,7 @@ describe("a user", () => {
       })
     ))
 
-  it("who may only read has no session, no lock and no priority", () =>
+  it("a user who may only read has no session, no lock and no priority", () =>
     run(
       Effect.gen(function* () {
         const { ada } = yield* served(reader)

@@ -56,7 +56,7 @@ const denied = <A, E, R>(self: Effect.Effect<A, E, R>) =>
   Effect.map(Effect.flip(self), (error) => expect(error).toMatchObject({ reason: { _tag: "Denied" } }))
 
 describe("a user", () => {
-  it("who may only read can use an index once it is built, also after writes of programs without it", () =>
+  it("a user who may only read can use an index once it is built, also after writes of programs without it", () =>
     run(
       Effect.gen(function* () {
         const { as } = yield* served()
@@ -82,7 +82,7 @@ describe("a user", () => {
       })
     ))
 
-  it("who may only read can use a total once it is built, also after writes of programs without it", () =>
+  it("a user who may only read can use a total once it is built, also after writes of programs without it", () =>
     run(
       Effect.gen(function* () {
         const { as } = yield* served()

@@ -20,7 +20,7 @@ import { connect, recorder, run, serve, slowLink, version } from "../support/ser
 const token = Redacted.make("open sesame")
 const total = DCounter.make("total")
 
-describe("who may use a served store", () => {
+describe("access to a served store", () => {
   it("a client with the token, in the options or in the address", () =>
     run(
       Effect.gen(function* () {

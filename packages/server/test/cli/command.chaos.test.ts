@@ -22,7 +22,7 @@ it("weft chaos: old and new clients go on during each kind of fault", { timeout:
   expect(operations).toBeGreaterThanOrEqual(5 * 2 * 4)
 })
 
-it("what is lost, doubled or made up is wrong", () => {
+it("lost, doubled or invented results count as wrong", () => {
   const order = { id: "1", from: "a", to: "b", amount: 5 }
   const right = {
     terms: 1,

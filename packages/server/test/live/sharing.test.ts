@@ -141,7 +141,7 @@ it("a query whose payload Schema reads the identity runs for each subscriber", (
     })
   ))
 
-it("what the subscribers of a user have not been told is bounded, also over TCP, and the largest subscriber ends", () =>
+it("the unsent results of a user's subscribers are bounded, also over TCP, and the largest subscriber ends", () =>
   run(
     Effect.gen(function* () {
       const { client, hall, local } = yield* chat({ users, maxClientBytes: 640_000 })

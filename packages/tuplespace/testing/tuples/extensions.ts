@@ -51,7 +51,7 @@ export const extensionTests = ({ test }: Helpers): void => {
         )
       }))
 
-    test("a tuple that expires at once reaches nobody who waits", (space) =>
+    test("a tuple that expires at once reaches no waiting taker", (space) =>
       Effect.gen(function* () {
         const waiting = yield* Effect.forkChild(
           Effect.all([space.read(["done", any]), space.take(["done", any])], { concurrency: 2 })

@@ -406,7 +406,7 @@ test("a mover that marks the target after a cancel leaves it free", function* (w
   expect(yield* run(visits.get)).toBe(1)
 })
 
-test("what destroys data does not follow a move, and works again when the store is back", function* (world, run) {
+test("an operation that destroys data does not follow a move, and works again when the store is back", function* (world, run) {
   const backup = Stream.fromIterable(yield* run(Stream.runCollect(Backup.stream())))
   const lines = Stream.fromIterable(yield* run(Stream.runCollect(Archive.export([notes]))))
   const calls: ReadonlyArray<Effect.Effect<unknown, Error, Store>> = [

@@ -241,7 +241,7 @@ for (const [where, connect] of Object.entries(stores))
       assert.strictEqual(office.engine.past.log.bytes, 0)
     })
 
-    test("what others replace in a collection that a report never reads does not end it at that limit", function* () {
+    test("writes to a collection that a report never reads don't end the report at that limit", function* () {
       const { bank, office, transfer } = yield* setUp(connect, { maxSnapshotBytes: 20_000 })
       yield* bank.run(Effect.all([files.setMany(ids.map((id) => [id, "x".repeat(1000)])), logins.set(0, 0)]))
       const replaceAll = Effect.forEach(ids, (id) => Effect.delay(files.set(id, ""), 5))
