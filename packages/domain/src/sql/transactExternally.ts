@@ -83,7 +83,7 @@ export const endSavepoint = (commit: ExternalCommit, fiber: Fiber.Fiber<any, any
     if (branch.isBlocked(Exit.void)) parent.addWaitingFiber(fiber)
     else if (isKept && branch.ending === undefined) branch.merge()
   } catch (thrown) {
-    // Any other exception is a bailout that `parent` has ended or must run again. `parent` knows that already.
+    // Any other exception is a bailout: `parent` has ended or must run again. `parent` knows that already.
     if (StoreError.is(thrown)) commit.failure ??= thrown
   }
   branch.discard()

@@ -11,7 +11,7 @@
  * - **Starts, signals, `interrupt` and `resume` join your transaction.**
  * - **A plain activity runs at least once.** With `ClusterSchema.WithTransaction` or `Transact`, its writes and its result
  *   are one commit, so they count exactly once. Such a step can wait for data with `Tx.retry`.
- * - **An execution that fails undoes what it has done**, also in coroutines that have lost a race, and stops its children.
+ * - **An execution that fails undoes what it has done**, also on the sides of a race that have lost, and stops its children.
  * - **An outage or a bad deploy stalls an execution**, and never ends it.
  * - **A suspended execution holds no worker.**
  *
@@ -71,7 +71,7 @@ export interface Options extends Pick<DJobs.WorkerOptions, "grace"> {
   /** Most bytes of one execution's payload, results and signals, as JSON. Beyond that, it stops as failed. Default: 16 MiB. */
   readonly maxJournalBytes?: number | undefined
   /**
-   * How long a step, a child or a queued item may go on after its coroutine has ended, until `weft problems` reports it. The
+   * How long a step, a child or a queued item may go on after its fiber has ended, until `weft problems` reports it. The
    * execution still waits for it. Default: 5 minutes.
    */
   readonly settleTime?: Duration.Input | undefined

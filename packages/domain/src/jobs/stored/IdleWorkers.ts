@@ -42,7 +42,7 @@ export class IdleWorkers {
     return this.list + encode([running, began, since]) + this.endOf(session)
   }
 
-  /** Returns the last two parts of the key of each wake key for a session. All these wake keys are on one channel. */
+  /** Returns the last two parts of each wake key of a session. All these wake keys are on one channel. */
   endOf(session: string): Key {
     return encodePart(session) + wakeKeyPart(this.list + session)
   }

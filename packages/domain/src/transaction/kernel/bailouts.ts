@@ -50,6 +50,6 @@ export const hasEndedByBailout = (fiber: Fiber.Fiber<unknown, unknown>): boolean
   return exit !== undefined && isWithoutResult(exit)
 }
 
-/** Whether a cause contains the bailout that the attempt was given up. */
+/** Whether a cause contains a bailout. */
 export const isBailout = (cause: Cause.Cause<unknown>): boolean =>
   cause.reasons.some((reason) => Cause.isDieReason(reason) && Bailout.is(reason.defect))

@@ -91,7 +91,7 @@ export class CompensationLog {
     coroutine.replayRaces()
   }
 
-  /** Records work that may need undoing before it begins, so that the journal has it no later than the success. */
+  /** Lists work before it begins, so that the journal has it no later than the success. */
   open({ compensations, label }: Wait): void {
     const { journal, nowMillis } = this.#run
     if (compensations.length > 0 && !journal.has("compensation", label))
@@ -122,7 +122,7 @@ export class CompensationLog {
     return this.#reached.size > 0 || this.#unnamed > 0
   }
 
-  /** The labels of the recorded work for which this run has no compensation yet. */
+  /** The labels of the listed work for which this run has no compensation yet. */
   get missing(): ReadonlyArray<string> {
     const { journal } = this.#run
     const named = notUndone(journal).filter((label) =>

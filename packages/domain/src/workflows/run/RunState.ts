@@ -32,7 +32,7 @@ export interface Shared {
  * | `stopping` | an interrupt is known, and the function has not got it yet | only steps that had begun |
  * | `unwinding` | the function is interrupted, or has ended | the work of its handlers |
  * | `collecting` | an earlier run has begun to undo, and the function is replayed for its compensations | nothing |
- * | `finalizing` | a compensation or another finalizer runs. `undoes` names its work, or else its position | all work |
+ * | `finalizing` | a compensation or another finalizer runs. `undoes` is the label of its work, or its position | all work |
  * | `closed` | the run suspends or ends. With `broken`, its job fails | nothing |
  */
 export type State =

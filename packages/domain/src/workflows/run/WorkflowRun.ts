@@ -169,7 +169,7 @@ export class WorkflowRun implements RunState {
   readonly stalls = (cause: Cause.Cause<unknown>): boolean => stalls(cause, this.#mustEnd)
 
   /**
-   * The steps of a fork must be undone only if the fork began inside `withCompensation`. If only its join is inside, a failure
+   * The compensation log lists the steps of a fork only if the fork began inside `withCompensation`. If only its join is inside, a failure
    * during the join would leave them done. They may have begun by now, so the execution stalls instead of failing.
    */
   #checkJoin(coroutine: Coroutine, others: ReadonlyArray<Coroutine>): void {

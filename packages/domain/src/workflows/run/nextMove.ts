@@ -189,7 +189,7 @@ const giveStep = (run: WorkflowRun, waits: ReadonlyArray<Wait>, isLogged: boolea
 }
 
 /**
- * No coroutine is ready for the next stored event. Its coroutine may be absent, or behind a step that has no event: a lone one, or
+ * No coroutine is ready for the next stored event. The one that it is for may be absent, or behind a step that has no event: a lone one, or
  * one that a deploy has added. Later events wait for these, and else the run passes the gap.
  */
 const crossGap = (run: WorkflowRun, fresh: ReadonlyArray<Wait>): Move | undefined => {

@@ -30,7 +30,7 @@ const maxBatchValueBytes = 256 * 1024 * 1024
 /** Whether a key is in one of the ranges that `channelParams` makes. That takes a fifth of the time of cutting the key. */
 const isOn = (key: string, bounds: string): string => `(width_bucket(${key}, ${bounds}) % 2 = 1)`
 
-/** The same, or it is one of some wake keys. */
+/** The same, or it is one of these wake keys. */
 const isFollowed = (key: string, bounds: string, wakeKeys: string): string => `(${isOn(key, bounds)}
         or cardinality(${wakeKeys}) > 0 and substring(${key} from length(${key}) - ${wakeKeyBytes - 1}) = any (${wakeKeys}))`
 
