@@ -114,7 +114,8 @@ export interface PartitionsClass<in out Self, Id extends string, in out E, in ou
   ) => Effect.Effect<void, StoreError, Self | Store | R2>
   /**
    * Runs the jobs of a queue in all partitions, as `DJobs.worker` does in one. `concurrency` is one limit for all, and busy
-   * partitions are served round-robin. A handler has the store of its job's partition. The queue's own limits hold in each partition.
+   * partitions are served round-robin. A handler has the store of its job's partition. The queue's own limits hold in
+   * each partition.
    *
    * - Cost: a worker in each partition.
    */

@@ -77,7 +77,7 @@ test("a due retry and a freed parent start behind the jobs that were ready befor
     expect(yield* drain(jobs, same)).toEqual(["early", "parent", "retry", "late"])
   }))
 
-test("a schedule that a process sets again at its start takes a shorter interval, and keeps a pause and the count of starts", () =>
+test("schedules and limits that a process sets again at its start take a shorter interval, and keep a pause and the count of starts", () =>
   Effect.gen(function* () {
     const jobs = make()
     const start = (times: number) =>

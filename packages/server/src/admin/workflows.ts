@@ -37,7 +37,10 @@ const idOfKey = (tag: string, key: string): Effect.Effect<string> =>
     ({ make }) => make(tag, { payload: {}, idempotencyKey: () => key }).executionId({})
   )
 
-/** People know the number of an order, but rarely the id of its execution. So `use` gets the text as both, one after the other. */
+/**
+ * People know the number of an order, but rarely the id of its execution. So `use` gets the text as both, one after the
+ * other.
+ */
 export const byIdOrKey = <A>({ tag }: Workflows.Found, text: string, use: (id: string) => Read<A>): Read<A> =>
   Effect.flatMap(use(text), (found) => (found ? Effect.succeed(found) : Effect.flatMap(idOfKey(tag, text), use)))
 

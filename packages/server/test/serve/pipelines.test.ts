@@ -10,8 +10,8 @@ import { inOrder, type PipelinedCall } from "../../src/serve/calls/PipelinedCall
 import { Pipelines } from "../../src/serve/calls/Pipelines.ts"
 
 /**
- * Returns a function that starts call `number` of one pipeline. The call is checked when `ready` has ended, and with `isAfterEarlier`
- * only after the calls before it. Without `ready`, it has a stored result, which is not checked.
+ * Returns a function that starts call `number` of one pipeline. The call is checked when `ready` has ended, and with
+ * `isAfterEarlier` only after the calls before it. Without `ready`, it has a stored result, which is not checked.
  */
 const pipelineOf = (pipeline: string) => {
   const [pipelines, client] = [new Pipelines(), new ServerClient(1)]

@@ -24,8 +24,8 @@ export const cellOf = (bytes: Uint8Array | null, version: number): Cell | undefi
   bytes === null ? undefined : makeCell(valueOf(bytes), version)
 
 /**
- * Returns channels as SQL takes them: the start and the end of each range of keys, in rising order, and then the wake keys. So a
- * key is in a range if an odd number of bounds are at or below it.
+ * Returns channels as SQL takes them: the start and the end of each range of keys, in rising order, and then the wake
+ * keys. So a key is in a range if an odd number of bounds are at or below it.
  */
 export const channelParams = (
   channels: ReadonlyArray<Channel>

@@ -106,8 +106,8 @@ export class IndexCells<K, V> {
   /** Prefix of the index cells. The index key follows it. */
   readonly cells: Key
   /**
-   * Prefix of the `todo` cells of pending entries. The suffix of an entry follows it, which another process has changed or which could not be
-   * indexed.
+   * Prefix of the `todo` cells of pending entries. The suffix of an entry follows it, which another process has changed
+   * or which could not be indexed.
    */
   readonly changedEntries: Key
   /** Prefix of the stale flags. */
@@ -460,7 +460,10 @@ export class IndexCells<K, V> {
     return [record.slice(0, next), record.slice(next)]
   }
 
-  /** Writes records while the generation is `building`. Their entries may have changed since, and then are pending and flagged. */
+  /**
+   * Writes records while the generation is `building`. Their entries may have changed since, and then are pending and
+   * flagged.
+   */
   addRecords(tx: TxView, records: ReadonlyArray<Key>): void {
     const pairs = this.uniqueAmong(records).map((record) => this.splitRecord(record))
     tx.prefetch(
@@ -603,8 +606,8 @@ export class IndexCells<K, V> {
   }
 
   /**
-   * Like `matches`, without the entries. It decodes only those that have a stale flag. It reads the others only while an expired
-   * entry waits for its removal.
+   * Like `matches`, without the entries. It decodes only those that have a stale flag. It reads the others only while
+   * an expired entry waits for its removal.
    */
   rows(tx: TxView, range: CellRange): ReadonlyArray<Row> {
     const { doubts } = this
@@ -680,8 +683,8 @@ export class IndexCells<K, V> {
   }
 
   /**
-   * Removes the stale ones among some cells, as far as their entries have one of the `staleFlags`. Returns the stale flags that must
-   * stay, because this process can't tell whether a cell is stale.
+   * Removes the stale ones among some cells, as far as their entries have one of the `staleFlags`. Returns the stale
+   * flags that must stay, because this process can't tell whether a cell is stale.
    */
   removeFlagged(tx: TxView, cells: ReadonlyArray<Item>, staleFlags: ReadonlyMap<Key, unknown>): ReadonlyArray<Key> {
     const flagged = cells.filter((cell) => staleFlags.has(staleFlagOf(this.#rowOf(cell).entrySuffix)))

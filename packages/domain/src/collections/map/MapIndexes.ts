@@ -4,8 +4,8 @@
  * Processes of different releases may declare different indexes. So every writer reads the list of generations
  * (`IndexRecords.ts`), and updates the generations that it uses. For all others it can't compute the index keys. It
  * only records the entry as *pending*, and the next reader of that generation indexes the entry. If the entry
- * was there before, it also sets a *stale flag*, because its old cells may be left. For a release that can't read the value, it leaves
- * a *hint* with the index keys, if it knows them (`Hints.ts`).
+ * was there before, it also sets a *stale flag*, because its old cells may be left. For a release that can't read the
+ * value, it leaves a *hint* with the index keys, if it knows them (`Hints.ts`).
  *
  * A total counts as an index here. Only its cells are different (`TotalCells.ts`).
  */
@@ -231,7 +231,8 @@ export class MapIndexes<K, V> {
    * - An import only leaves pending entries for the next reader. An export may contain duplicates in a unique index, which an
    *   update would refuse.
    * - `migrate` doesn't change a value as this process reads it, so the indexes that this process uses stay as they
-   *   are. So do those of the release before, which it drops at its end (`IndexUpkeep.prepare`). The others get pending entries.
+   *   are. So do those of the release before, which it drops at its end (`IndexUpkeep.prepare`). The others get pending
+   *   entries.
    */
   update(tx: TxView, cellKey: Key, before: Value | undefined, after: Value | undefined, by?: ChangedBy): void {
     for (const update of this.#updatesIn(tx, after !== undefined, by)) update(cellKey, before, after)
@@ -411,8 +412,8 @@ export class MapIndexes<K, V> {
     if (isRemoved && generation.isTotal === true) new TotalCounters(meta, generation).setShare(tx, entrySuffix, "")
     if (before !== undefined && generation.isTotal !== true)
       flagAsStale(tx, cellPrefix(meta, "stale", generation), entrySuffix)
-    // A removed entry needs only the stale flag. An earlier `todo` cell is deleted here. If no process uses the generation any more, that
-    // cell would otherwise stay for ever.
+    // A removed entry needs only the stale flag. An earlier `todo` cell is deleted here. If no process uses the
+    // generation any more, that cell would otherwise stay for ever.
     if (isRemoved) return tx.delete(todo, presenceMarker)
     tx.set(todo, presenceMarker)
     const { isUnique, name } = generation

@@ -3,7 +3,8 @@
  * their records in a *run*, and visits these in the order of the store, so that neighbours share a block or a page.
  *
  * The entries of a run may change before its records are visited. So while a generation is `building`, all writers leave
- * pending entries and stale flags in it. A verification compares an entry again, in a transaction, before it calls that entry missing.
+ * pending entries and stale flags in it. A verification compares an entry again, in a transaction, before it calls that
+ * entry missing.
  */
 import * as Effect from "effect/Effect"
 import * as Iterable from "effect/Iterable"

@@ -68,7 +68,8 @@ interface Reading<K, V, P extends Plan = PagePlan> {
  * these cases the read undoes its writes once it has its result.
  *
  * All reads of a server's queries and functions are inside transactions. What another release has left would slow them for
- * ever: pending entries, stale cells and empty counters. So the process repeats such a read in the background, and keeps its writes.
+ * ever: pending entries, stale cells and empty counters. So the process repeats such a read in the background, and
+ * keeps its writes.
  */
 export const read = <K, V, P extends Plan, A>(
   indexes: MapIndexes<K, V>,

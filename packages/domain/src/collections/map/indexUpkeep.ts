@@ -142,7 +142,10 @@ export class IndexUpkeep {
     return indexes.ifAllowed(Effect.andThen(forget, this.#drainPending))
   }
 
-  /** The running release has left pending entries during the checks, and leaves more during each pass. The first request would index them all. */
+  /**
+   * The running release has left pending entries during the checks, and leaves more during each pass. The first request
+   * would index them all.
+   */
   get #drainPending(): Work<void> {
     const indexes = this.#indexes
     const hasAnyBacklog = indexes.operation((tx) =>
@@ -159,8 +162,9 @@ export class IndexUpkeep {
   /**
    * For `migrate`, before it rewrites values. Builds the declared indexes, and indexes what other processes have changed.
    *
-   * The indexes of the release before get no `todo` cells for the rewritten values, which would double the cost. That release can't
-   * read these values, or its migration back restores them. If it doesn't, a process that starts later must find out.
+   * The indexes of the release before get no `todo` cells for the rewritten values, which would double the cost. That
+   * release can't read these values, or its migration back restores them. If it doesn't, a process that starts later
+   * must find out.
    */
   get prepare(): Effect.Effect<void, StoreError, any> {
     const { complete, records } = this.#indexes

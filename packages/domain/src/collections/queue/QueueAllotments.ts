@@ -118,8 +118,9 @@ export class QueueAllotments {
         this.#standBackMillis.set(engine, Math.min(2 * (tx.nowMillis() - wokenMillis), maxStandBackMillis))
         wokenMillis = undefined
       }
-      // Other takes of this process may have begun to ask for allotments meanwhile, and a read would lose to each of these allotments.
-      // Takes of several items go on reading, because many of their allotments would find the queue empty.
+      // Other takes of this process may have begun to ask for allotments meanwhile, and a read would lose to each of
+      // these allotments. Takes of several items go on reading, because many of their allotments would find the queue
+      // empty.
       if (mayAllot && max === 1 && this.#isAllotting(engine)) return "allotment"
       // An allotment is only for a queue that has all `max` items. A take that finds fewer has read to the end of the queue.
       // Its conflict may then have been with an offer, not with another consumer.

@@ -87,7 +87,10 @@ const maxStaleFlags = 16_384
  */
 export const staleFlagOf = (entrySuffix: Key): Key => encodePart(murmur3(entrySuffix) % maxStaleFlags)
 
-/** Sets the stale flag of an entry. A flag is a counter, because a transaction that sets a cell is no plain take (`TakenItems.ts`). */
+/**
+ * Sets the stale flag of an entry. A flag is a counter, because a transaction that sets a cell is no plain take
+ * (`TakenItems.ts`).
+ */
 export const flagAsStale = (
   tx: { readonly add: (key: Key, delta: number) => void },
   staleFlags: Key,

@@ -35,9 +35,9 @@ export interface JobOptions {
   readonly priority?: number | undefined
   /**
    * Jobs of one group run one after the other, in the order in which they were added or became due, or `concurrency` (1 to
-   * 1,000) at a time. A job that waits for its next attempt holds up its group, and a dead one does not. Groups are served round-robin,
-   * however many jobs each has. The key has at most 200 characters. `add` then reads the last job of the group, so it
-   * conflicts with other additions to that group.
+   * 1,000) at a time. A job that waits for its next attempt holds up its group, and a dead one does not. Groups are
+   * served round-robin, however many jobs each has. The key has at most 200 characters. `add` then reads the last job
+   * of the group, so it conflicts with other additions to that group.
    *
    * With `rateLimit`, at most `max` jobs of the group start within any time of this length, over all processes. Give all
    * jobs of a group the same limit. `DJobs.group` changes it while the queue runs.

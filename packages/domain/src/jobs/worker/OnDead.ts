@@ -1,6 +1,6 @@
 /**
- * Runs the option `onDead` of a queue for each recorded death (`stored/states/OnDeadQueue.ts`). One transaction runs it and removes the
- * death. So it takes effect once, and needs no lease.
+ * Runs the option `onDead` of a queue for each recorded death (`stored/states/OnDeadQueue.ts`). One transaction runs it
+ * and removes the death. So it takes effect once, and needs no lease.
  */
 import type * as Cause from "effect/Cause"
 import * as Deferred from "effect/Deferred"

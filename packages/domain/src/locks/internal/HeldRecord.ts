@@ -42,7 +42,10 @@ type Failure = LockError | StoreError
 /** Reads a request's record and the tickets ahead of it. Returns `undefined` if the record is gone. */
 type ReadAhead = (tx: TxView) => TicketsAhead | undefined
 
-/** In one iteration of the event loop the engine passes its queued commits to the store's client, which writes them in the next. */
+/**
+ * In one iteration of the event loop the engine passes its queued commits to the store's client, which writes them in
+ * the next.
+ */
 const untilSent = ({ groupCommit }: Engine): Effect.Effect<void> =>
   groupCommit!.hasUnsent ? Effect.andThen(Effect.yieldNow, Effect.yieldNow) : Effect.yieldNow
 

@@ -223,7 +223,8 @@ export class Attempt implements TxView, TransactionHandle {
    *
    * `Tx.retry` ends its fiber with a bailout. A body could catch that bailout with `catchCause`, and commit although its
    * condition is not met. So the attempt waits if a fiber has called `Tx.retry`, and has not ended with the bailout. A
-   * forked fiber that has ended with the bailout does not count: the body may go on without that fiber, as a race does when another fiber wins.
+   * forked fiber that has ended with the bailout does not count: the body may go on without that fiber, as a race does
+   * when another fiber wins.
    */
   isBlocked(exit: Exit.Exit<unknown, unknown>): boolean {
     if (Exit.isFailure(exit) && hasBailout(exit.cause, this.root.retryBailout)) return true

@@ -1,9 +1,11 @@
 /**
  * Keeps loops of large operations from holding the event loop. Effect's scheduler pauses a fiber after 2,048 steps, but one
- * step may read a whole page. On a store in memory or a file, nothing else makes such a loop wait: 100 pages took one iteration.
+ * step may read a whole page. On a store in memory or a file, nothing else makes such a loop wait: 100 pages took one
+ * iteration.
  *
- * So operations count their entries, and the next operation yields once an iteration has had two pages. The pause comes before an
- * operation, so it never separates a take from its caller. `TimeSlices.ts` can't do this, because it stops no running fiber.
+ * So operations count their entries, and the next operation yields once an iteration has had two pages. The pause comes
+ * before an operation, so it never separates a take from its caller. `TimeSlices.ts` can't do this, because it stops no
+ * running fiber.
  */
 import type * as Fiber from "effect/Fiber"
 
@@ -25,7 +27,10 @@ export class WorkBudget {
     return this.#entries >= maxEntries && this.#isIterationLong(fiber)
   }
 
-  /** The count may be the sum of many short iterations, which must not cost a pause. So a task watches for the end of this one. */
+  /**
+   * The count may be the sum of many short iterations, which must not cost a pause. So a task watches for the end of
+   * this one.
+   */
   #isIterationLong(fiber: Fiber.Fiber<unknown, unknown>): boolean {
     this.#entries = 0
     if (this.#isSameIteration) return true

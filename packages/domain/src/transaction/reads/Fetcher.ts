@@ -91,9 +91,9 @@ export class Fetcher {
   }
 
   private gatherThenSend(attempt: AsyncAttempt, fetch: Fetch): Effect.Effect<void, StoreError> {
-    // Usually the request waits for one iteration, so that other fibers of the attempt can add their reads. A transaction of one
-    // operation has no other fibers. A store on this host answers at once, and the wait would only let other
-    // transactions run in between and cause conflicts.
+    // Usually the request waits for one iteration, so that other fibers of the attempt can add their reads. A
+    // transaction of one operation has no other fibers. A store on this host answers at once, and the wait would only
+    // let other transactions run in between and cause conflicts.
     if (attempt.transaction.isOneOperation || this.engine.backend.capabilities.reach === "host")
       return this.send(attempt, fetch)
     const { operations } = fetch

@@ -1,5 +1,6 @@
 /**
- * Follows the fibers of a run. The run takes its next event only when all of them are blocked, so the scheduler decides nothing.
+ * Follows the fibers of a run. The run takes its next event only when all of them are blocked, so the scheduler decides
+ * nothing.
  *
  * A fiber is *absent* while it is blocked on something that the run does not know: a promise, a timer, a semaphore. It may
  * come back at any time. Effect's own digest of a child's id is such a promise.

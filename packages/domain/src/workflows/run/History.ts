@@ -1,9 +1,9 @@
 /**
  * The order in which the waits of an execution have ended. Pure.
  *
- * Each wait ends by one *event*: the run gives it its outcome, or drops it because its coroutine was interrupted. A replay takes
- * the same events in the same order. So the same coroutines win and lose, and the same compensations are registered. An outcome
- * is *late* if an interrupted coroutine gets it only for its compensation.
+ * Each wait ends by one *event*: the run gives it its outcome, or drops it because its coroutine was interrupted. A
+ * replay takes the same events in the same order. So the same coroutines win and lose, and the same compensations are
+ * registered. An outcome is *late* if an interrupted coroutine gets it only for its compensation.
  *
  * Most waits begin as the result of an event. One that begins after a promise or a timer gets an event for that, too. Otherwise
  * a replay could interrupt its coroutine before that has come as far as the first time.

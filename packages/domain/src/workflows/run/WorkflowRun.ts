@@ -169,8 +169,9 @@ export class WorkflowRun implements RunState {
   readonly stalls = (cause: Cause.Cause<unknown>): boolean => stalls(cause, this.#mustEnd)
 
   /**
-   * The compensation log lists the steps of a fork only if the fork began inside `withCompensation`. If only its join is inside, a failure
-   * during the join would leave them done. They may have begun by now, so the execution stalls instead of failing.
+   * The compensation log lists the steps of a fork only if the fork began inside `withCompensation`. If only its join
+   * is inside, a failure during the join would leave them done. They may have begun by now, so the execution stalls
+   * instead of failing.
    */
   #checkJoin(coroutine: Coroutine, others: ReadonlyArray<Coroutine>): void {
     const innermost = coroutine.step === undefined ? this.compensationLog.around(coroutine).at(-1) : undefined
@@ -212,7 +213,8 @@ export class WorkflowRun implements RunState {
   ask(request: Request, path?: Path): Effect.Effect<Entry> {
     return Effect.withFiber((fiber) => {
       const coroutine = this.coroutineOf(fiber)
-      // Only a replay asks for the stored winner of a race. In the compensation log, it would differ from those of the first run.
+      // Only a replay asks for the stored winner of a race. In the compensation log, it would differ from those of the
+      // first run.
       const owesNothing = isTimer(request.name) || request.name.startsWith(prefixes.race)
       const compensations = owesNothing ? [] : this.compensationLog.around(coroutine)
       return Effect.callback<Entry>((resume) => {

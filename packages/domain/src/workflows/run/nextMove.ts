@@ -156,7 +156,10 @@ const repeat = (run: WorkflowRun, event: StoredEvent): Move | undefined => {
   return (isEarly ? waitUntil(run, latestMillis) : undefined) ?? endOf(wait, entry, true)
 }
 
-/** Waits for an absent coroutine. The run has much more patience if the history or the compensation log says that it will come back. */
+/**
+ * Waits for an absent coroutine. The run has much more patience if the history or the compensation log says that it
+ * will come back.
+ */
 const waitForAbsent = (run: WorkflowRun): Move | undefined => {
   const isExpected = (run.history.next?.how ?? "given") !== "given"
   if (isExpected ? run.coroutines.absent().length === 0 : !hasAbsent(run)) return undefined
@@ -189,8 +192,8 @@ const giveStep = (run: WorkflowRun, waits: ReadonlyArray<Wait>, isLogged: boolea
 }
 
 /**
- * No coroutine is ready for the next stored event. The one that it is for may be absent, or behind a step that has no event: a lone one, or
- * one that a deploy has added. Later events wait for these, and else the run passes the gap.
+ * No coroutine is ready for the next stored event. The one that it is for may be absent, or behind a step that has no
+ * event: a lone one, or one that a deploy has added. Later events wait for these, and else the run passes the gap.
  */
 const crossGap = (run: WorkflowRun, fresh: ReadonlyArray<Wait>): Move | undefined => {
   const { history } = run

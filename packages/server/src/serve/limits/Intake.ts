@@ -17,7 +17,10 @@ export type Intake = Effect.Effect<() => void>
 /** That of the present connection. Only end users have one. */
 export const Intake = Context.Reference<Intake | undefined>("@weft/server/Intake", { defaultValue: () => undefined })
 
-/** Returns a function for each connection. The addresses of a user are served round-robin, and so are the connections of an address. */
+/**
+ * Returns a function for each connection. The addresses of a user are served round-robin, and so are the connections of
+ * an address.
+ */
 export const intakes = () => {
   const lanes = new WeakMap<object, Lane>()
   return (account: Account): Intake => {

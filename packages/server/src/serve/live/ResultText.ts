@@ -75,7 +75,10 @@ export class ResultText {
   readonly #starts: Array<number> = [0]
   /** `Items.values`, if each item is one piece. */
   readonly #values: ReadonlyArray<unknown>
-  /** By the numbers of earlier texts. Subscribers that have the same earlier text share one patch. No limit counts it, so it is weak. */
+  /**
+   * By the numbers of earlier texts. Subscribers that have the same earlier text share one patch. No limit counts it,
+   * so it is weak.
+   */
   #patches: Map<number, WeakRef<Patch>> | undefined
 
   constructor(mark: string, json: unknown, items?: Items) {

@@ -398,7 +398,10 @@ export class Subscriber {
   }
 }
 
-/** If `authorize` refuses, the query has no result, as if it waited. The subscriber gets the refusal from its `authorization`. */
+/**
+ * If `authorize` refuses, the query has no result, as if it waited. The subscriber gets the refusal from its
+ * `authorization`.
+ */
 const ifAuthorized = (authorize: Body, body: Body): Body =>
   Effect.flatMap(authorize, (outcome) =>
     Exit.isSuccess(outcome) && Option.isSome(outcome.value) ? body : Effect.succeed(Exit.succeed(Option.none()))

@@ -1,6 +1,6 @@
 /**
- * Lets the calls of a quiet process run one at a time, so that they need few connections. A heartbeat that happens to meet a poll
- * would otherwise open a second one, and a server admits only about a hundred.
+ * Lets the calls of a quiet process run one at a time, so that they need few connections. A heartbeat that happens to
+ * meet a poll would otherwise open a second one, and a server admits only about a hundred.
  *
  * Two calls run at once only while calls often meet another one, and three while they often meet two. A process whose calls
  * often meet three is under load, and only its pool limits them.

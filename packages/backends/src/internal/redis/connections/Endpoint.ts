@@ -71,7 +71,10 @@ const openProbe = ({ create, kind, onSuspect }: Target): Probe => {
   return { isWorkingFor: () => send("").then(() => false), send, close }
 }
 
-/** With so many calls in flight, the server has work. The further calls of this iteration of the event loop then share one system call. */
+/**
+ * With so many calls in flight, the server has work. The further calls of this iteration of the event loop then share
+ * one system call.
+ */
 const maxCallsAtOnce = 2
 
 /** Option of the client: byte strings in replies (type 36 of the protocol) come as buffers. */

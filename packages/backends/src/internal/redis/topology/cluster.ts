@@ -128,7 +128,10 @@ class Cluster implements Topology {
       .then(() => (this.isRefreshing = false))
   }
 
-  /** Asks the nodes one after the other, and `suspect` last. Each has a head start, so a silent one delays the next only that long. */
+  /**
+   * Asks the nodes one after the other, and `suspect` last. Each has a head start, so a silent one delays the next only
+   * that long.
+   */
   async readSlots(suspect?: string): Promise<void> {
     const { clients, members } = this
     // A partitioned node knows only the old primaries, so another one is the first each time.

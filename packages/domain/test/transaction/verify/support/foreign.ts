@@ -11,7 +11,8 @@ type Service = Backend["Service"]
 
 /**
  * Moves money between accounts of the opacity workload for as long as it is not interrupted. It honours no turns, so
- * leave the clients room: at most `restMillisMax` of simulated time between two moves, or a few iterations of the event loop when 0.
+ * leave the clients room: at most `restMillisMax` of simulated time between two moves, or a few iterations of the event
+ * loop when 0.
  */
 export const mover =
   (backend: Service, space: string, accounts: number, restMillisMax: number) =>
