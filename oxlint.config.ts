@@ -111,10 +111,10 @@ const domainArrows: Readonly<Record<string, ReadonlyArray<string>>> = {
   sql: [...transactions, "store"],
   observe: [...transactions, "sql"],
   live: [...transactions, "store", "schema"],
-  store: [...transactions, "observe", "live", "sessions"],
+  store: [...transactions, "observe", "live"],
   schema: [...transactions, "store"],
   sessions: structures,
-  due: [...structures, "jobs"],
+  due: structures,
   collections: structures,
   jobs: structures,
   locks: structures,
@@ -122,7 +122,7 @@ const domainArrows: Readonly<Record<string, ReadonlyArray<string>>> = {
   workflows: [...structures, "jobs"],
   admin: [...structures, "jobs", "locks", "coordination"],
   partitions: [...structures, "jobs", "admin"],
-  effect: [...structures, "jobs", "locks", "workflows"]
+  effect: [...structures, "jobs", "workflows"]
 }
 
 const domainBan = (folder: string, more: ReadonlyArray<string> = []): Ban => {
@@ -245,8 +245,10 @@ const layers = [
   layer("domain", ["transaction/*.ts"], onlyPaths(outsideOf("."))),
   ...transactionFolders.map(transactionLayer),
   ...participants.map((files) => layer("domain", [files], domainBan(files.split("/")[0]!))),
-  // Any process cleans up after any other, so the cleanup knows the cells of jobs.
+  // The imports against an arrow. ARCHITECTURE.md has the reason for each.
+  layer("domain", ["store/Store.ts"], domainBan("store", ["sessions"]), attempt),
   layer("domain", ["sessions/cleanup.ts"], domainBan("sessions", ["jobs"]), attempt),
+  layer("domain", ["due/sweep.ts"], domainBan("due", ["jobs"]), attempt),
   ...Object.keys(serverArrows).map((folder) => layer("server", [`${folder}/**`], serverBan(folder))),
   ...Object.keys(serveArrows).map((folder) =>
     layer("server", [`serve/${folder}/*`], serverBan("serve"), serveBan(folder))

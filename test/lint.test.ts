@@ -50,6 +50,8 @@ const rejected: Readonly<Record<string, ReadonlyArray<Example>>> = {
     ...imports("domain/src/schema/json/*.ts", "../../collections/DRef.ts", "../../jobs/DJobs.ts"),
     ...imports("domain/src/collections/map/*.ts", "../../jobs/DJobs.ts", "../../admin/migrate/rewrite.ts"),
     ...imports("domain/src/sessions/*.ts", "../jobs/stored/states/JobStates.ts"),
+    ...imports("domain/src/due/*.ts", "../jobs/stored/states/retention.ts"),
+    ...imports("domain/src/store/*.ts", "../sessions/eventually.ts"),
     ...imports("domain/src/jobs/worker/*.ts", "../../admin/Catalog.ts", "../../partitions/Partitions.ts"),
     ...imports("domain/src/jobs/*.ts", "../workflows/inspect.ts"),
     ...imports("domain/src/workflows/*.ts", "../admin/Catalog.ts", "../effect/WeftCluster.ts"),
