@@ -17,7 +17,7 @@ export * as sessionOps from "./sessions/sessionOps.ts"
 export { clearReports } from "./admin/migrate/drop.ts"
 export { rollUp as rollUpReports } from "./observe/rollUp.ts"
 export { countLease, reporterOf } from "./observe/counted.ts"
-export { findStore, lastLoss, placeOf, reportLoss } from "./store/moves/identityCells.ts"
+export { findStore, lastLostCommits, placeOf, reportLostCommits } from "./store/moves/identityCells.ts"
 export { refuseIfMoved } from "./admin/move/refuseIfMoved.ts"
 export { makeWriteProbe } from "./admin/inspect/writeProbe.ts"
 export { forwarding } from "./store/moves/Forwarding.ts"
@@ -33,7 +33,7 @@ export {
   holdsAt,
   isUntouched,
   keptBytes,
-  type InTurn,
+  type WithPermit,
   liveQuery,
   type QueryResult,
   readOnly,

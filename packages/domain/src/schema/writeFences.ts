@@ -1,6 +1,6 @@
 /**
  * Makes a commit check that the collections which it writes have not been migrated or dropped since this process opened
- * them (`schema/generation.ts`).
+ * them (`schema/revision.ts`).
  *
  * Each collection has one cell for that, which the process has read when it opened the collection. The commit names that
  * version, so the check costs no read. The cell joins the read set only at the commit. A transaction that waits would
@@ -16,7 +16,7 @@ import type { Key } from "../core/keys/Key.ts"
 import { typeId } from "../core/typeId.ts"
 import type { Value } from "../core/values/Value.ts"
 import { asAttempt, type Attempt } from "../transaction/kernel/Attempt.ts"
-import type { Loss, Restart } from "../transaction/kernel/Ending.ts"
+import type { OutdatedRead, Restart } from "../transaction/kernel/Ending.ts"
 import type { Participant } from "../transaction/kernel/Participant.ts"
 import type { TxView } from "../transaction/kernel/TxView.ts"
 import { isAsync } from "../transaction/reads/AsyncSnapshot.ts"
@@ -30,7 +30,7 @@ export interface WriteFence {
   refusal: StoreError | undefined
   /**
    * Set while the process knows of no Schema in the collection. Another process may then create it with any kind or Schema,
-   * which begins no generation. `key` is a cell that this would change, and `version` its version at the opening. `isOwn`
+   * which begins no revision. `key` is a cell that this would change, and `version` its version at the opening. `isOwn`
    * says whether a value of the cell is this process's Schema.
    */
   firstSchema: { readonly key: Key; readonly version: Version; readonly isOwn: (value: Value) => boolean } | undefined
@@ -77,7 +77,7 @@ class WriteFences implements Participant {
     }
   }
 
-  onConflict({ keys }: Loss): Restart | undefined {
+  onConflict({ keys }: OutdatedRead): Restart | undefined {
     const outdated = this.fences.filter((fence) => keys.some(({ key }) => key === fence.key))
     if (outdated.length === 0) return undefined
     const first = Effect.forEach(outdated, ({ renew }) => renew, { discard: true })

@@ -18,7 +18,7 @@ const listenAfterMillis = 1_000
 /** The error of a run whose code lacks compensations. Its job is retried, so a rollback mends it. */
 export const lacksCompensations = (run: WorkflowRun, instead: string, cause?: unknown): Error =>
   new Error(
-    `${run.label} has stalled, because it must undo ${listOf(run.debts.missing)}, and this code does not come to that compensation. ${instead}. Nothing is lost. Roll back, or deploy code that takes the old path for this execution. If no code has all its compensations, undo it by hand, and interrupt it by force`,
+    `${run.label} has stalled, because it must undo ${listOf(run.compensationLog.missing)}, and this code does not come to that compensation. ${instead}. Nothing is lost. Roll back, or deploy code that takes the old path for this execution. If no code has all its compensations, undo it by hand, and interrupt it by force`,
     cause === undefined ? undefined : { cause }
   )
 
@@ -39,12 +39,12 @@ const mustSave = ({ hasRivals, journal, owned }: WorkflowRun): boolean =>
 
 /** Stores what must precede the work, or else starts it. After that commit the run decides again. */
 const start = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Action | undefined => {
-  const { debts, journal, storage } = run
+  const { compensationLog, journal, storage } = run
   for (const wait of waits) {
-    debts.open(wait)
+    compensationLog.open(wait)
     // The extra commit is worth its cost only if a crash during the step could be followed by undoing.
     const mustMark =
-      wait.work?._tag === "plain" && !isTimer(wait.name) && run.state._tag !== "finalizing" && debts.exist
+      wait.work?._tag === "plain" && !isTimer(wait.name) && run.state._tag !== "finalizing" && compensationLog.hasWork
     if (mustMark && journal.get("begun", wait.name)?.value !== "running")
       journal.put("begun", wait.name, { at: run.nowMillis, value: "running" }, "beforeWork")
   }
@@ -74,7 +74,7 @@ const noteUnsettled = (run: WorkflowRun): void => {
 const wait = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action => {
   const { journal, nowMillis, storage } = run
   if (mustSave(run)) return storage.save()
-  const listenMillis = run.lastTurnMillis + listenAfterMillis
+  const listenMillis = run.lastEventMillis + listenAfterMillis
   const lasts = nowMillis >= listenMillis
   if (lasts) noteUnsettled(run)
   if (lasts && journal.hasUnsaved("later")) return storage.save()
@@ -91,11 +91,11 @@ const wait = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action =>
 }
 
 const interruptFunction = (run: WorkflowRun): void => {
-  run.noteTurn("given", stopPath, "beforeWork")
+  run.noteEvent("given", stopPath, "beforeWork")
   if (run.state._tag === "finalizing") return
   if (run.state._tag !== "collecting") run.state = { _tag: "unwinding" }
-  run.branches.reason = "failed"
-  for (const { fiber, step } of run.branches.roots) if (step === undefined) fiber.interruptUnsafe()
+  run.coroutines.reason = "failed"
+  for (const { fiber, step } of run.coroutines.roots) if (step === undefined) fiber.interruptUnsafe()
 }
 
 const make = (run: WorkflowRun, fiber: AnyFiber, move: Move): Action | void => {
@@ -109,7 +109,7 @@ const make = (run: WorkflowRun, fiber: AnyFiber, move: Move): Action | void => {
     case "abort":
       move.wait.state = { _tag: "aborting" }
       run.giveUp(move.wait)
-      run.branches.reason = "lost"
+      run.coroutines.reason = "lost"
       return move.wait.fiber!.interruptUnsafe()
     case "release":
       return run.owned.release(move.wait.name)
@@ -119,8 +119,8 @@ const make = (run: WorkflowRun, fiber: AnyFiber, move: Move): Action | void => {
       return run.history.discard(move.wait.id)
     case "passHistory":
       return run.history.passUntil(move.until)
-    case "interruptBranch":
-      return run.branches.interrupt(move.branch)
+    case "interruptCoroutine":
+      return run.coroutines.interrupt(move.coroutine)
     case "interruptFunction":
       return interruptFunction(run)
     case "readInbox":
@@ -154,7 +154,7 @@ export const drive = Effect.fnUntraced(function* (run: WorkflowRun, isDone: () =
     const { instance, journal, state, storage } = run
     if (state._tag === "closed") return state.broken === undefined ? false : yield* Effect.failCause(state.broken)
     if (journal.hasUnsaved("now")) yield* storage.save()
-    else if (!run.branches.isQuiet) yield* run.nextChange(fiber)
+    else if (!run.coroutines.isQuiet) yield* run.nextChange(fiber)
     else if (storage.inbox === "hasNews") yield* storage.readInbox
     // The workflow's own code has called `Workflow.suspend`.
     else if (instance.suspended && state._tag !== "stopping" && state._tag !== "collecting") suspend(run)

@@ -1,5 +1,5 @@
 /**
- * The live queries of one client in one store. While the client owes an acknowledgement, its reader makes no
+ * The live queries of one client in one store. While the client owes an acknowledgement, its subscriber makes no
  * frames. It then holds one text for each query, however much the store changes.
  */
 import * as Effect from "effect/Effect"
@@ -7,7 +7,7 @@ import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import * as Option from "effect/Option"
-import type { InTurn } from "@weft/domain/internal"
+import type { WithPermit } from "@weft/domain/internal"
 import { limitExceeded, overloaded, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import {
@@ -31,13 +31,13 @@ import type { Follower, Result, SharedQuery } from "./SharedQuery.ts"
 
 type Body = Effect.Effect<Outcome, StoreError, any>
 
-/** For whom a query runs. `withAuthorize`: for one reader, in one transaction with the step `authorize`. */
+/** For whom a query runs. `withAuthorize`: for one subscriber, in one transaction with the step `authorize`. */
 type Way = "shared" | "personal" | "withAuthorize"
 
-/** What a reader needs of its server and its connection. */
+/** What a subscriber needs of its server and its connection. */
 export interface Surroundings {
   readonly user: string | undefined
-  readonly inTurn: (label: string) => InTurn
+  readonly withPermit: (label: string) => WithPermit
   /** Returns the account of the connection, or else a new one. */
   readonly accountOf: (onEviction: () => void) => { readonly account: Account; readonly close: () => void }
   /** Runs `follow` in a fiber of its own, for as long as the user has the right. It counts as a call that waits. */
@@ -45,7 +45,7 @@ export interface Surroundings {
     wanted: Wanted,
     follow: (served: ServedQuery, body: Body, authorize: Body | undefined) => Effect.Effect<never>
   ) => Fiber.Fiber<never, StoreError>
-  /** Returns the query with a key. `isPersonal`: it is to run for this reader alone. */
+  /** Returns the query with a key. `isPersonal`: it is to run for this subscriber alone. */
   readonly join: (follower: Follower, key: string, served: ServedQuery, body: Body, isPersonal: boolean) => SharedQuery
   readonly leave: (follower: Follower, query: SharedQuery) => void
   readonly runJointly: (queries: ReadonlyArray<SharedQuery>) => Effect.Effect<ReadonlyArray<Result> | undefined>
@@ -58,14 +58,14 @@ export interface Surroundings {
 class Subscription implements Follower {
   readonly id: number
   readonly user: string | undefined
-  readonly inTurn: Follower["inTurn"]
+  readonly withPermit: Follower["withPermit"]
   readonly wake: () => void
   /** Opens when there is a `query`, an `authorization` or a `refusal`. */
   readonly admitted = Latch.makeUnsafe()
   fiber: Fiber.Fiber<unknown, unknown> | undefined
-  /** A reader that `authorization` refuses has none, so it causes no runs. */
+  /** A subscriber that `authorization` refuses has none, so it causes no runs. */
   query: SharedQuery | undefined
-  /** The step `authorize` of the query, which runs for this reader alone. */
+  /** The step `authorize` of the query, which runs for this subscriber alone. */
   authorization: SharedQuery | undefined
   /** Sets `query` and `way`. */
   join: ((way: Way) => void) | undefined
@@ -87,12 +87,18 @@ class Subscription implements Follower {
   readonly kept: KeptResult
   readonly keep: Follower["keep"]
 
-  constructor(id: number, { inTurn, user }: Surroundings, wake: () => void, kept: KeptResult, keep: Follower["keep"]) {
+  constructor(
+    id: number,
+    { withPermit, user }: Surroundings,
+    wake: () => void,
+    kept: KeptResult,
+    keep: Follower["keep"]
+  ) {
     this.id = id
     this.kept = kept
     this.keep = keep
     this.user = user
-    this.inTurn = inTurn
+    this.withPermit = withPermit
     this.wake = wake
   }
 
@@ -107,12 +113,12 @@ class Subscription implements Follower {
     return isSame ? [this.id, Number(isCurrent)] : [this.id, Number(isCurrent), ...text.patchFrom(earlier)]
   }
 
-  /** Whether the newest result of `authorization` admits the reader. It may be behind. */
+  /** Whether the newest result of `authorization` admits the subscriber. It may be behind. */
   isAuthorized({ results }: Agreement): boolean {
     return this.authorization !== undefined && results.get(this.authorization)?.text?.mark === valueMark
   }
 
-  /** The result of a late run may be from before the reader was admitted. */
+  /** The result of a late run may be from before the subscriber was admitted. */
   #isTooOld({ results }: Agreement): boolean {
     if (this.way === "withAuthorize") return false
     return (results.get(this.query!)?.until ?? -1) < results.get(this.authorization!)!.from
@@ -121,7 +127,7 @@ class Subscription implements Follower {
   /**
    * Returns how the query must run from now on, if that changes.
    *
-   * What `authorize` reads may change during each run of a slow query. The reader would then never get a result. So after
+   * What `authorize` reads may change during each run of a slow query. The subscriber would then never get a result. So after
    * two such runs in a row, one transaction runs both.
    */
   nextWay(agreement: Agreement): Way | undefined {
@@ -165,7 +171,7 @@ class Subscription implements Follower {
 /** What a call takes in memory until a frame has reported it. */
 const reportBytes = 32
 
-export class Reader {
+export class Subscriber {
   readonly #around: Surroundings
   readonly #subscriptions = new Map<number, Subscription>()
   /** Open if the client may need a frame. */
@@ -227,12 +233,12 @@ export class Reader {
     for (const id of removed) this.#remove(id)
     if (this.#subscriptions.size + added.length > maxLiveQueries) this.#end(tooManyQueries())
     if (this.#failure !== undefined) return
-    // One frame must answer the whole change, and a frame can begin as soon as anything wakes this reader.
+    // One frame must answer the whole change, and a frame can begin as soon as anything wakes this subscriber.
     const news = added.flatMap((wanted) => (this.#subscriptions.has(wanted.id) ? [] : [this.#add(wanted)]))
     this.#answered.push(...answered)
     this.#isAfterOthers ||= answered.length > 0
     this.#needsPresent ||= added.length + answered.length > 0
-    for (const { start } of news.slice(0, startsPerTurn)) start?.()
+    for (const { start } of news.slice(0, startsPerIteration)) start?.()
     if (this.#needsPresent) this.#catchUp()
   }
 
@@ -343,7 +349,7 @@ export class Reader {
       calls = calls.concat(this.#answered.splice(0))
       const subscriptions = [...this.#subscriptions.values()]
       if (this.#needsPresent) yield* this.#readPresent()
-      if (subscriptions.some(({ start }) => start !== undefined)) yield* startInTurns(subscriptions)
+      if (subscriptions.some(({ start }) => start !== undefined)) yield* startInPortions(subscriptions)
       for (const { admitted } of subscriptions) if (!admitted.isOpen()) yield* admitted.await
       const agreement = yield* agree(queriesOf(subscriptions), this.#version, this.#around.runJointly)
       this.#version = agreement.version
@@ -392,7 +398,10 @@ export class Reader {
   }
 }
 
-/** If `authorize` refuses, the query has no result, as if it waited. The reader gets the refusal from its `authorization`. */
+/**
+ * If `authorize` refuses, the query has no result, as if it waited. The subscriber gets the refusal from its
+ * `authorization`.
+ */
 const ifAuthorized = (authorize: Body, body: Body): Body =>
   Effect.flatMap(authorize, (outcome) =>
     Exit.isSuccess(outcome) && Option.isSome(outcome.value) ? body : Effect.succeed(Exit.succeed(Option.none()))
@@ -409,15 +418,15 @@ const joinAsNeeded = (subscriptions: ReadonlyArray<Subscription>, agreement: Agr
   return hasJoined
 }
 
-const startsPerTurn = 32
+const startsPerIteration = 32
 
 /** One message may add thousands of queries. Starting them all at once would block the server for a second. */
-function* startInTurns(subscriptions: ReadonlyArray<Subscription>): Effect.fn.Return<void> {
+function* startInPortions(subscriptions: ReadonlyArray<Subscription>): Effect.fn.Return<void> {
   const intake = yield* Intake
   const waiting = subscriptions.filter(({ start }) => start !== undefined)
   while (waiting.length > 0) {
     const leave = intake && (yield* intake)
-    for (const subscription of waiting.splice(0, startsPerTurn)) {
+    for (const subscription of waiting.splice(0, startsPerIteration)) {
       subscription.start?.()
       void (subscription.query ?? subscription.authorization)?.refresh()
     }
