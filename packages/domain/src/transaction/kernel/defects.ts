@@ -7,8 +7,8 @@ export class TransactionEnded extends Error {
   readonly _tag = "TransactionEnded"
   constructor(label: string | undefined) {
     super(
-      `The transaction ${shown(label)} has ended, but a fiber that it forked still uses it. ` +
-        `Wait for such fibers, or interrupt them, before the body ends.`
+      `The transaction ${shown(label)} has ended, but a fiber that it forked, or a promise, still uses it. ` +
+        `Wait for such fibers and promises before the body ends, or interrupt them.`
     )
     this.name = "TransactionEnded"
   }

@@ -23,7 +23,7 @@ export class TransactionSignal {
     this.kind = kind
   }
   toString(): string {
-    return `TransactionSignal(${this.kind}): an attempt is given up and its body will run again. If you got this from a shared result, wrap its work in Tx.outside`
+    return `TransactionSignal(${this.kind}): an attempt is given up and its body will run again. If a promise has rejected with this, pass it on. If you got this from a shared result, wrap its work in Tx.outside`
   }
 }
 
@@ -36,9 +36,27 @@ export const restart: TransactionSignal = sharedByCopies("restart", () => new Tr
 /** `restart` as the result of an effect. */
 export const restartExit: Exit.Exit<never> = Exit.die(restart)
 
-/** Whether a cause contains this very signal. */
+/**
+ * Whether a cause contains this very signal. A signal that has passed through a promise may come back as an error, or as
+ * the `cause` of a library's own error.
+ */
 export const hasSignal = (cause: Cause.Cause<unknown>, signal: TransactionSignal | undefined): boolean =>
-  signal !== undefined && cause.reasons.some((reason) => Cause.isDieReason(reason) && reason.defect === signal)
+  signal !== undefined &&
+  cause.reasons.some((reason) =>
+    Cause.isDieReason(reason)
+      ? isCausedBy(reason.defect, signal)
+      : Cause.isFailReason(reason) && isCausedBy(reason.error, signal)
+  )
+
+const isCausedBy = (error: unknown, signal: TransactionSignal): boolean => {
+  const seen = new Set<unknown>()
+  let each = error
+  while (each instanceof Error && !seen.has(each)) {
+    seen.add(each)
+    each = each.cause
+  }
+  return each === signal
+}
 
 /** Whether an effect has ended with a signal or by interruption. */
 export const isWithoutResult = (exit: Exit.Exit<unknown, unknown>): boolean =>

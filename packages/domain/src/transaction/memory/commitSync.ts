@@ -94,7 +94,11 @@ export class SyncCommitter implements Committer {
     }
     const failure = commitSync(engine, attempt)
     if (failure !== undefined && !restartsAfter(attempt, failure)) return Exit.fail(failure)
-    return attempt.ending === undefined ? committed : Exit.succeed(false)
+    if (attempt.ending !== undefined) return Exit.succeed(false)
+    // The scheduler may pause this fiber before the transaction ends. A fork or a promise that wrote then would succeed,
+    // and its write would be lost.
+    attempt.active = false
+    return committed
   }
 }
 
