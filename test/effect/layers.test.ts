@@ -63,7 +63,7 @@ describe("KeyValueStore", () => {
       const error = yield* Effect.flip(store.set("\ud800", "x"))
       assert.deepInclude({ ...error }, { method: "set", key: "\ud800" })
       assert.include(error.message, "lone surrogate")
-      assert.include((yield* Effect.flip(store.get("k".repeat(5_000)))).message, "the limit is 4096")
+      assert.include((yield* Effect.flip(store.get("k".repeat(5_000)))).message, "keyBytes is at most 4096")
     }).pipe(Effect.provide(onStore(WeftKeyValueStore.layer())))
   )
 })

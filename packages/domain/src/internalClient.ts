@@ -15,6 +15,7 @@ export { Lease, Owner, ownerOf, SessionEnd, SessionLost } from "./sessions/Sessi
 export { Renewals } from "./sessions/Renewals.ts"
 export { defaultGraceMillis, Grace } from "./transaction/client/Grace.ts"
 export { HolderSessions, untilCutOff } from "./transaction/client/cutOff.ts"
+export type { SchemaHint, TupleHint } from "./backend/input/hints.ts"
 export type { KnownOptions } from "./backend/input/knownOptions.ts"
 export { inMillis } from "./backend/input/durations.ts"
 export * as JobSchemas from "./jobs/types/JobSchemas.ts"

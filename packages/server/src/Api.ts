@@ -27,7 +27,7 @@ import type { DSet } from "@weft/domain/DSet"
 import type { DStruct } from "@weft/domain/DStruct"
 import type { DTopic } from "@weft/domain/DTopic"
 import type { StoreKey } from "@weft/domain/extension"
-import type { Tool } from "@weft/domain/internal/client"
+import type { SchemaHint, Tool, TupleHint } from "@weft/domain/internal/client"
 import type * as Lock from "@weft/domain/Lock"
 import type * as Tx from "@weft/domain/Tx"
 import type { TupleSpace } from "@weft/tuplespace/TupleSpace"
@@ -84,21 +84,21 @@ export interface InStore {
 }
 
 export interface OfValues extends InStore {
-  readonly value: Schema.Constraint
+  readonly value: Schema.Constraint & SchemaHint
 }
 
-type KeysOfIndex = { readonly key: Schema.Constraint } | { readonly fields: ReadonlyArray<string> }
+type KeysOfIndex = { readonly key: Schema.Constraint & TupleHint } | { readonly fields: ReadonlyArray<string> }
 
 export interface OfMap extends OfValues {
-  readonly key: Schema.Constraint
+  readonly key: Schema.Constraint & TupleHint
   readonly indexes?: Readonly<Record<string, KeysOfIndex & { readonly unique?: boolean | undefined }>> | undefined
   readonly totals?: Readonly<Record<string, KeysOfIndex>> | undefined
 }
 
 export interface OfCalls extends InStore {
   readonly payload: Schema.Struct.Fields
-  readonly success: Schema.Constraint
-  readonly error?: Schema.Constraint | undefined
+  readonly success: Schema.Constraint & SchemaHint
+  readonly error?: (Schema.Constraint & SchemaHint) | undefined
 }
 
 /** The type that the Schema in a field of the options decodes to. */
@@ -172,7 +172,9 @@ export const ref = <const O extends OfValues>(name: string, options: O): Declara
   collection(refKind, name, options, { value: options.value })
 
 /** Declares a `DStruct`. */
-export const struct = <const O extends InStore & { readonly fields: Readonly<Record<string, Schema.Constraint>> }>(
+export const struct = <
+  const O extends InStore & { readonly fields: Readonly<Record<string, Schema.Constraint & SchemaHint>> }
+>(
   name: string,
   options: O
 ): Declaration<DStruct<{ readonly [N in keyof O["fields"]]: O["fields"][N]["Type"] }, any>, O> =>
@@ -183,7 +185,7 @@ export const counter = (name: string, options: InStore = {}): Declaration<DCount
   collection(counterKind, name, options, {})
 
 /** Declares the counters of `DCounter.byKey`. */
-export const countersByKey = <const O extends InStore & { readonly key: Schema.Constraint }>(
+export const countersByKey = <const O extends InStore & { readonly key: Schema.Constraint & TupleHint }>(
   name: string,
   options: O
 ): Declaration<ByKey<TypeAt<O, "key">, any>, O> => collection(countersKind, name, options, { key: options.key })
@@ -209,9 +211,9 @@ export const topic = <const O extends OfValues>(name: string, options: O): Decla
 /** Declares a `DJobs`. */
 export const jobs = <
   const O extends OfValues & {
-    readonly result?: Schema.Constraint | undefined
-    readonly error?: Schema.Constraint | undefined
-    readonly checkpoint?: Schema.Constraint | undefined
+    readonly result?: (Schema.Constraint & SchemaHint) | undefined
+    readonly error?: (Schema.Constraint & SchemaHint) | undefined
+    readonly checkpoint?: (Schema.Constraint & SchemaHint) | undefined
   }
 >(
   name: string,
@@ -225,7 +227,7 @@ export const jobs = <
 }
 
 export interface OfTuples extends InStore {
-  readonly tuple: Schema.Constraint
+  readonly tuple: Schema.Constraint & TupleHint
   /** A client uses only their names and types. */
   readonly predicates?: Predicates | undefined
 }

@@ -10,6 +10,7 @@ import type * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
 import type * as Stream from "effect/Stream"
 import type { StoreError } from "@weft/domain/StoreError"
+import type { TupleHint } from "@weft/domain/internal/client"
 import type { Match, Predicates, Template } from "./core/Template.ts"
 
 export { any, is, where } from "./core/Template.ts"
@@ -253,7 +254,7 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
 /** Definition of a space. */
 export interface Definition<TS extends Schema.Constraint, Ps extends Predicates> {
   /** A `Schema.Tuple`, or a `Schema.Union` of tuples. */
-  readonly tuple: TS
+  readonly tuple: TS & TupleHint
   /** Predicates that templates can use by `where`. */
   readonly predicates?: Ps | undefined
   /** Returns of a leased tuple before it becomes a dead letter. Default 5. */

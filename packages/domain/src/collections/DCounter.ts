@@ -9,6 +9,7 @@ import type * as Duration from "effect/Duration"
 import type * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
+import type { Hint } from "../backend/input/hints.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import { fromCounter } from "../core/values/Value.ts"
 import { type Check, KeyOf } from "../schema/Key.ts"
@@ -165,7 +166,7 @@ export interface DCounter<out R = Store> {
  */
 export const make = <Id = Store>(
   name: string,
-  options?: { readonly store?: StoreKey<Id> | undefined }
+  options?: Hint<"For a key or timeToLive, use DCounter.byKey"> & { readonly store?: StoreKey<Id> | undefined }
 ): DCounter<Id> => {
   checkFeatures("DCounter.make", options, [])
   const store = options?.store

@@ -18,6 +18,7 @@ import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
 import { invalidInput } from "../backend/errors.ts"
+import type { Hint, SchemaHint } from "../backend/input/hints.ts"
 import { wholeNumber } from "../backend/input/numbers.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import type { Range } from "../core/commits/Commit.ts"
@@ -197,7 +198,7 @@ export interface DList<in out A, out R = Store> {
 }
 
 export interface MakeOptions<S extends Schema.Constraint, Id> {
-  readonly value: S
+  readonly value: S & SchemaHint
   readonly store?: StoreKey<Id> | undefined
   readonly migrations?: ReadonlyArray<Migration<any, S["Type"]>> | undefined
 }
@@ -205,7 +206,7 @@ export interface MakeOptions<S extends Schema.Constraint, Id> {
 /** Makes a list called `name`. Nothing is read or written until its first operation. */
 export const make = <S extends Schema.Constraint, Id = Store>(
   name: string,
-  options: MakeOptions<S, Id>
+  options: Hint<"For indexes, use DMap.indexed. For capacity or timeToLive, use DQueue.make"> & MakeOptions<S, Id>
 ): DList<S["Type"], Id | S["DecodingServices"] | S["EncodingServices"]> => {
   checkFeatures("DList.make", options, ["migrations"])
   const { store, value } = options

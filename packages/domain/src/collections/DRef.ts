@@ -8,6 +8,7 @@ import type * as Duration from "effect/Duration"
 import type * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
+import type { Hint, SchemaHint } from "../backend/input/hints.ts"
 import { wholeNumber } from "../backend/input/numbers.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import type { Version } from "../core/commits/Version.ts"
@@ -135,7 +136,7 @@ export interface DRef<in out A, out R = Store> {
 
 export interface MakeOptions<S extends Schema.Constraint, Id> {
   /** The Schema of the value. */
-  readonly value: S
+  readonly value: S & SchemaHint
   readonly initial: S["Type"]
   readonly store?: StoreKey<Id> | undefined
   /**
@@ -168,7 +169,7 @@ export interface MakeOptions<S extends Schema.Constraint, Id> {
  */
 export const make = <S extends Schema.Constraint, Id = Store>(
   name: string,
-  options: MakeOptions<S, Id>
+  options: Hint<"For fields, use DStruct.make. For a key, use DMap.make"> & MakeOptions<S, Id>
 ): DRef<S["Type"], Id | S["DecodingServices"] | S["EncodingServices"]> => {
   checkFeatures("DRef.make", options, ["migrations", "timeToLive"])
   const { initial, store, value } = options

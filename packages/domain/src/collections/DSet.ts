@@ -11,6 +11,7 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import type * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
+import type { Hint } from "../backend/input/hints.ts"
 import { boundFields, unlessUndefined } from "../backend/selections.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import type { Key } from "../core/keys/Key.ts"
@@ -188,7 +189,7 @@ export interface MakeOptions<S extends Schema.Constraint, Id> {
  */
 export const make = <S extends Schema.Constraint, Id = Store>(
   name: string,
-  options: MakeOptions<S, Id>
+  options: Hint<"For a key, use DMap.make. For indexes or totals, use DMap.indexed"> & MakeOptions<S, Id>
 ): DSet<S["Type"], Id> => {
   checkFeatures("DSet.make", options, ["timeToLive"])
   const key = new KeyOf<S["Type"]>(options.value, `set ${JSON.stringify(name)}`)

@@ -9,6 +9,7 @@ import type * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
 import { invalidInput, undecodable } from "../backend/errors.ts"
+import type { Hint, SchemaHint } from "../backend/input/hints.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import { type Key, prefixEnd } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
@@ -24,7 +25,7 @@ import type { Item, TxView } from "../transaction/kernel/TxView.ts"
 import * as Changes from "./base/Changes.ts"
 import { codecOf, Collection, type Hooks } from "./base/Collection.ts"
 import { withDescription } from "./base/Description.ts"
-import { checkFeatures } from "./base/features.ts"
+import { checkFeatures, checkSchema } from "./base/features.ts"
 import { Parts } from "./base/Parts.ts"
 
 /**
@@ -96,7 +97,7 @@ export interface DStruct<in out A extends object, out R = Store> {
   ) => Stream.Stream<Changes.Change<keyof A & string, A[keyof A]>, StoreError, R>
 }
 
-type Fields = { readonly [name: string]: Schema.Constraint }
+type Fields = { readonly [name: string]: Schema.Constraint & SchemaHint }
 type TypeOf<F extends Fields> = { readonly [N in keyof F]: F[N]["Type"] }
 type ServicesOf<F extends Fields> = {
   readonly [N in keyof F]: F[N]["DecodingServices"] | F[N]["EncodingServices"]
@@ -158,10 +159,11 @@ export const migrationBack = <const F extends Fields, B>(
 /** Makes a record called `name`. Nothing is read or written until its first operation. */
 export const make = <const F extends Fields, Id = Store>(
   name: string,
-  options: MakeOptions<F, Id>
+  options: Hint<"For a value, use DRef.make or DDoc.make"> & MakeOptions<F, Id>
 ): DStruct<TypeOf<F>, Id | ServicesOf<F>> => {
   checkFeatures("DStruct.make", options, ["migrations"])
   const { fields, initial, migrations, store } = options
+  for (const [field, schema] of Object.entries(fields)) checkSchema(`The field \`${field}\` of DStruct.make`, schema)
   const value = codecOf(schemaOf(fields))
   const hooks: Hooks = {
     prepareRewrite: (tx, items) => parts.prepareRewrite(tx, items),

@@ -24,6 +24,7 @@
 import type * as Duration from "effect/Duration"
 import * as Schema from "effect/Schema"
 import { millisOption } from "../backend/input/durations.ts"
+import type { Hint, SchemaHint } from "../backend/input/hints.ts"
 import { wholeOption } from "../backend/input/numbers.ts"
 import { codecOf, Collection } from "../collections/base/Collection.ts"
 import { withDescription } from "../collections/base/Description.ts"
@@ -69,13 +70,13 @@ export { reportMetrics } from "./operations/reportMetrics.ts"
 export { migration, type Migration } from "../schema/SchemaRegistry.ts"
 
 export interface MakeOptions<S extends Schema.Constraint, B, Id, F = unknown, C = unknown> {
-  readonly value: S
+  readonly value: S & SchemaHint
   /** Keeps the results of handlers in completed jobs. A result is stored as JSON. */
-  readonly result?: Schema.Codec<B, unknown> | undefined
+  readonly result?: (Schema.Codec<B, unknown> & SchemaHint) | undefined
   /** Errors of handlers that fit it keep their type and their fields in `failures`. They are stored as JSON. */
-  readonly error?: Schema.Codec<F, unknown> | undefined
+  readonly error?: (Schema.Codec<F, unknown> & SchemaHint) | undefined
   /** What a handler saves with `run.saveCheckpoint`, so that the next attempt goes on there. It is stored as JSON. */
-  readonly checkpoint?: Schema.Codec<C, unknown> | undefined
+  readonly checkpoint?: (Schema.Codec<C, unknown> & SchemaHint) | undefined
   readonly store?: StoreKey<Id> | undefined
   /**
    * The backoff after failed attempts. The schedule's input is the error, and when the schedule ends, the job is dead.
@@ -157,7 +158,7 @@ const keepCountOptions = [
  */
 export const make = <S extends Schema.Constraint, B = unknown, Id = Store, F = unknown, C = unknown>(
   name: string,
-  options: MakeOptions<S, B, Id, F, C>
+  options: Hint<"For capacity or timeToLive, use DQueue.make"> & MakeOptions<S, B, Id, F, C>
 ): DJobs<S["Type"], B, Id | S["DecodingServices"] | S["EncodingServices"], F, C> => {
   checkFeatures("DJobs.make", options, ["migrations", "retry", "timeout"])
   const { keepCompleted, keepDead, maxActive, migrations, rateLimit, result, retry = defaultRetry, store } = options

@@ -12,6 +12,7 @@
 import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import * as Formatter from "effect/Formatter"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 import * as SchemaBinary from "effect/encoding/SchemaBinary"
@@ -307,10 +308,21 @@ const binaryOf = (schema: Schema.Constraint): Schema.Constraint => {
   try {
     return SchemaBinary.toCodec(schema)
   } catch (error) {
-    const advice = "In a union, give each struct a tag (`Schema.TaggedStruct`). Give each class of your own a codec"
-    const message = `Values of this Schema cannot be stored: ${(error as Error).message}. ${advice}`
-    throw invalidInput(message)
+    const { message } = error as Error
+    throw invalidInput(`Values of this Schema cannot be stored: ${message}${adviceFor(message)}`)
   }
+}
+
+const adviceFor = (message: string): string => {
+  // `SchemaBinary` has no code for its errors.
+  if (message.includes("has no toCodec")) return ". Give each class of your own a codec, as `Schema.Class` does"
+  // It has no code for this one either.
+  if (!message.includes("union members")) return ""
+  return (
+    ". A union can store only one member of each kind without a tag. " +
+    "For arrays, use one array of a union: `Schema.Array(Schema.Union([A, B]))`. " +
+    "Otherwise give each struct a tag (`Schema.TaggedStruct`), or wrap each member in such a struct"
+  )
 }
 
 const binaryBody = (bytes: Uint8Array): Uint8Array => {
@@ -402,19 +414,8 @@ const reasonOf = (exit: Exit.Failure<unknown, unknown>): string => {
   return what instanceof Error ? what.message : String(what)
 }
 
-const formatInput = (input: unknown): string => {
-  try {
-    const text =
-      typeof input === "string"
-        ? JSON.stringify(input)
-        : typeof input === "object"
-          ? JSON.stringify(input)
-          : String(input)
-    return text.length <= 100 ? text : text.slice(0, 99) + "…"
-  } catch {
-    return Object.prototype.toString.call(input)
-  }
-}
+/** Shows a value in at most 100 characters, and hides what is `Redacted`. */
+const formatInput = (input: unknown): string => Formatter.formatDiagnostic(input, { maxLength: 99 })
 
 const invalid = (key: Key, why: string, input: unknown): StoreError =>
   invalidInput(

@@ -14,6 +14,7 @@ import { decodePart, format } from "../core/keys/KeyDecode.ts"
 import { type Key, KeyError, type Part, Stamp } from "../core/keys/Key.ts"
 import * as Shape from "../core/values/Shape.ts"
 import { corrupt, invalidInput, limitExceeded, undecodable } from "../backend/errors.ts"
+import type { RefuseServices, WrapParts } from "../backend/input/hints.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import { quickKeyOf } from "./fast/quickTests.ts"
 import { sortable, unorderedParts } from "./keyOrder.ts"
@@ -38,7 +39,7 @@ export type Check<S extends Schema.Constraint> = [S["DecodingServices"] | S["Enc
     : [S["Encoded"]] extends [Sortable]
       ? unknown
       : "This Schema cannot be a key: it must encode to a string, number, bigint, boolean, null, bytes, UTC time, duration or decimal. For several parts, use Schema.Tuple"
-  : "This Schema cannot be a key: it needs services to encode or decode"
+  : RefuseServices<S, "This Schema cannot be a key: it needs services to encode or decode", WrapParts>
 
 /** A Schema for stamps, in keys and in values. */
 export const StampSchema: Schema.declare<Stamp> = Schema.declare((input): input is Stamp => Stamp.is(input), {

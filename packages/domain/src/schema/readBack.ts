@@ -30,13 +30,20 @@ export interface Loss {
   readonly read: unknown
 }
 
+/** Shows a part of a value. A `Date` looks like its string, so both get the name of their type. */
+const formatPart = (part: unknown): string => {
+  if (part === absent) return "absent"
+  const text = Formatter.format(part).slice(0, 60)
+  if (typeof part === "string") return `the string ${text}`
+  return part instanceof Date ? `the Date ${text}` : text
+}
+
 /** Says what would be lost, and what to do. */
 export const formatLoss = ({ path, read, written }: Loss): string => {
-  const text = (part: unknown) =>
-    part === absent ? "absent" : Object.is(part, -0) ? "-0" : Formatter.format(part).slice(0, 60)
   const at = path.length === 0 ? "" : ` at ${path.map((key) => `[${Formatter.format(key)}]`).join("")}`
+  const example = written instanceof Date ? ", for example by `Schema.Date`" : ""
   return (
-    `${text(written)}${at} would read back as ${text(read)}. Describe this part exactly: ` +
+    `${formatPart(written)}${at} would read back as ${formatPart(read)}. Describe this part exactly${example}: ` +
     "`Schema.Unknown` keeps only JSON, and the members of a union need a tag or different stored types"
   )
 }

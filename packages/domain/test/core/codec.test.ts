@@ -238,7 +238,11 @@ describe("value codec", () => {
     const Named = Schema.TaggedStruct("Named", { id: Schema.Int, name: Schema.String })
     class Employee extends Person.extend<Employee>("Employee")({ desk: Schema.Int }) {}
     for (const [schema, value, why] of [
-      [Schema.Unknown, new Date(0), 'would read back as "1970-01-01T00:00:00.000Z"'],
+      [
+        Schema.Unknown,
+        new Date(0),
+        'the Date 1970-01-01T00:00:00.000Z would read back as the string "1970-01-01T00:00:00.000Z"'
+      ],
       [Schema.Struct({ data: Schema.Any }), { data: [1, NaN] }, 'NaN at ["data"][1] would read back as null'],
       [Schema.Record(Schema.String, Schema.Unknown), { a: { b: undefined } }, "would read back as absent"],
       [Schema.Option(Schema.Unknown), Option.some(new Map([[1, 2]])), "would read back as {}"],

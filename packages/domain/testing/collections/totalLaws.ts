@@ -130,6 +130,7 @@ export const totalLaws: ReadonlyArray<Law> = [
       const [plain, orders] = [DMap.make("totals-expiry", options), ordersOf("totals-expiry")]
       const [order, sales] = [{ shop: 1, cents: 5 }, orders.totals.sales.get(1)]
       const totals = { all: { key: Schema.Null, of: () => [null] } }
+      // @ts-expect-error The compiler refuses this, too.
       assert.throws(() => DMap.indexed("totals-expiry", { ...options, totals, timeToLive: "1 hour" }), RangeError)
       assert.equal(yield* reasonOf(orders.set(1, order, { timeToLive: "1 hour" })), "InvalidInput")
       yield* orders.setMany([1, 2].map((key) => [key, order] as const))

@@ -5,6 +5,7 @@ import * as Schema from "effect/Schema"
 import type { StoreKey } from "@weft/domain/extension"
 import { JsonCodec } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
+import type { SchemaHint } from "@weft/domain/internal/client"
 import { patiently } from "../client/patiently.ts"
 import type { Remote } from "../client/Remote.ts"
 import { signatureOf } from "../protocol/calls/signatures.ts"
@@ -25,7 +26,7 @@ export interface Options<
   /** The fields of the input. */
   readonly payload: F
   /** Schema of the result. For a live query, it also decides whether two results are the same. */
-  readonly success: S
+  readonly success: S & SchemaHint
   /** Schema of the errors of `run` besides `StoreError`. A call that fails has changed nothing. */
   readonly error?: ES | undefined
   /** The store of the transaction. Default: `Store`. */

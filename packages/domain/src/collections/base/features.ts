@@ -1,7 +1,11 @@
 /**
  * Refuses the options that only other kinds have. The compiler does not notice them in an object that is spread or shared,
  * such as the `options` of a declaration. A map would then lack its unique index, or a list keep its items for ever.
+ *
+ * Also refuses plain fields in the place of a Schema, because Node runs TypeScript without the compiler.
  */
+import * as Predicate from "effect/Predicate"
+
 const features = ["authorize", "capacity", "indexes", "migrations", "retry", "timeout", "timeToLive", "totals"] as const
 
 const cures: Readonly<Record<string, string>> = {
@@ -10,13 +14,28 @@ const cures: Readonly<Record<string, string>> = {
   totals: "Use DMap.indexed"
 }
 
-/** Throws `RangeError` if `options` asks for a feature that is not `supported`. `maker` is the function that got them. */
+const schemaOptions = ["key", "value", "result", "error", "checkpoint"]
+
+/** Throws `RangeError` if `given` is no Schema. `subject` names the option. */
+export const checkSchema = (subject: string, given: unknown): void => {
+  if (Predicate.hasProperty(given, "ast")) return
+  throw new RangeError(
+    `${subject} must be a Schema. Wrap fields in Schema.Struct, and the parts of a key in Schema.Tuple`
+  )
+}
+
+/**
+ * Throws `RangeError` if `options` asks for a feature that is not `supported`, or has something else for a Schema. `maker`
+ * is the function that got them.
+ */
 export const checkFeatures = (
   maker: string,
   options: object | undefined,
   supported: ReadonlyArray<(typeof features)[number]>
 ): void => {
   const given: Record<string, unknown> = { ...options }
+  for (const name of schemaOptions)
+    if (given[name] !== undefined) checkSchema(`The option \`${name}\` of ${maker}`, given[name])
   const other = features.find((each) => given[each] !== undefined && !supported.includes(each))
   if (other === undefined) return
   throw new RangeError(`${maker} has no option \`${other}\`. ${cures[other] ?? "Leave it out"}`)

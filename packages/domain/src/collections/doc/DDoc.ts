@@ -12,6 +12,7 @@ import type * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
 import { invalidInput, undecodable } from "../../backend/errors.ts"
+import type { Hint, SchemaHint } from "../../backend/input/hints.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { checkLength, encodePart } from "../../core/keys/KeyCodec.ts"
@@ -97,7 +98,7 @@ export interface DDoc<in out A, out R = Store> {
 
 export interface MakeOptions<S extends Schema.Constraint, Id> {
   /** Schema of the whole object: a struct or a record. */
-  readonly value: S
+  readonly value: S & SchemaHint
   /** The object until its first change. It is stored then. */
   readonly initial: S["Type"]
   readonly store?: StoreKey<Id> | undefined
@@ -111,7 +112,7 @@ export interface MakeOptions<S extends Schema.Constraint, Id> {
 /** Makes an object called `name`. Nothing is read or written until its first operation. */
 export const make = <S extends Schema.Constraint, Id = Store>(
   name: string,
-  options: MakeOptions<S, Id>
+  options: Hint<"For fields, use DStruct.make. For timeToLive, use DRef.make"> & MakeOptions<S, Id>
 ): DDoc<S["Type"], Id | S["DecodingServices"] | S["EncodingServices"]> => {
   checkFeatures("DDoc.make", options, ["migrations"])
   const { initial, store, value } = options

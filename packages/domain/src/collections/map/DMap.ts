@@ -21,6 +21,7 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import type * as Schema from "effect/Schema"
 import { invalidInput } from "../../backend/errors.ts"
+import type { Hint, SchemaHint, RefuseServices } from "../../backend/input/hints.ts"
 import { wholeNumber } from "../../backend/input/numbers.ts"
 import { boundFields, unlessUndefined } from "../../backend/selections.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -93,7 +94,7 @@ export type { Range } from "../../schema/KeyRange.ts"
 
 export interface MakeOptions<KS extends Schema.Constraint, VS extends Schema.Constraint, Id> {
   readonly key: KS & Check<KS>
-  readonly value: VS
+  readonly value: VS & SchemaHint
   readonly store?: StoreKey<Id> | undefined
   /**
    * How long an entry lives after it was set. Default: forever. A change applies to entries that are set from then on.
@@ -124,7 +125,7 @@ export interface MakeOptions<KS extends Schema.Constraint, VS extends Schema.Con
  */
 export const make = <KS extends Schema.Constraint, VS extends Schema.Constraint, Id = Store>(
   name: string,
-  options: MakeOptions<KS, VS, Id>
+  options: Hint<"For indexes or totals, use DMap.indexed"> & MakeOptions<KS, VS, Id>
 ): DMap<KS["Type"], VS["Type"], Id | VS["DecodingServices"] | VS["EncodingServices"]> => {
   checkFeatures("DMap.make", options, ["migrations", "timeToLive"])
   return build<KS["Type"], VS["Type"]>(name, options, undefined).map
@@ -132,10 +133,23 @@ export const make = <KS extends Schema.Constraint, VS extends Schema.Constraint,
 
 type CheckIndexed<S extends Schema.Constraint> = [S["DecodingServices"] | S["EncodingServices"]] extends [never]
   ? unknown
-  : "A map whose values need services to encode or decode can't have indexes"
+  : RefuseServices<S, "A map whose values need services to encode or decode can't have indexes">
 
-/** `key` and `of` need each other. */
-type CheckKeys<D> = NoInfer<D extends ReadonlyArray<string> ? unknown : { readonly key: unknown; readonly of: unknown }>
+/** `key` and `of` need each other. `D` is `unknown` if there is neither `fields` nor `key`. */
+type CheckKeys<D> = NoInfer<
+  D extends ReadonlyArray<string>
+    ? unknown
+    : [keyof D] extends [never]
+      ? { readonly "Write { fields: [...] }, or give key and of": never }
+      : { readonly key: unknown; readonly of: unknown }
+>
+
+/** Totals whose names the compiler does not know may be none, so only the run time refuses those. */
+type TimeToLive<TS> = [keyof TS] extends [never]
+  ? Duration.Input
+  : string extends keyof TS
+    ? Duration.Input
+    : "A map with totals can't have a time to live"
 
 /** `IS` and `TS` have the `fields` or the `key` of each index and total, and `US` the `unique` of each index. */
 export interface IndexedOptions<
@@ -145,7 +159,9 @@ export interface IndexedOptions<
   IS,
   TS = Record<never, never>,
   US = Record<never, never>
-> extends MakeOptions<KS, VS, Id> {
+> extends Omit<MakeOptions<KS, VS, Id>, "timeToLive" | "value"> {
+  /** As for `make`, but only without totals. */
+  readonly timeToLive?: TimeToLive<TS> | undefined
   readonly value: VS & CheckIndexed<VS>
   readonly indexes?: { readonly [N in keyof IS]: IndexOptions<IS[N], KS["Type"], VS["Type"]> & CheckKeys<IS[N]> } & {
     readonly [N in keyof US]: { readonly unique?: US[N] }
@@ -220,7 +236,8 @@ export const indexed = <
       withKeys(each, options.value, `${kind} ${JSON.stringify(own)} of map ${JSON.stringify(name)}`)
     )
   const declared = { indexes: resolve("index", options.indexes), totals: resolve("total", options.totals) }
-  const { indexes, map } = build<KS["Type"], VS["Type"]>(name, options, declared)
+  // The cast is right, because `build` refuses every time to live beside totals.
+  const { indexes, map } = build<KS["Type"], VS["Type"]>(name, options as MakeOptions<any, any, Id>, declared)
   const by = mapValues(declared.indexes, ({ unique }, name) => indexHandle(map, indexes, name, unique === true))
   const totals = mapValues(declared.totals, (_, name) => totalHandle(indexes, name))
   // The casts are right: there is a handle for each index and total of the options, under the same name.
@@ -235,7 +252,7 @@ const withKeys = (given: IndexOptions<any, any, any>, value: Schema.Constraint, 
   const { fields, key, of } = given
   if (fields === undefined && key !== undefined && of !== undefined) return { ...given, key, of }
   if (fields === undefined || (key ?? of) !== undefined)
-    throw new RangeError(`The ${label} needs either \`fields\`, or \`key\` and \`of\``)
+    throw new RangeError(`The ${label} needs either \`{ fields: [...] }\`, or \`key\` and \`of\``)
   const derived = byFields(value, fields, label)
   if (hasOrder(derived.key.ast)) return { ...given, ...derived }
   throw new RangeError(`The ${label} has a field whose type has no order. Declare it by \`key\` and \`of\``)

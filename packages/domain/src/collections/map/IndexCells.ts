@@ -30,7 +30,7 @@ import { expiryOf, hasSameContent } from "../../core/values/ValueMetadata.ts"
 import { hasExpired } from "../../due/renewals.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
 import { KeyOf } from "../../schema/Key.ts"
-import { keyTooLong, limitsOf } from "../../transaction/kernel/refusals.ts"
+import { limitsOf } from "../../transaction/kernel/refusals.ts"
 import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import { type Collection, isExpiredNow, presenceMarker } from "../base/Collection.ts"
 import { decodeOnce } from "./decodeOnce.ts"
@@ -38,6 +38,7 @@ import { Hints } from "./Hints.ts"
 import type { EntryCells, IndexedEntry } from "./IndexedEntry.ts"
 import { IndexKeys } from "./IndexKeys.ts"
 import { rangeWithin } from "./IndexRecords.ts"
+import { indexKeyTooLong, tooLongTogether, whyNoKeys } from "./keyErrors.ts"
 import type { Keyed } from "./MapTypes.ts"
 
 /** Most stale cells that one read removes. */
@@ -190,19 +191,23 @@ export class IndexCells<K, V> {
     // An index key and the entry's key together may exceed `keyBytes`. For a stored entry that is a flaw. The limit also
     // holds in a unique index, because the entry may become a duplicate.
     const maxLength = limitsOf(tx).keyBytes
+    let length: number
     try {
       const found = this.encode(...entry.success)
       const long = found.find((cell) => this.keyLengthOf(cell, cellKey) > maxLength)
       if (long === undefined) return Result.succeed(new Set(found))
-      if (isNew) throw keyTooLong(cellKey, this.keyLengthOf(long, cellKey), maxLength)
-      return Result.fail(cannotIndex(cellKey, "its key and its index key are too long together (the limit keyBytes)"))
+      length = this.keyLengthOf(long, cellKey)
     } catch (error) {
-      if (isNew) throw error
-      if (StoreError.is(error) && error.reason._tag === "LimitExceeded")
-        return Result.fail(cannotIndex(cellKey, "its index key is too long (the limit keyBytes)"))
-      const why = this.kind === "total" ? "`of` or `sum` fails for it" : "`of` throws, or returns an invalid key"
-      return Result.fail(cannotIndex(cellKey, `${why}: ${String(error)}`))
+      const reason = StoreError.is(error) ? error.reason : undefined
+      if (reason?._tag !== "LimitExceeded" || reason.limit !== "keyBytes") {
+        if (isNew) throw error
+        return Result.fail(cannotIndex(cellKey, `${whyNoKeys(this.kind, this.#options)}: ${String(error)}`))
+      }
+      // The codec knows only the limit of all stores. This store may have a lower one.
+      length = reason.actual
     }
+    if (isNew) throw indexKeyTooLong(this.label, cellKey, length, maxLength)
+    return Result.fail(cannotIndex(cellKey, tooLongTogether(length, maxLength)))
   }
 
   /** Returns the index cells of a value that is being written. Throws if it has no valid index keys. */

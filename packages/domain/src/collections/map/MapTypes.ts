@@ -547,7 +547,7 @@ export interface IndexOptions<D, K, V> {
    * Schema of the keys that `of` returns. If you change it, the index is built anew. As in the keys of a map, `null` is an
    * ordinary value here: it is below every bound, and `unique` applies to it.
    */
-  readonly key?: D & NoInfer<D extends Schema.Constraint ? Check<D> : Schema.Constraint>
+  readonly key?: D & NoInfer<D extends Schema.Constraint ? Check<D> : Check<Schema.Constraint>>
   /**
    * Returns the index keys of an entry: usually one, several for a list of tags, none to leave it out. The result must
    * depend on nothing but the entry. If it throws or returns an invalid key, such as `NaN`, the entry can't be set. One

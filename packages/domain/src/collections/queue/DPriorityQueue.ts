@@ -12,6 +12,7 @@
  * before those that it takes.
  */
 import type * as Schema from "effect/Schema"
+import type { Hint } from "../../backend/input/hints.ts"
 import type { Store } from "../../store/Store.ts"
 import { makeQueue } from "./makeQueue.ts"
 import type { DPriorityQueue, MakeOptions as QueueOptions } from "./QueueTypes.ts"
@@ -32,6 +33,6 @@ export interface MakeOptions<S extends Schema.Constraint, Id> extends Omit<Queue
 /** Makes a priority queue called `name`. Nothing is read or written until its first operation. */
 export const make = <S extends Schema.Constraint, Id = Store>(
   name: string,
-  options: MakeOptions<S, Id>
+  options: Hint<"For retry or timeout, use DJobs.make"> & MakeOptions<S, Id>
 ): DPriorityQueue<S["Type"], Id | S["DecodingServices"] | S["EncodingServices"]> =>
   makeQueue(name, "DPriorityQueue", options, options.first ?? "lowest")

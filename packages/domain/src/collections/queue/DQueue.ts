@@ -19,6 +19,7 @@
  * fails with `Undecodable` when it comes to that item. `process` and `takeLeased` count it as a failed delivery, and go on.
  */
 import type * as Schema from "effect/Schema"
+import type { Hint } from "../../backend/input/hints.ts"
 import type { Store } from "../../store/Store.ts"
 import { makeQueue } from "./makeQueue.ts"
 import type { DQueue, MakeOptions } from "./QueueTypes.ts"
@@ -47,5 +48,5 @@ export { migration, type Migration } from "../../schema/SchemaRegistry.ts"
  */
 export const make = <S extends Schema.Constraint, Id = Store>(
   name: string,
-  options: MakeOptions<S, Id>
+  options: Hint<"For first, use DPriorityQueue.make. For retry or timeout, use DJobs.make"> & MakeOptions<S, Id>
 ): DQueue<S["Type"], Id | S["DecodingServices"] | S["EncodingServices"]> => makeQueue(name, "DQueue", options)

@@ -8,6 +8,7 @@ import type * as Option from "effect/Option"
 import type * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
 import type * as Stream from "effect/Stream"
+import type { SchemaHint } from "../../backend/input/hints.ts"
 import type { NoPromise } from "../../backend/input/promises.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Stamp } from "../../core/keys/Key.ts"
@@ -17,7 +18,7 @@ import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import type * as Changes from "../base/Changes.ts"
 
 export interface MakeOptions<S extends Schema.Constraint, Id> {
-  readonly value: S
+  readonly value: S & SchemaHint
   readonly store?: StoreKey<Id> | undefined
   /**
    * Most items in the queue, including dead letters and items being processed. Default: unbounded. You can add,

@@ -12,6 +12,7 @@ import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import { invalidInput } from "../../backend/errors.ts"
+import type { Hint, SchemaHint } from "../../backend/input/hints.ts"
 import { wholeNumber } from "../../backend/input/numbers.ts"
 import { type NoPromise, withoutPromise } from "../../backend/input/promises.ts"
 import { undefinedSelection } from "../../backend/selections.ts"
@@ -204,7 +205,7 @@ export interface DTopic<in out A, out R = Store> {
 }
 
 export interface MakeOptions<S extends Schema.Constraint, Id> {
-  readonly value: S
+  readonly value: S & SchemaHint
   readonly store?: StoreKey<Id> | undefined
   /**
    * How long a message stays after it was published. Default: 7 days. A change applies to messages that are published
@@ -238,7 +239,7 @@ export interface MakeOptions<S extends Schema.Constraint, Id> {
  */
 export const make = <S extends Schema.Constraint, Id = Store>(
   name: string,
-  options: MakeOptions<S, Id>
+  options: Hint<"For capacity, use DQueue.make. For retry or timeout, use DJobs.make"> & MakeOptions<S, Id>
 ): DTopic<S["Type"], Id | S["DecodingServices"] | S["EncodingServices"]> => {
   checkFeatures("DTopic.make", options, ["migrations", "timeToLive"])
   const { store, timeToLive = "7 days", value } = options

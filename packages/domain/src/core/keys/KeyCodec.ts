@@ -66,11 +66,8 @@ export const encode = (parts: ReadonlyArray<Part>): Key => {
 /** Returns `key`. Throws `KeyError` if it exceeds `maxKeyBytes` bytes. */
 export const checkLength = (key: Key): Key => {
   if (key.length <= maxKeyBytes) return key
-  throw new KeyError("TooLong", `the key has ${key.length} bytes, and the limit is ${maxKeyBytes}`, {
-    name: "keyBytes",
-    max: maxKeyBytes,
-    actual: key.length
-  })
+  const message = `the key has ${key.length} bytes, but keyBytes is at most ${maxKeyBytes}, and less on some stores`
+  throw new KeyError("TooLong", message, { name: "keyBytes", max: maxKeyBytes, actual: key.length })
 }
 
 /** Returns the common prefix of all strings that begin with `text`: an encoded string without its end byte. */
