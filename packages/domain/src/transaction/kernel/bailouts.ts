@@ -23,7 +23,7 @@ export class Bailout {
     this.kind = kind
   }
   toString(): string {
-    return `Bailout(${this.kind}): an attempt is given up and its body will run again. If you got this from a shared result, wrap its work in Tx.outside`
+    return `Bailout(${this.kind}): an attempt is given up and its body will run again. If a promise has rejected with this, pass it on. If you got this from a shared result, wrap its work in Tx.outside`
   }
 }
 
@@ -36,9 +36,27 @@ export const restart: Bailout = sharedByCopies("restart", () => new Bailout("res
 /** `restart` as the result of an effect. */
 export const restartExit: Exit.Exit<never> = Exit.die(restart)
 
-/** Whether a cause contains this very bailout. */
+/**
+ * Whether a cause contains this very bailout. A bailout that has passed through a promise may come back as an error, or as
+ * the `cause` of a library's own error.
+ */
 export const hasBailout = (cause: Cause.Cause<unknown>, bailout: Bailout | undefined): boolean =>
-  bailout !== undefined && cause.reasons.some((reason) => Cause.isDieReason(reason) && reason.defect === bailout)
+  bailout !== undefined &&
+  cause.reasons.some((reason) =>
+    Cause.isDieReason(reason)
+      ? isCausedBy(reason.defect, bailout)
+      : Cause.isFailReason(reason) && isCausedBy(reason.error, bailout)
+  )
+
+const isCausedBy = (error: unknown, bailout: Bailout): boolean => {
+  const seen = new Set<unknown>()
+  let each = error
+  while (each instanceof Error && !seen.has(each)) {
+    seen.add(each)
+    each = each.cause
+  }
+  return each === bailout
+}
 
 /** Whether an effect has ended with a bailout or by interruption. */
 export const isWithoutResult = (exit: Exit.Exit<unknown, unknown>): boolean =>
