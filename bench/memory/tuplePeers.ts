@@ -25,7 +25,7 @@ export const rinda = (held: number, differs: Differs): Subject => ({
   }
 })
 
-/** Buckets by arity and first field, which are kept when empty. One awaited turn per pair. Waiting is not supported. */
+/** Buckets by arity and first field, which are kept when empty. One `await` per pair. Waiting is not supported. */
 export const buckets: Subject = {
   name: "a plain map of buckets",
   run: async (seconds) => {
@@ -51,7 +51,7 @@ export const buckets: Subject = {
     const pair = async (): Promise<void> => {
       out(["job", "me", put])
       null
-      must(take(["job", "me", undefined])?.[2] === put++, "a tuple came out of turn")
+      must(take(["job", "me", undefined])?.[2] === put++, "a tuple came out of order")
     }
     const loop = async (until: number): Promise<number> => {
       const started = cpuMillis()

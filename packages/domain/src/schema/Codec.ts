@@ -12,6 +12,7 @@
 import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import * as Formatter from "effect/Formatter"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 import * as SchemaBinary from "effect/encoding/SchemaBinary"
@@ -21,7 +22,7 @@ import { format, formatEntry } from "../core/keys/KeyDecode.ts"
 import { FastCodec } from "./fast/FastCodec.ts"
 import { quickTestOf } from "./fast/quickTests.ts"
 import { type Orderer, ordererOf } from "./fieldOrder.ts"
-import { findLoss, formatLoss, mayLose } from "./readBack.ts"
+import { findRoundTripDiff, formatDiff, mayLose } from "./readBack.ts"
 import { withStrictRecords } from "./strictRecords.ts"
 import * as Shape from "../core/values/Shape.ts"
 import { Layouts } from "../core/values/ShapeLayout.ts"
@@ -264,7 +265,7 @@ export class Codec<A> implements LateEncoder {
 }
 
 /** The error for a value that would read back differently than it was written. */
-class Loss extends Data.TaggedError("Loss")<{ readonly message: string }> {}
+class WouldNotReadBack extends Data.TaggedError("WouldNotReadBack")<{ readonly message: string }> {}
 
 /**
  * Wraps `encode` so that it also decodes its result and compares that with the input. If both steps are synchronous,
@@ -276,11 +277,13 @@ const withReadBack =
     Effect.flatMapEager(encode(input), (encoded) => {
       const readBack = Effect.mapErrorEager(
         decode(encoded),
-        ({ message }) => new Loss({ message: `it would not read back: ${message}` })
+        ({ message }) => new WouldNotReadBack({ message: `it would not read back: ${message}` })
       )
       return Effect.flatMapEager(readBack, (read) => {
-        const loss = findLoss(ast, input, read)
-        return loss === undefined ? Exit.succeed(encoded) : Exit.fail(new Loss({ message: formatLoss(loss) }))
+        const diff = findRoundTripDiff(ast, input, read)
+        return diff === undefined
+          ? Exit.succeed(encoded)
+          : Exit.fail(new WouldNotReadBack({ message: formatDiff(diff) }))
       })
     })
 
@@ -307,10 +310,21 @@ const binaryOf = (schema: Schema.Constraint): Schema.Constraint => {
   try {
     return SchemaBinary.toCodec(schema)
   } catch (error) {
-    const advice = "In a union, give each struct a tag (`Schema.TaggedStruct`). Give each class of your own a codec"
-    const message = `Values of this Schema cannot be stored: ${(error as Error).message}. ${advice}`
-    throw invalidInput(message)
+    const { message } = error as Error
+    throw invalidInput(`Values of this Schema cannot be stored: ${message}${adviceFor(message)}`)
   }
+}
+
+const adviceFor = (message: string): string => {
+  // `SchemaBinary` has no code for its errors.
+  if (message.includes("has no toCodec")) return ". Give each class of your own a codec, as `Schema.Class` does"
+  // It has no code for this one either.
+  if (!message.includes("union members")) return ""
+  return (
+    ". A union can store only one member of each kind without a tag. " +
+    "For arrays, use one array of a union: `Schema.Array(Schema.Union([A, B]))`. " +
+    "Otherwise give each struct a tag (`Schema.TaggedStruct`), or wrap each member in such a struct"
+  )
 }
 
 const binaryBody = (bytes: Uint8Array): Uint8Array => {
@@ -402,19 +416,8 @@ const reasonOf = (exit: Exit.Failure<unknown, unknown>): string => {
   return what instanceof Error ? what.message : String(what)
 }
 
-const formatInput = (input: unknown): string => {
-  try {
-    const text =
-      typeof input === "string"
-        ? JSON.stringify(input)
-        : typeof input === "object"
-          ? JSON.stringify(input)
-          : String(input)
-    return text.length <= 100 ? text : text.slice(0, 99) + "…"
-  } catch {
-    return Object.prototype.toString.call(input)
-  }
-}
+/** Shows a value in at most 100 characters, and hides what is `Redacted`. */
+const formatInput = (input: unknown): string => Formatter.formatDiagnostic(input, { maxLength: 99 })
 
 const invalid = (key: Key, why: string, input: unknown): StoreError =>
   invalidInput(

@@ -59,11 +59,11 @@ const minHalfLength = 4
 const wholeBatches = 256
 
 /**
- * A file syncs on the event loop, and Node accepts only one connection in each turn. With a sync in each turn, requests on
+ * A file syncs on the event loop, and Node accepts only one connection in each iteration. With a sync in each one, requests on
  * new connections would never share one. So if batches take longer than `slowSyncMillis`, the queue waits until so many
- * turns have brought no commit. Idle turns take a few microseconds each.
+ * iterations have brought no commit. Idle ones take a few microseconds each.
  */
-const quietTurns = 24
+const quietIterations = 24
 const slowSyncMillis = 1
 
 const hasId = ({ sequence }: PendingCommit): boolean => sequence >= 0
@@ -290,7 +290,7 @@ export class GroupCommit {
 
   /**
    * Whether the queue has a lone commit, or half of the usual company. If all callers shared one batch, the store and
-   * this process would work in turns. But a second batch only pays if it needs no sync, need not wait for the first,
+   * this process would wait for each other. But a second batch only pays if it needs no sync, need not wait for the first,
    * and no other process keeps the store busy.
    */
   private get isComplete(): boolean {
@@ -300,7 +300,7 @@ export class GroupCommit {
     const { length } = this.queue
     if (length < minHalfLength || length !== Math.ceil(company / 2)) return false
     const { backend, foreignVersion, lastVersion, stats } = this.engine
-    const isCallCheap = backend.capabilities.durability === "memory" && backend.hasTurn === undefined
+    const isCallCheap = backend.capabilities.durability === "memory" && backend.hasWriterLease === undefined
     return isCallCheap && stats.batches >= this.halvesFrom && lastVersion - foreignVersion > 2 * company
   }
 
@@ -319,11 +319,12 @@ export class GroupCommit {
   })
 
   /**
-   * Waits until a batch is due, and then until a turn of the event loop brings no further commit. So concurrent
+   * Waits until a batch is due, and then until an iteration of the event loop brings no further commit. So concurrent
    * transactions share a batch.
    */
   private readonly waitForCommits: Effect.Effect<void> = Effect.suspend(() => {
-    if (this.isDue && this.isSyncSlow) return this.waitWhileAccepting(monotonicMillis(this.engine.clock), quietTurns)
+    if (this.isDue && this.isSyncSlow)
+      return this.waitWhileAccepting(monotonicMillis(this.engine.clock), quietIterations)
     if (this.isDue) return this.waitWhileGrowing(this.queue.length)
     const woken = Effect.callback<void>((resume) => {
       this.wakeSender = () => resume(Effect.void)
@@ -336,8 +337,8 @@ export class GroupCommit {
     const { engine, inFlight, queue, sentCount } = this
     if (queue.length === 0) return false
     if (inFlight.length === 0) return true
-    // If the processes of a store take turns to write, a further batch would only wait for the turn of the first.
-    if (engine.backend.hasTurn !== undefined || inFlight.some(({ blocksQueue }) => blocksQueue)) return false
+    // If a store has a writer lease, a further batch would only wait for the first.
+    if (engine.backend.hasWriterLease !== undefined || inFlight.some(({ blocksQueue }) => blocksQueue)) return false
     // The store must still know the ids of the oldest batch when that batch is sent again. And an overloaded server
     // should get no more at once than it allows for one batch.
     const maxCommits = Math.min(engine.limits.outcomesPerClient / 2, this.throttle?.maxBatchLength ?? Infinity)
@@ -353,15 +354,15 @@ export class GroupCommit {
   }
 
   private get isSyncSlow(): boolean {
-    const { capabilities, hasTurn } = this.engine.backend
-    return this.batchMillis > slowSyncMillis && capabilities.reach === "host" && hasTurn !== undefined
+    const { capabilities, hasWriterLease } = this.engine.backend
+    return this.batchMillis > slowSyncMillis && capabilities.reach === "host" && hasWriterLease !== undefined
   }
 
-  /** Turns are long in a busy process, so this also ends after the time of two batches. */
-  private waitWhileAccepting(startMillis: number, turns: number): Effect.Effect<void> {
+  /** Iterations are long in a busy process, so this also ends after the time of two batches. */
+  private waitWhileAccepting(startMillis: number, iterations: number): Effect.Effect<void> {
     const before = this.queue.length
     return Effect.flatMap(Effect.yieldNow, () => {
-      const left = this.queue.length > before ? quietTurns : turns - 1
+      const left = this.queue.length > before ? quietIterations : iterations - 1
       const isLate = monotonicMillis(this.engine.clock) - startMillis > 2 * this.batchMillis
       return left === 0 || isLate ? Effect.void : this.waitWhileAccepting(startMillis, left)
     })

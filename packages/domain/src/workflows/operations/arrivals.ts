@@ -1,4 +1,4 @@
-/** Lets branches wait for signals, durable sleeps and races. Effect makes a `DurableDeferred` of each. */
+/** Lets coroutines wait for signals, durable sleeps and races. Effect makes a `DurableDeferred` of each. */
 import * as Cause from "effect/Cause"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
@@ -18,29 +18,29 @@ import { describe } from "../stored/timeline.ts"
 
 type Signal = Schemas & { readonly name: string }
 
-/** Two compensations may have races or sleeps with the same name. Each must run, so they are named after their debts. */
+/** Two compensations may have races or sleeps with the same name. Each must run, so they are named after what they undo. */
 const keyOf = ({ state }: WorkflowRun, name: string): string =>
   (name.startsWith(prefixes.race) || name.startsWith(prefixes.clock)) && state._tag === "finalizing"
-    ? `${name} (for ${state.pays})`
+    ? `${name} (for ${state.undoes})`
     : name
 
-/** Returns the stored winner of a race, or `None` to let Effect run its branches. */
+/** Returns the stored winner of a race, or `None` to let Effect run its coroutines. */
 const enterRace = Effect.fnUntraced(function* (run: WorkflowRun, race: Signal) {
   const { history, journal } = run
   const name = keyOf(run, race.name)
-  const branch = run.branchOf(yield* Effect.fiber)
+  const coroutine = run.coroutineOf(yield* Effect.fiber)
   const label = labelOf("signal", name)
-  const path = history.newPath(branch.path, label)
+  const path = history.newPath(coroutine.path, label)
   const [id, winner] = [idOf(path), journal.get("signal", name)]
   // A race may be interrupted, and be decided only when a loop or a retry comes to it again.
-  const wasInterrupted = history.hasTurnsInside(id) && history.turnOf(id) === undefined
+  const wasInterrupted = history.hasEventsInside(id) && history.eventOf(id) === undefined
   if (run.uses.get(label) || (winner !== undefined && winner.mustReplay !== true && !wasInterrupted)) {
     history.passInside(id)
     return Option.some(yield* run.outcome({ kind: "signal", name }, race, path))
   }
-  branch.nextRace = {
+  coroutine.nextRace = {
     path,
-    outer: branch.race,
+    outer: coroutine.race,
     finalizersBefore: countFinalizers(run.instance.scope),
     mustReplay: false
   }
@@ -77,24 +77,24 @@ export const signalItself = Effect.fnUntraced(function* (
   value: Outcome
 ) {
   const [name, at] = [keyOf(run, given), yield* run.guard(now)]
-  const branch = run.branchOf(yield* Effect.fiber)
+  const coroutine = run.coroutineOf(yield* Effect.fiber)
   const label = labelOf("signal", name)
-  const race = name.startsWith(prefixes.race) ? branch.race : undefined
+  const race = name.startsWith(prefixes.race) ? coroutine.race : undefined
   const stored = run.journal.get("signal", name)
   const cause = Exit.isFailure(exit) ? exit.cause : undefined
   // A race that has a winner keeps it, so no resume may repeat what has failed inside.
   const repair = race && run.failures.take(cause, race.path)
   if (cause !== undefined) {
     // A signal that has only passed on a failure is forgotten with it.
-    if (race === undefined) run.failures.before(branch).at(-1)?.labels.push(label)
-    else run.failures.add(label, branch.parent ?? branch, cause, repair)
+    if (race === undefined) run.failures.before(coroutine).at(-1)?.labels.push(label)
+    else run.failures.add(label, coroutine.parent ?? coroutine, cause, repair)
   }
   // Broken code may not come to a compensation inside the race. After a rollback, a replay must still find it.
   const mustReplay =
     race === undefined
-      ? branch.race === undefined && branch.step === undefined && run.state._tag === "running"
+      ? coroutine.race === undefined && coroutine.step === undefined && run.state._tag === "running"
       : race.mustReplay ||
-        (stored === undefined && run.debts.missing.length > 0) ||
+        (stored === undefined && run.compensationLog.missing.length > 0) ||
         countFinalizers(run.instance.scope) > race.finalizersBefore
   if (stored === undefined)
     run.journal.put("signal", name, { at, value, ...(cause && repair && { repair }), mustReplay }, "beforeWork")
@@ -103,7 +103,7 @@ export const signalItself = Effect.fnUntraced(function* (
   run.uses.set(label, 1)
   run.noteUndoing(label)
   run.history.noteGiven(label)
-  if (stored === undefined && !mustReplay) run.noteTurn("given", race.path, "beforeWork")
+  if (stored === undefined && !mustReplay) run.noteEvent("given", race.path, "beforeWork")
   if (stored?.mustReplay !== true || ("cause" in value ? "cause" in stored.value : Equal.equals(stored.value, value)))
     return
   const text = `${run.label} has stalled, because ${describe(label)} has another result than before. Its branches have compensations, so each replay runs them. Nothing is lost. Roll back, or compute that result in a step`

@@ -7,7 +7,7 @@ import type { Store } from "../../store/Store.ts"
 import type { Ref } from "../stored/entries.ts"
 import type { Executions } from "../stored/Executions.ts"
 import type { Journal } from "../stored/Journal.ts"
-import type { Branches } from "./Branches.ts"
+import type { Coroutines } from "./Coroutines.ts"
 import type { DataWaits } from "./DataWaits.ts"
 import type { History } from "./History.ts"
 import type { Wait } from "./Wait.ts"
@@ -32,12 +32,12 @@ export interface Shared {
  * | `stopping` | an interrupt is known, and the function has not got it yet | only steps that had begun |
  * | `unwinding` | the function is interrupted, or has ended | the work of its handlers |
  * | `collecting` | an earlier run has begun to undo, and the function is replayed for its compensations | nothing |
- * | `finalizing` | a compensation or another finalizer runs. `pays` is its debt, or else its position | all work |
+ * | `finalizing` | a compensation or another finalizer runs. `undoes` is the label of its work, or its position | all work |
  * | `closed` | the run suspends or ends. With `broken`, its job fails | nothing |
  */
 export type State =
   | { readonly _tag: "running" | "stopping" | "unwinding" | "collecting" }
-  | { readonly _tag: "finalizing"; readonly pays: string }
+  | { readonly _tag: "finalizing"; readonly undoes: string }
   | { readonly _tag: "closed"; readonly broken?: Cause.Cause<unknown> }
 
 export interface RunState {
@@ -48,7 +48,7 @@ export interface RunState {
   readonly instance: WorkflowInstance["Service"]
   readonly journal: Journal
   readonly history: History
-  readonly branches: Branches
+  readonly coroutines: Coroutines
   readonly waits: ReadonlyMap<string, Wait>
   readonly nowMillis: number
   state: State

@@ -1,5 +1,5 @@
 /**
- * Decides what a run does when all its branches are blocked. It only reads the run; `drive.ts` makes the move.
+ * Decides what a run does when all its coroutines are blocked. It only reads the run; `drive.ts` makes the move.
  *
  * The first rule that applies counts: repeat the history, settle what is cancelled, give what has come, stop if the
  * execution is interrupted, start work, and else wait or suspend.
@@ -7,8 +7,8 @@
 import * as Latch from "effect/Latch"
 import { isInterruptible } from "../../interop/fibers.ts"
 import { type Entry, isFailure, isTimer, labelOf, type Path } from "../stored/entries.ts"
-import type { Branch, OuterStep } from "./Branch.ts"
-import { idOf, type StoredTurn } from "./History.ts"
+import type { Coroutine, OuterStep } from "./Coroutine.ts"
+import { idOf, type StoredEvent } from "./History.ts"
 import { type HeadStart, isCancelled, type Wait } from "./Wait.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
 
@@ -27,17 +27,17 @@ export type Move =
   | { readonly _tag: "give"; readonly wait: Wait; readonly entry: Entry; readonly isLogged: boolean }
   | { readonly _tag: "drop"; readonly wait: Wait; readonly isLogged: boolean }
   | { readonly _tag: "skip" | "abort" | "release" | "revive"; readonly wait: Wait }
-  | { readonly _tag: "interruptBranch"; readonly branch: Branch }
+  | { readonly _tag: "interruptCoroutine"; readonly coroutine: Coroutine }
   | { readonly _tag: "passHistory"; readonly until: number }
   | { readonly _tag: "start"; readonly waits: ReadonlyArray<Wait> }
   | { readonly _tag: "wait"; readonly untilMillis: number }
   | { readonly _tag: "readInbox" | "releaseAll" | "interruptFunction" | "stall" | "suspend" }
 
-/** The turn in which the function gets the interrupt of its execution. */
+/** The event in which the function gets the interrupt of its execution. */
 export const stopPath: Path = [`${labelOf("interrupt", "")}#1`]
 const stopId = idOf(stopPath)
 
-/** How long a run waits for an absent branch that may ask for something earlier, in milliseconds. */
+/** How long a run waits for an absent coroutine that may ask for something earlier, in milliseconds. */
 const patienceMillis = 1_000
 
 /** A sleep that ends within so many milliseconds stays in its run. A suspension would cost four commits and a replay. */
@@ -63,7 +63,7 @@ export const dueOf = ({ journal }: WorkflowRun, { kind, name }: Wait): number | 
 /** Returns the entry of a wait. The start of a child that was stopped since does not answer a new start. */
 const entryOf = (run: WorkflowRun, wait: Wait): Entry | undefined => {
   const isStopped = wait.kind === "owned" && (run.owned.stateOf(wait.name) ?? "running") !== "running"
-  const startsAnew = isStopped && run.history.turnOf(wait.id) === undefined && allowsWork(run, wait)
+  const startsAnew = isStopped && run.history.eventOf(wait.id) === undefined && allowsWork(run, wait)
   return startsAnew ? undefined : run.journal.get(wait.kind, wait.name)
 }
 
@@ -75,7 +75,8 @@ const answerTo = (run: WorkflowRun, wait: Wait, millis = run.storage.knownMillis
   return entryOf(run, wait) ?? rung
 }
 
-const hasAbsent = (run: WorkflowRun, step?: OuterStep): boolean => run.branches.absent(step).some((it) => it.isAwaited)
+const hasAbsent = (run: WorkflowRun, step?: OuterStep): boolean =>
+  run.coroutines.absent(step).some((it) => it.isAwaited)
 
 /** Whether a step does something now. One that only waits for data, or for signals that came after `before`, does not. */
 const isInFlight = (run: WorkflowRun, wait: Wait, before = Infinity): boolean => {
@@ -85,14 +86,14 @@ const isInFlight = (run: WorkflowRun, wait: Wait, before = Infinity): boolean =>
   const isAnswered = (inner: Wait) =>
     (answerTo(run, inner)?.at ?? Infinity) < (inner.kind === "signal" ? before : Infinity)
   const isBusy = (inner: Wait) => isInFlight(run, inner, before) || canStart(run, inner) || isAnswered(inner)
-  return [...run.waits.values()].some((inner) => inner.branch.step === wait && isBusy(inner))
+  return [...run.waits.values()].some((inner) => inner.coroutine.step === wait && isBusy(inner))
 }
 
 /** Whether the state of the run allows new work for a wait. A step that runs may finish with all its parts. */
 export const allowsWork = ({ state: { _tag } }: WorkflowRun, wait: Wait): boolean =>
   _tag !== "closed" &&
   !isCancelled(wait) &&
-  (wait.branch.step !== undefined || (_tag !== "stopping" && _tag !== "collecting"))
+  (wait.coroutine.step !== undefined || (_tag !== "stopping" && _tag !== "collecting"))
 
 /** Whether a crash has cut off a plain step that must end before anything is undone. */
 const mustSettle = ({ journal }: WorkflowRun, { interruption, kind, name }: Wait): boolean =>
@@ -111,7 +112,7 @@ const isUnstarted = (run: WorkflowRun, wait: Wait): boolean =>
   wait.work !== undefined &&
   wait.state._tag === "idle" &&
   entryOf(run, wait) === undefined &&
-  run.history.turnOf(wait.id)?.how !== "dropped" &&
+  run.history.eventOf(wait.id)?.how !== "dropped" &&
   !isTaken(run, wait)
 
 const canStart = (run: WorkflowRun, wait: Wait): boolean =>
@@ -129,59 +130,65 @@ const start = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undefined =
   return firsts.length === 0 ? undefined : { _tag: "start", waits: firsts }
 }
 
-/** A branch that is doomed still gets a success, for its compensation. */
+/** A coroutine that is doomed still gets a success, for its compensation. */
 const endOf = (wait: Wait, entry: Entry, isLogged: boolean): Move =>
   wait.interruption !== undefined || (isFailure(entry) && isCancelled(wait))
     ? { _tag: "drop", wait, isLogged }
     : { _tag: "give", wait, entry, isLogged }
 
-/** A deferred interruption ends with the last wait below its branch, unless a success is on its way to a compensation. */
+/** A deferred interruption ends with the last wait below its coroutine, unless a success is on its way to a compensation. */
 const endDeferral = (run: WorkflowRun): Move | undefined => {
-  if (run.branches.deferred.size === 0) return undefined
-  const hasSuccess = (branch: Branch) => run.debts.around(branch).some(({ labels }) => labels.size > 0)
-  const waiting = Array.from(run.waits.values(), ({ branch }) => branch).filter(
+  if (run.coroutines.deferred.size === 0) return undefined
+  const hasSuccess = (coroutine: Coroutine) =>
+    run.compensationLog.around(coroutine).some(({ labels }) => labels.size > 0)
+  const waiting = Array.from(run.waits.values(), ({ coroutine }) => coroutine).filter(
     (it) => it.deferred ?? it.outerCompensations[0]
   )
-  const busy = new Set([...waiting, ...run.branches.absent().filter(hasSuccess)].flatMap(({ lineage }) => lineage))
-  const branch = [...run.branches.deferred].find((each) => !busy.has(each) || !run.debts.isInside(each))
-  return branch && { _tag: "interruptBranch", branch }
+  const busy = new Set([...waiting, ...run.coroutines.absent().filter(hasSuccess)].flatMap(({ ancestry }) => ancestry))
+  const coroutine = [...run.coroutines.deferred].find((each) => !busy.has(each) || !run.compensationLog.isInside(each))
+  return coroutine && { _tag: "interruptCoroutine", coroutine }
 }
 
-/** The waits that have no stored turn. */
+/** The waits that have no stored event. */
 const freshWaits = ({ history, waits }: WorkflowRun): ReadonlyArray<Wait> =>
-  [...waits.values()].filter(({ id }) => history.turnOf(id) === undefined)
+  [...waits.values()].filter(({ id }) => history.eventOf(id) === undefined)
 
-/** Returns the move that repeats a stored turn, if its wait is ready for it. */
-const repeat = (run: WorkflowRun, turn: StoredTurn): Move | undefined => {
-  if (turn.id === stopId) {
-    // Lone steps have no turns, so the function may not have come as far as it was at the interrupt.
+/** Returns the move that repeats a stored event, if its wait is ready for it. */
+const repeat = (run: WorkflowRun, event: StoredEvent): Move | undefined => {
+  if (event.id === stopId) {
+    // Lone steps have no events, so the function may not have come as far as it was at the interrupt.
     const fresh = freshWaits(run).filter((wait) => entryOf(run, wait)?.unwinds !== true)
     return giveStep(run, fresh, false) ?? skipNewStep(run, fresh) ?? { _tag: "interruptFunction" }
   }
-  const wait = run.waits.get(turn.id)
-  if (wait === undefined || turn.how === "asked") return undefined
-  if (turn.how === "dropped") return isCancelled(wait) ? { _tag: "drop", wait, isLogged: true } : undefined
+  const wait = run.waits.get(event.id)
+  if (wait === undefined || event.how === "asked") return undefined
+  if (event.how === "dropped") return isCancelled(wait) ? { _tag: "drop", wait, isLogged: true } : undefined
   const entry = answerTo(run, wait, Infinity)
   if (entry === undefined) return { _tag: "revive", wait }
-  // A timer may have interrupted the branch while its step ran. The stored outcome must not overtake that timer.
-  const isEarly = turn.how === "late" && !isCancelled(wait) && run.branches.absent().length > 0
-  const latestMillis = run.lastTurnMillis + (entry.took ?? 0) + run.shared.settleMillis
+  // A timer may have interrupted the coroutine while its step ran. The stored outcome must not overtake that timer.
+  const isEarly = event.how === "late" && !isCancelled(wait) && run.coroutines.absent().length > 0
+  const latestMillis = run.lastEventMillis + (entry.took ?? 0) + run.shared.settleMillis
   return (isEarly ? waitUntil(run, latestMillis) : undefined) ?? endOf(wait, entry, true)
 }
 
-/** Waits for an absent branch. The run has much more patience if the history or a debt says that it will come back. */
+/**
+ * Waits for an absent coroutine. The run has much more patience if the history or the compensation log says that it
+ * will come back.
+ */
 const waitForAbsent = (run: WorkflowRun): Move | undefined => {
   const isExpected = (run.history.next?.how ?? "given") !== "given"
-  if (isExpected ? run.branches.absent().length === 0 : !hasAbsent(run)) return undefined
-  const isNeeded = isExpected || run.debts.missing.length > 0
-  return waitUntil(run, run.lastTurnMillis + (isNeeded ? run.shared.settleMillis : patienceMillis))
+  if (isExpected ? run.coroutines.absent().length === 0 : !hasAbsent(run)) return undefined
+  const isNeeded = isExpected || run.compensationLog.missing.length > 0
+  return waitUntil(run, run.lastEventMillis + (isNeeded ? run.shared.settleMillis : patienceMillis))
 }
 
 /** An execution that stops runs no step that a deploy has added. But its compensations may lie behind one. */
 const skipNewStep = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undefined => {
   const isVoid = ({ work }: Wait) => work !== undefined && work._tag !== "outside" && work.isVoid
   const wait = waits.find((it) => isVoid(it) && isUnstarted(run, it) && !canStart(run, it) && !isCancelled(it))
-  return wait && run.skipped.length < maxSkips && run.debts.missing.length > 0 ? { _tag: "skip", wait } : undefined
+  return wait && run.skipped.length < maxSkips && run.compensationLog.missing.length > 0
+    ? { _tag: "skip", wait }
+    : undefined
 }
 
 const earliest = <A>(all: Iterable<A>, rank: (each: A) => number | undefined): A | undefined => {
@@ -200,16 +207,16 @@ const giveStep = (run: WorkflowRun, waits: ReadonlyArray<Wait>, isLogged: boolea
 }
 
 /**
- * No branch is ready for the next stored turn. Its branch may be absent, or behind a step that has no turn: a lone one, or
- * one that a deploy has added. Later turns wait for these, and else the run passes the gap.
+ * No coroutine is ready for the next stored event. The one that it is for may be absent, or behind a step that has no
+ * event: a lone one, or one that a deploy has added. Later events wait for these, and else the run passes the gap.
  */
 const crossGap = (run: WorkflowRun, fresh: ReadonlyArray<Wait>): Move | undefined => {
   const { history } = run
-  const stored = [...run.waits.keys(), stopId].flatMap((id) => history.turnOf(id) ?? [])
-  const later = earliest(stored, (turn) => repeat(run, turn) && turn.position)
+  const stored = [...run.waits.keys(), stopId].flatMap((id) => history.eventOf(id) ?? [])
+  const later = earliest(stored, (event) => repeat(run, event) && event.position)
   if (later !== undefined && later.position < (history.next?.position ?? Infinity)) return repeat(run, later)
   if (history.next === undefined) return undefined
-  // A step without a turn has ended after the absent branch came back, or else it would have a turn.
+  // A step without an event has ended after the absent coroutine came back, or else it would have an event.
   const ready =
     (history.next.how === "asked" ? waitForAbsent(run) : undefined) ??
     settle(run, fresh, later === undefined) ??
@@ -217,14 +224,14 @@ const crossGap = (run: WorkflowRun, fresh: ReadonlyArray<Wait>): Move | undefine
     waitForAbsent(run)
   if (ready !== undefined) return ready
   if (later === undefined)
-    return run.branches.absent().length > 0 ? { _tag: "passHistory", until: Infinity } : undefined
+    return run.coroutines.absent().length > 0 ? { _tag: "passHistory", until: Infinity } : undefined
   const isBusy = fresh.some((wait) => isInFlight(run, wait))
-  // The turns after the gap may stop the same child again, and its end would cause the next replay.
+  // The events after the gap may stop the same child again, and its end would cause the next replay.
   const added = fresh.filter(({ name }) => run.owned.stateOf(name) !== "stopped")
   return (
     start(run, added) ??
     skipNewStep(run, fresh) ??
-    (isBusy ? waitUntil(run, run.lastTurnMillis + run.shared.settleMillis) : undefined) ?? {
+    (isBusy ? waitUntil(run, run.lastEventMillis + run.shared.settleMillis) : undefined) ?? {
       _tag: "passHistory",
       until: later.position
     }
@@ -266,14 +273,14 @@ const settle = (run: WorkflowRun, waits: ReadonlyArray<Wait>, isLogged: boolean)
 
 /**
  * A crash may have cut off a step before the journal knew that it waits for a signal. So if a signal has come before a
- * timer, and no other branch has taken it, the step may ask for it first.
+ * timer, and no other coroutine has taken it, the step may ask for it first.
  */
 const leadAfterCrash = (run: WorkflowRun, step: Wait, timer: Wait, at: number): HeadStart | undefined => {
   const { history, journal, startMillis } = run
   if (at > startMillis || step.work?._tag !== "plain") return undefined
   const hasBegun = step.state._tag !== "idle"
-  // A replay passes the waits inside finished steps and races, so only their turns tell of these.
-  const given = new Set(journal.turns.flatMap(([how, path]) => (how === "given" ? path.slice(-1) : [])))
+  // A replay passes the waits inside finished steps and races, so only their events tell of these.
+  const given = new Set(journal.events.flatMap(([how, path]) => (how === "given" ? path.slice(-1) : [])))
   const isUsed = (label: string) => history.wasGiven(label) || given.has(`${label}#1`)
   const mayBeItsOwn = ([name, entry]: readonly [string, Entry]) =>
     entry.at < at && (hasBegun || !isUsed(labelOf("signal", name)))
@@ -283,7 +290,7 @@ const leadAfterCrash = (run: WorkflowRun, step: Wait, timer: Wait, at: number): 
 
 /** Returns until when a step holds back an arrival that was overdue before the step could begin. */
 const headStartEnd = (run: WorkflowRun, step: Wait, arrival: Wait, at: number): number => {
-  if (step.kind !== "step" || isTimer(step.name) || arrival.branch.step !== undefined) return 0
+  if (step.kind !== "step" || isTimer(step.name) || arrival.coroutine.step !== undefined) return 0
   const lead =
     run.resumed.get(step.name) ??
     (isTimer(arrival.name) ? (step.headStart ?? leadAfterCrash(run, step, arrival, at)) : undefined)
@@ -291,7 +298,7 @@ const headStartEnd = (run: WorkflowRun, step: Wait, arrival: Wait, at: number): 
   return lead.givenMillis + Math.min(Math.max(at - lead.cameMillis, patienceMillis), run.shared.settleMillis)
 }
 
-/** Whether a signal has come, or a sleep has ended, before `at`, and no branch has asked for it. */
+/** Whether a signal has come, or a sleep has ended, before `at`, and no coroutine has asked for it. */
 const hasUnasked = ({ history, journal }: WorkflowRun, at: number): boolean => {
   const isUnasked = (name: string) => !history.wasGiven(labelOf("signal", name))
   return (
@@ -303,13 +310,13 @@ const hasUnasked = ({ history, journal }: WorkflowRun, at: number): boolean => {
 /** After an interrupt, the function gets only what has come before. A time limit may still end a step that hangs. */
 const isInTime = (run: WorkflowRun, wait: Wait, at: number): boolean => {
   const { _tag } = run.state
-  if ((_tag !== "stopping" && _tag !== "collecting") || wait.branch.step || run.history.wasGiven(wait.label))
+  if ((_tag !== "stopping" && _tag !== "collecting") || wait.coroutine.step || run.history.wasGiven(wait.label))
     return true
   if (_tag === "collecting") return false
   return at <= run.journal.get("interrupt")!.at || (isTimer(wait.name) && stepsToSettle(run).length > 0)
 }
 
-/** Gives the earliest of the signals, sleeps and children that branches wait for. */
+/** Gives the earliest of the signals, sleeps and children that coroutines wait for. */
 const giveArrival = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undefined => {
   const wait = earliest(waits, (each) => {
     const at = answerTo(run, each)?.at
@@ -321,10 +328,10 @@ const giveArrival = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undef
   if (waits.some(({ state }) => state._tag === "committing")) return waitUntil(run, Infinity)
   const ahead = waits.filter((step) => headStartEnd(run, step, wait, entry.at) > run.nowMillis)
   if (ahead[0] !== undefined) {
-    const inner = waits.filter(({ branch }) => branch.step !== undefined)
+    const inner = waits.filter(({ coroutine }) => coroutine.step !== undefined)
     return start(run, [...ahead, ...inner]) ?? waitUntil(run, headStartEnd(run, ahead[0], wait, entry.at))
   }
-  const mayBeOvertaken = hasAbsent(run, wait.branch.step) && hasUnasked(run, entry.at)
+  const mayBeOvertaken = hasAbsent(run, wait.coroutine.step) && hasUnasked(run, entry.at)
   return (
     (mayBeOvertaken ? waitUntil(run, run.storage.knownMillis + patienceMillis) : undefined) ?? endOf(wait, entry, true)
   )
@@ -340,27 +347,28 @@ const stop = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undefined =>
   if (_tag !== "stopping" && _tag !== "collecting") return undefined
   if (_tag === "stopping" && run.owned.namesIn("running").length > 0) return { _tag: "releaseAll" }
   if (stepsToSettle(run).length > 0) return undefined
-  const last = run.debts.missing.length > 0 ? "stall" : _tag === "stopping" ? "interruptFunction" : "suspend"
+  const last = run.compensationLog.missing.length > 0 ? "stall" : _tag === "stopping" ? "interruptFunction" : "suspend"
   return waitForAbsent(run) ?? skipNewStep(run, waits) ?? { _tag: last }
 }
 
-/** A timer or a promise ends by itself. A semaphore or a queue may wait for a branch that waits for days. */
-const comesBack = ({ blockedOn }: Branch): boolean => blockedOn === undefined || Latch.isLatch(blockedOn)
+/** A timer or a promise ends by itself. A semaphore or a queue may wait for a coroutine that waits for days. */
+const comesBack = ({ blockedOn }: Coroutine): boolean => blockedOn === undefined || Latch.isLatch(blockedOn)
 
-/** A suspension would wait for an uninterruptible branch, after it has ended the branch that could wake that one. */
-const keepsRun = (branch: Branch): boolean => branch.isAwaited && (comesBack(branch) || !isInterruptible(branch.fiber))
+/** A suspension would wait for an uninterruptible coroutine, after it has ended the coroutine that could wake that one. */
+const keepsRun = (coroutine: Coroutine): boolean =>
+  coroutine.isAwaited && (comesBack(coroutine) || !isInterruptible(coroutine.fiber))
 
 /**
  * Nothing can be given or started. Decides whether the run waits in this process, or suspends. `dueMillis` is the end
  * of the next sleep.
  */
 const rest = (run: WorkflowRun, waits: ReadonlyArray<Wait>, dueMillis: number): Move => {
-  const absent = run.branches.absent()
+  const absent = run.coroutines.absent()
   const isBusy = waits.some((wait) => isInFlight(run, wait)) || absent.some(keepsRun)
   if (isBusy || (absent.length > 0 && run.waits.size === 0 && hasAbsent(run)))
     return { _tag: "wait", untilMillis: dueMillis }
   // Nothing will interrupt a wait that an earlier run has dropped, so the code has changed.
-  const dropped = [...run.waits.values()].find(({ id }) => run.history.turnOf(id) !== undefined)
+  const dropped = [...run.waits.values()].find(({ id }) => run.history.eventOf(id) !== undefined)
   if (dropped !== undefined) return { _tag: "revive", wait: dropped }
   if (dueMillis - run.nowMillis <= maxSleepInRunMillis) return { _tag: "wait", untilMillis: dueMillis }
   const children = run.journal.all("owned").size
@@ -371,7 +379,7 @@ const rest = (run: WorkflowRun, waits: ReadonlyArray<Wait>, dueMillis: number): 
     // The function may wait for a fork through a queue, as a stream does. Each replay would start its timer again.
     hasAbsent(run) && absent.some(comesBack) ? run.shared.settleMillis : 0
   )
-  const stay = stayMillis > 0 ? waitUntil(run, Math.min(dueMillis, run.lastTurnMillis + stayMillis)) : undefined
+  const stay = stayMillis > 0 ? waitUntil(run, Math.min(dueMillis, run.lastEventMillis + stayMillis)) : undefined
   return stay ?? { _tag: "suspend" }
 }
 
@@ -402,11 +410,11 @@ const leave = (run: WorkflowRun, move: Move & { _tag: "start" | "wait" }): Move 
   const waits = [...run.waits.values()]
   const parts = start(
     run,
-    waits.filter(({ branch }) => branch.step !== undefined)
+    waits.filter(({ coroutine }) => coroutine.step !== undefined)
   )
   if (parts !== undefined) return parts
   const isBusy = waits.some((wait) => isInFlight(run, wait))
-  if (move._tag === "wait") return isBusy || run.branches.absent().some(keepsRun) ? move : { _tag: "suspend" }
+  if (move._tag === "wait") return isBusy || run.coroutines.absent().some(keepsRun) ? move : { _tag: "suspend" }
   return isBusy ? { _tag: "wait", untilMillis: firstDue(run, waits, run.nowMillis) } : { _tag: "suspend" }
 }
 

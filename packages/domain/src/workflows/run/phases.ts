@@ -22,7 +22,7 @@ import { labelOf, type Repair } from "../stored/entries.ts"
 import { decodeExit, encodeExit } from "../stored/outcomes.ts"
 import type { Question } from "../stored/reopen.ts"
 import { describe, listOf } from "../stored/timeline.ts"
-import type { Branch } from "./Branch.ts"
+import type { Coroutine } from "./Coroutine.ts"
 import type { Probe } from "./DataWaits.ts"
 import { drive, lacksCompensations } from "./drive.ts"
 import { dueOf } from "./nextMove.ts"
@@ -86,9 +86,9 @@ const pauseOf = (run: WorkflowRun, isInCompensation: boolean): Halted | Suspende
   for (const { state } of waits)
     if (state._tag === "paused" && state.fault !== undefined) return haltedFor(state.fault, isInCompensation)
   if (run.stopped.isOpen()) return { _tag: "Suspended", labels: [], dueMillis: nowMillis, probes: [] }
-  // A semaphore or a queue in memory most likely waits for another branch. If it does not, only a later run can find out.
+  // A semaphore or a queue in memory most likely waits for another coroutine. If it does not, only a later run can find out.
   const lookAgainMillis = Math.max(minLookAgainMillis, (nowMillis - journal.get("start")!.at) / 2)
-  const latest = run.branches.absent().some(({ isAwaited }) => isAwaited) ? nowMillis + lookAgainMillis : Infinity
+  const latest = run.coroutines.absent().some(({ isAwaited }) => isAwaited) ? nowMillis + lookAgainMillis : Infinity
   const shown = waits.filter(({ kind, state }) => kind === "signal" || state._tag === "waitsForData")
   const stopping = run.owned.namesIn("stopping").map((name) => labelOf("signal", name))
   return {
@@ -99,15 +99,15 @@ const pauseOf = (run: WorkflowRun, isInCompensation: boolean): Halted | Suspende
   }
 }
 
-/** Drives a branch to its end, and then ends the fibers that it has detached. Returns `undefined` if the run must pause. */
-const exitOf = Effect.fnUntraced(function* (run: WorkflowRun, { fiber }: Branch) {
+/** Drives a coroutine to its end, and then ends the fibers that it has detached. Returns `undefined` if the run must pause. */
+const exitOf = Effect.fnUntraced(function* (run: WorkflowRun, { fiber }: Coroutine) {
   if (!(yield* drive(run, () => fiber.pollUnsafe() !== undefined))) return undefined
   const exit = fiber.pollUnsafe()!
   if (Exit.isFailure(exit) && run.stalls(exit.cause)) return yield* Effect.failCause(exit.cause)
   if (run.waits.size === 0) return exit
-  run.branches.reason = Exit.isFailure(exit) ? "failed" : "lost"
-  const forks = [...run.waits.values()].flatMap(({ branch }) => (branch.step ? [] : branch.lineage.reverse()))
-  for (const branch of forks) branch.fiber.interruptUnsafe()
+  run.coroutines.reason = Exit.isFailure(exit) ? "failed" : "lost"
+  const forks = [...run.waits.values()].flatMap(({ coroutine }) => (coroutine.step ? [] : coroutine.ancestry.reverse()))
+  for (const coroutine of forks) coroutine.fiber.interruptUnsafe()
   return (yield* drive(run, () => run.waits.size === 0)) ? exit : undefined
 })
 
@@ -158,15 +158,15 @@ const finalize = Effect.fnUntraced(function* (
   const halts: Array<Halted> = []
   while (finalizers.length > 0) {
     const finalizer = finalizers.pop()!
-    const [debt] = run.debts.labelsOf(finalizer)
-    if (debt !== undefined && Exit.isSuccess(ending)) continue
-    run.state = { _tag: "finalizing", pays: debt ?? labelOf("finalizers", `${finalizers.length}`) }
+    const [label] = run.compensationLog.labelsOf(finalizer)
+    if (label !== undefined && Exit.isSuccess(ending)) continue
+    run.state = { _tag: "finalizing", undoes: label ?? labelOf("finalizers", `${finalizers.length}`) }
     run.failures.take(undefined)
-    const branch = run.fork(
-      run.debts.isPaid(finalizer) ? Effect.void : Effect.suspend(() => finalizer(ending)),
+    const coroutine = run.fork(
+      run.compensationLog.isDone(finalizer) ? Effect.void : Effect.suspend(() => finalizer(ending)),
       context
     )
-    const exit = yield* exitOf(run, branch)
+    const exit = yield* exitOf(run, coroutine)
     if (exit === undefined) {
       const pause = pauseOf(run, true)
       if (pause._tag === "Halted") return allOf([...halts, pause])
@@ -174,9 +174,10 @@ const finalize = Effect.fnUntraced(function* (
       return run.stopped.isOpen() ? pause : (allOf(halts) ?? pause)
     }
     if (Exit.isFailure(exit)) halts.push(haltedBy(run, exit.cause, true))
-    else run.debts.pay(finalizer)
+    else run.compensationLog.recordDone(finalizer)
   }
-  const left = Exit.isSuccess(ending) || run.journal.has("interrupt", "unsafe") ? "" : listOf(run.debts.incomplete)
+  const left =
+    Exit.isSuccess(ending) || run.journal.has("interrupt", "unsafe") ? "" : listOf(run.compensationLog.incomplete)
   if (left !== "") {
     const text = `It can't undo ${left}, because the effect inside its withCompensation has not succeeded with it. Undo that by hand, and interrupt the execution by force. For later executions, put withCompensation directly around each step`
     halts.push(haltedFor(text, true))
@@ -203,10 +204,12 @@ export const runPhases = Effect.fnUntraced(function* <R>(
   body: Effect.Effect<unknown, unknown, R>,
   context: Context.Context<R>
 ): Effect.fn.Return<Result, unknown, Effect.Services<ReturnType<typeof drive>>> {
-  const { debts, instance, journal } = run
+  const { compensationLog, instance, journal } = run
   const finalizers: Array<Finalizer> = []
   const releaseResources = Effect.suspend(() => {
-    const left = [...finalizers, ...takeFinalizers(instance.scope, Exit.void)].filter((each) => !debts.isDurable(each))
+    const left = [...finalizers, ...takeFinalizers(instance.scope, Exit.void)].filter(
+      (each) => !compensationLog.isDurable(each)
+    )
     // A release that asks for a step interrupts its fiber, which must not be that of the job.
     return Effect.forEach(left.reverse(), (release) =>
       Effect.suspend(() => release(Exit.void)).pipe(
@@ -218,7 +221,9 @@ export const runPhases = Effect.fnUntraced(function* <R>(
       )
     )
   })
-  yield* Effect.addFinalizer(() => Effect.all([Effect.sync(() => debts.countUnnamed()), run.close, releaseResources]))
+  yield* Effect.addFinalizer(() =>
+    Effect.all([Effect.sync(() => compensationLog.countUnnamed()), run.close, releaseResources])
+  )
 
   yield* Effect.forkScoped(Effect.map(run.stopped.await, () => run.changed()))
   const exit = yield* exitOf(run, run.fork(body, context))
@@ -232,7 +237,7 @@ export const runPhases = Effect.fnUntraced(function* <R>(
   instance.suspended = false
   instance.interrupted = isInterruption(ending)
   if (Exit.isFailure(ending)) {
-    if (debts.missing.length > 0) {
+    if (compensationLog.missing.length > 0) {
       const cause = exit?._tag === "Failure" ? exit.cause : ending.cause
       return yield* Effect.fail(lacksCompensations(run, `It ends with: ${messageOf(cause)}`, Cause.squash(cause)))
     }
@@ -240,7 +245,7 @@ export const runPhases = Effect.fnUntraced(function* <R>(
     if (!(yield* untilStopped(run))) return pauseOf(run, false)
   }
 
-  debts.countUnnamed()
+  compensationLog.countUnnamed()
   finalizers.push(...takeFinalizers(instance.scope, ending))
   return (
     (yield* finalize(run, finalizers, ending, context)) ?? (yield* stopTheRest(run)) ?? { _tag: "Ended", exit: ending }

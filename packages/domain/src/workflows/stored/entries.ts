@@ -36,7 +36,7 @@ export type Halt = Repair & {
 /**
  * Work outside the execution: a child, or an item of a `DurableQueue`. Its outcome is the signal with the same name.
  *
- * `released`: no branch needs it any more. `stopping`: it has been told so, and its outcome will come. `stopped`: none will.
+ * `released`: no coroutine needs it any more. `stopping`: it has been told so, and its outcome will come. `stopped`: none will.
  * `isUndone`: a compensation has covered it as a whole, although it may not have succeeded.
  */
 export type Owned = { readonly state: "running" | "released" | "stopping" | "stopped"; readonly isUndone?: true } & (
@@ -45,13 +45,13 @@ export type Owned = { readonly state: "running" | "released" | "stopping" | "sto
 )
 
 /** `open`: the work has begun inside `withCompensation`. `owed`: Effect has registered that compensation. */
-export type Debt = "open" | "owed" | "paid"
+export type CompensationState = "open" | "owed" | "done"
 
 /** Names one wait within a run: the races and steps around it, and then itself. Each part is `LABEL#NUMBER`. */
 export type Path = ReadonlyArray<string>
 
-/** How a wait has begun or ended (`History.ts`), or the labels whose earlier turns a resume has forgotten. */
-export type Turn = readonly ["asked" | "given" | "late" | "dropped" | "forgotten", Path]
+/** How a wait has begun or ended (`History.ts`), or the labels whose earlier events a resume has forgotten. */
+export type HistoryEvent = readonly ["asked" | "given" | "late" | "dropped" | "forgotten", Path]
 
 /** The value of each kind of entry. A kind that occurs once has the name "". */
 export interface Values {
@@ -64,7 +64,7 @@ export interface Values {
   readonly round: number
   /** That of the function's last failure, if the execution may go on after it. */
   readonly repair: Repair
-  /** In a child, its name is the label of something that a finalizer has asked for. The value is what that one pays. */
+  /** In a child, its name is the label of something that a finalizer has asked for. The value is what that one undoes. */
   readonly undoing: string
   readonly step: Outcome
   /** A plain step that has no outcome yet, and must run again after a crash or a suspension, unless it has `lost` a race. */
@@ -77,11 +77,11 @@ export interface Values {
   /** A child that goes its own way. */
   readonly detached: Ref
   /** Its name is the label of what the compensation undoes. */
-  readonly debt: Debt
+  readonly compensation: CompensationState
   /** How many finalizers the function has added that belong to no step. */
   readonly finalizers: number
   /** A part of the history. Its name is its number. */
-  readonly turns: ReadonlyArray<Turn>
+  readonly events: ReadonlyArray<HistoryEvent>
   /** An unsafe interrupt has a second entry, with the name "unsafe". */
   readonly interrupt: null
   /** Stored before the first compensation runs. From then on the execution can only end with this failure. */
@@ -105,9 +105,9 @@ export const Kind: Schema.Literals<ReadonlyArray<Kind>> = Schema.Literals([
   "signal",
   "owned",
   "detached",
-  "debt",
+  "compensation",
   "finalizers",
-  "turns",
+  "events",
   "interrupt",
   "undo",
   "unsettled",
@@ -122,14 +122,14 @@ export const Entry = Schema.Struct({
   took: Schema.optionalKey(Schema.Finite),
   /** That of the failures inside a step or a race that has failed. */
   repair: Schema.optionalKey(Repair),
-  /** The names of the children that a step has started without waiting. The branch around the step owns them. */
+  /** The names of the children that a step has started without waiting. The coroutine around the step owns them. */
   children: Schema.optionalKey(Schema.Array(Schema.String)),
   /** Set for a step of a handler that began after the function had got its interrupt. */
   unwinds: Schema.optionalKey(Schema.Boolean),
-  /** The debt whose compensation has run this step, or the position of a finalizer without one. */
-  pays: Schema.optionalKey(Schema.String),
+  /** The label of the work whose compensation has run this step, or the position of a finalizer without one. */
+  undoes: Schema.optionalKey(Schema.String),
   /**
-   * Set for a signal that each replay sends again: one of the function itself, or the winner of a race whose branches add
+   * Set for a signal that each replay sends again: one of the function itself, or the winner of a race whose coroutines add
    * compensations or keep children.
    */
   mustReplay: Schema.optionalKey(Schema.Boolean)
@@ -142,8 +142,8 @@ export type Stored = ReadonlyArray<readonly [Key, Entry]>
 /** Names an entry within its journal. */
 export const labelOf = (kind: Kind, name: string): string => `${kind} ${name}`
 
-/** Stands for the finalizers that belong to no step, in a list of debts. */
-export const unnamedDebts: string = labelOf("finalizers", "")
+/** Stands for the finalizers that belong to no step, in a list of work to undo. */
+export const unnamedFinalizers: string = labelOf("finalizers", "")
 
 export const partsOf = (label: string): readonly [Kind, name: string] => {
   const space = label.indexOf(" ")

@@ -1,6 +1,6 @@
 /**
- * Finds one version of the store at which a result of each query of a reader holds. Queries run independently, for
- * many readers, and not every store can read at an earlier version. So there are three steps, each rarer than the last:
+ * Finds one version of the store at which a result of each query of a subscriber holds. Queries run independently, for
+ * many subscribers, and not every store can read at an earlier version. So there are three steps, each rarer than the last:
  *
  * 1. Take the newest results, and extend the older ones to the version of the newest.
  * 2. Run those again that don't hold there.
@@ -9,7 +9,7 @@
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
-import { type InTurn, runQuery } from "@weft/domain/internal"
+import { type WithPermit, runQuery } from "@weft/domain/internal"
 import { unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { maxHoldMillis } from "../../protocol/live/liveFrames.ts"
@@ -27,19 +27,19 @@ export interface Agreement {
 
 type Results = ReadonlyArray<Result>
 
-/** The transactions that run several queries at the moment. Readers with the same busy queries share one. */
+/** The transactions that run several queries at the moment. Subscribers with the same busy queries share one. */
 export class JointRuns {
   readonly #running = new Map<string, Fiber.Fiber<Results | undefined>>()
 
   /** Returns a result for each of the sorted queries, or `undefined` if that takes too long or the store fails. */
-  run(queries: ReadonlyArray<SharedQuery>, inTurn: InTurn): Effect.Effect<Results | undefined> {
+  run(queries: ReadonlyArray<SharedQuery>, withPermit: WithPermit): Effect.Effect<Results | undefined> {
     const key = JSON.stringify(queries.map((query) => query.key))
     const known = this.#running.get(key)
     if (known !== undefined) return Fiber.join(known)
     const { context, store } = queries[0]!.setting
     const bodies = Effect.forEach(queries, ({ body }) => body, { concurrency: "unbounded" })
     const results = Effect.flatMap(
-      inTurn(runQuery(bodies, store, { label: "live queries" })),
+      withPermit(runQuery(bodies, store, { label: "live queries" })),
       ({ attempt, value, version }) =>
         Effect.forEach(queries, (query, i) =>
           Effect.map(query.textOf(value[i]!), (text) => new Result(text, version, attempt.clockMillis))
@@ -109,7 +109,7 @@ export function* agree(
     }
     moveToNewest()
     const wanted = version
-    // A question that another reader has asked earlier may get an older version. The second one can't.
+    // A question that another subscriber has asked earlier may get an older version. The second one can't.
     for (let asks = 0; asks < 2 && all.some(isBehind); asks++) {
       const extend = (query: SharedQuery) =>
         isBehind(query) ? query.extend(results.get(query)!, version, millis) : undefined
