@@ -1,4 +1,8 @@
-/** Calls a function for each of many items at a time of the store, with one timer. It never keeps the process alive. */
+/**
+ * Calls a function for each of many items at a time of the store, with one timer. It never keeps the process alive.
+ *
+ * `DueWork.ts` sets an alarm for each chore that waits for its time.
+ */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"

@@ -43,8 +43,9 @@ const foreignDelayMillis = 50
 const retryMillis = 1_000
 
 /**
- * A handle has kilobytes of codecs, and another process may have dropped its collection. So a chore that waits lets go
- * of its handle after this time, in milliseconds. It still knows the store's time then, so that needs no call.
+ * A chore keeps the handle of its collection in memory, with kilobytes of codecs, although another process may have
+ * dropped the collection. So a chore that waits lets go of its handle after this time, in milliseconds. The process
+ * still knows the store's time then, so letting go needs no call to the store.
  */
 const keepHandleMillis = 300_000
 
@@ -61,7 +62,10 @@ const writesPerStep = 16
 const never = Number.POSITIVE_INFINITY
 
 interface Entry {
-  /** That of the handle that was used last. After a drop or a `migrate`, an earlier one may no longer write. */
+  /**
+   * The chore as the most recently used handle has made it. After a drop or a `migrate` of the collection, an earlier
+   * handle may no longer write.
+   */
   chore: Chore
   dueMillis: number
   delayMillis: number

@@ -1,7 +1,7 @@
 /**
- * Keeps a limit in force when a time that it has stored lies in the future. Either the clock that wrote it is ahead of
- * this one, or that clock has come back since. A process that ignored the time would end the limit, and one that waited
- * for it would stop all work.
+ * Keeps a rate limit in force when a time that the limit has stored as "now" lies in the future. Either the clock that
+ * wrote the time is ahead of this process's clock, or it has been set back since. A process that ignored the stored
+ * time would end the limit, and one that waited for it would stop all work.
  *
  * So for that limit, the process takes the stored time as the present, and counts on from there by its monotonic clock.
  * All processes thus follow the fastest clock that has used the limit.

@@ -4,6 +4,9 @@
  *
  * A pass may take many short processes, so its position is in the cell `(name, null, "pass")`. It is slow, so it leaves
  * items that have only just expired to the processes that have the handle.
+ *
+ * `sweep.ts` uses this for maps with indexes and for tuple spaces. It knows a collection only by its name, and so lacks
+ * the application's code that finds the index cells of an item.
  */
 import type { Collection } from "../collections/base/Collection.ts"
 import { type Key, prefixEnd, successor } from "../core/keys/Key.ts"

@@ -1,9 +1,11 @@
 /**
- * Keeps in the store what is due, so that it does not depend on the process that wrote it.
+ * Records in the store when something expires, so that its removal does not depend on the process that wrote it. A
+ * *reminder* is a cell with a time and a *subject*: a collection, an election or a barrier. After that time, any
+ * process may *sweep* the subject, which removes what has expired in it (`sweep.ts`).
  *
  * The invariant: a subject with a cell that expires has a reminder (`ReminderCells.ts`). A writer sets the reminder in
- * its own commit, without a read. A process removes a reminder only after its time, in the commit that sweeps the subject
- * and sets the next reminder. So until that time, the writer need not set another one.
+ * its own commit, without a read. A process removes a reminder only after its time, in the commit that sweeps the
+ * subject and sets the next reminder. So until that time, the writer need not set another one.
  */
 import type * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"

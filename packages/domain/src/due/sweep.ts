@@ -1,7 +1,10 @@
 /**
- * The table of all that expires, and how a process removes it by the name alone. That process may be of another
- * application, so it has neither the Schemas nor the options. A user of a server can ask for the sweep of a collection that
- * it may write, so a sweep changes only what that user could.
+ * A *sweep* removes what has expired in a collection, an election or a barrier, and knows only its name. This file has
+ * the sweep for each kind. `reminders.ts` calls it, perhaps in a process of another application, which has neither the
+ * Schemas nor the options.
+ *
+ * A user of a server can cause the sweep of a collection that it may write. So a sweep changes only what that user
+ * could change itself.
  */
 import * as Schema from "effect/Schema"
 import { Collection, type Hooks } from "../collections/base/Collection.ts"

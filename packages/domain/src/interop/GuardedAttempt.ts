@@ -1,4 +1,7 @@
-/** What the guards of this folder know of a transaction. */
+/**
+ * The view of a transaction that the *guards* of this folder have. A guard refuses a use of Effect that can't work in
+ * the body of a transaction, such as a wait in a race (`races.ts`) or the lookup of a cache (`sharedWork.ts`).
+ */
 import * as Context from "effect/Context"
 import type * as Exit from "effect/Exit"
 import { transactionKey } from "../backend/transactionKey.ts"

@@ -1,5 +1,7 @@
 /**
- * Tells the kind of a fiber by its mark (`samples.ts`).
+ * Tells what Effect has started a fiber for, such as the lookup of a cache. Effect does not say it, so this compares
+ * the fiber's *mark* with those of sample fibers (`samples.ts`). A mark is the source text of a function that Effect
+ * has put on the fiber.
  *
  * A minifier gives each copy of Effect other source text, and a fiber of one copy may run the code of another. So each
  * copy of Weft adds its own samples to one table. They are taken when the table is next used.

@@ -10,8 +10,9 @@ import type { StoreError } from "../backend/StoreError.ts"
 type State = Effect.Transaction["Service"]
 
 /**
- * Makes Effect's transaction for the body of one of Weft. `Effect.tx` joins a transaction that it finds. All of Effect's `Tx…`
- * types then use its `journal`, and `Effect.txRetry` sets its `retry`.
+ * Makes a stand-in for Effect's transaction, which the body of a Weft transaction gets in its context. `Effect.tx`
+ * joins a transaction that it finds there. All of Effect's `Tx…` types then read its `journal`, and `Effect.txRetry`
+ * sets its `retry`. In the stand-in, both call `refuse`.
  */
 export const refusingState = (refuse: () => never): State =>
   Object.defineProperties({} as State, {

@@ -1,15 +1,21 @@
 /**
- * Gives other idempotency keys to the steps of a child that were undone and run again. With the old ones, a vendor would answer
- * a new booking with the cancelled one.
+ * Gives new idempotency keys to the steps of a child workflow that were undone and now run again.
  *
- * `Activity.idempotencyKey` hashes the id of the execution and a name. The id must stay, because signals are sent to it. So
- * such a child gets a `WebCrypto` that adds a round to these texts.
+ * Say a child has booked a room, and its compensation has cancelled the booking. If the step ran again with its old
+ * key, the vendor would answer with the cancelled booking.
+ *
+ * `Activity.idempotencyKey` hashes the id of the execution and a name. The id must stay, because signals are sent to
+ * it. So `handleJob.ts` gives such a child a `WebCrypto` that puts a number, the *round* of the step, before the hashed
+ * text.
  */
 import type { WebCrypto } from "effect/crypto/WebCrypto"
 
 type Crypto = typeof WebCrypto.Service
 
-/** The methods of the platform's objects refuse a proxy as their `this`. */
+/**
+ * Returns a proxy of `self` with one member replaced. It binds methods, because those of the platform's objects refuse
+ * a proxy as their `this`.
+ */
 const withMember = <A extends object, K extends keyof A>(self: A, name: K, member: A[K]): A =>
   new Proxy(self, {
     get: (target, key) => {

@@ -8,6 +8,8 @@
  *
  * Keeping the attempt open instead would hold its snapshot and its SQL transaction, and each conflict would restart the
  * timer. The option `timeout` has neither fault, so the refusal names it.
+ *
+ * A *side* is the fiber of one of the effects in a race. `supervisor.ts` reports what the fibers of a body do.
  */
 import type * as Exit from "effect/Exit"
 import { sharedByCopies } from "../backend/copies.ts"
@@ -17,7 +19,7 @@ import { type AnyFiber, type FiberInternals, isInterrupted } from "./fibers.ts"
 import type { GuardedAttempt } from "./GuardedAttempt.ts"
 import { isOwnSide } from "./ownRaces.ts"
 
-/** A race is known by the frame that it has put on the stack of its caller. */
+/** Effect has no object for a race. So a race is identified by the frame that it has put on the stack of its caller. */
 type Race = object | undefined
 
 /** The races of one attempt. It is made at the first fork, so other bodies pay nothing. */

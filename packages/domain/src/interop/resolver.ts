@@ -1,6 +1,10 @@
 /**
- * Implements `Tx.resolver`. It splits a batch when that runs. A `batchKey` would be lost if the user added
- * `RequestResolver.grouped`, which replaces the key.
+ * Implements `Tx.resolver`. Effect collects the requests of many callers into one batch, and runs it with the services
+ * of the first caller. Each request must run in the transaction of its own caller instead. So this splits a batch into
+ * one *part* for each transaction, at the moment when the batch runs.
+ *
+ * A `batchKey` would keep the callers apart, too. But it would be lost if the user added `RequestResolver.grouped`,
+ * which replaces the key.
  */
 import type { NonEmptyArray } from "effect/Array"
 import * as Context from "effect/Context"

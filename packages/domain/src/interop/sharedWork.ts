@@ -72,7 +72,7 @@ export const refuseSharedWork = (
   return Exit.failCause(cause)
 }
 
-/** Effect's transaction in a body. */
+/** Stands in for Effect's transaction in a body, and refuses each use of a `TxRef` or its like (`effectTx.ts`). */
 export const refusingTxRefs = refusingState(() => {
   const defect = new TxRefInTransaction()
   const fiber = Fiber.getCurrent()
@@ -104,7 +104,10 @@ export const inheritWork = (fiber: AnyFiber, starter: AnyFiber, attempt: Guarded
 /** Called when a fiber of a body blocks. */
 export const noteBlocked = (): void => void state.blocked++
 
-/** Called when it goes on. Refuses its transaction if a batch that has used the store on its own has answered it. */
+/**
+ * Called when a blocked fiber of a body goes on. If it was resumed by a batch of requests that has used the store
+ * outside the fiber's transaction, this refuses that transaction.
+ */
 export const noteResumed = (fiber: AnyFiber, attempt: GuardedAttempt): void => {
   state.blocked--
   const resumer = Fiber.getCurrent()

@@ -1,4 +1,7 @@
-/** Follows the fibers of a transaction's body, and tells the guards what they do. */
+/**
+ * Follows the fibers of a transaction's body with a `Supervisor` of Effect. When one starts, blocks, goes on or ends,
+ * this tells the two *guards* that refuse what can't work in a body: `sharedWork.ts` and `races.ts`.
+ */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"

@@ -1,15 +1,21 @@
 /**
- * Lets a stream that begins "now" have the commits that its own process makes right after that. On a remote store, such a
- * commit can overtake the reads by which the stream finds its start. A program that works in memory would then miss it.
+ * Makes sure that a stream which begins "now" has the commits that its own process makes right afterwards.
  *
- * No commit waits for a stream. The stream notes the commits that are queued while it starts, and begins before the first.
- * It can't place one without a known version of its own: after a lost response, with the user's SQL, or a blind deletion.
- * `Changes.listen` covers those, and other processes.
+ * A stream finds its start by reading the store. On a remote store, a commit that the program makes next can overtake
+ * those reads, and so lie before the start. A program that works in memory would then miss its own commit.
+ *
+ * No commit waits for a stream. Instead, the stream notes the commits that are queued while it starts, and begins
+ * before the first of them. That fails for a commit without a known version of its own: after a lost response, with the
+ * user's SQL, or for a blind deletion. `Changes.listen` covers those, and the commits of other processes.
  */
 import * as Effect from "effect/Effect"
 import type { Version } from "../core/commits/Version.ts"
 import type { PendingCommit } from "../transaction/commits/PendingCommit.ts"
 
+/**
+ * A stream that is searching for its start. `unresolved` has the commits queued meanwhile whose outcome is open, and
+ * `firstOwn` the lowest version of those that have committed.
+ */
 interface Start {
   readonly unresolved: Set<PendingCommit>
   firstOwn: Version

@@ -1,7 +1,10 @@
 /**
- * Tells live queries which keys have changed between two versions. After a write, each reader of a shared query asks the
- * same for its own authorization. So the last answers are kept, and a reader does not pay for the commits of other
- * collections. After 500 of those, a reader took 100 µs without this, and takes 3 µs.
+ * Tells live queries which keys have changed between two versions, so that a query can skip a run if it has read none
+ * of them (`isUntouched` in `liveQuery.ts`).
+ *
+ * After a write, each reader of a shared query asks this same question, to check that it is still authorized. Without a
+ * cache, each would search all commits in between, also those of other collections. So the last answers are kept. After
+ * 500 such commits, a reader took 100 µs without the cache, and takes 3 µs with it.
  */
 import { sharedByCopies } from "../backend/copies.ts"
 import type { Version } from "../core/commits/Version.ts"

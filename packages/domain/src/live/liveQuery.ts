@@ -31,7 +31,7 @@ export interface QueryResult<A> {
   readonly version: Version
   /** The attempt that has ended with this result. It has the read set. */
   readonly attempt: Attempt
-  /** That of the run. Its fiber forgets it when it ends. */
+  /** The clock of the fiber that has run the query. It is kept here, because a fiber forgets its clock when it ends. */
   readonly clock: Clock.Clock
 }
 
@@ -84,7 +84,7 @@ export const runQuery = <A, E, R>(
   })
 }
 
-/** What a key of a read set takes in memory with its waiter, and an entry of a range, beside their bytes. */
+/** The memory overhead, in bytes: of one key or range of a read set with its waiter, and of one entry of a range. */
 const [readBytes, entryBytes] = [400, 80]
 
 /** Estimates the memory of a result's read set, in bytes. A store in memory has its values anyway. */

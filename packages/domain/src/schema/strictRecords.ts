@@ -1,7 +1,10 @@
 /**
- * A record skips the entries whose keys fail its checks. A shape can't show that the code of a custom check has become
- * stricter, so stored entries would vanish without an error. This module rewrites such a record to fail for an
- * entry that it would skip. The bytes stay the same.
+ * Makes a `Schema.Record` fail for an entry whose key fails a check, where Effect would skip that entry. `Codec.ts`
+ * does this to the Schema of stored values.
+ *
+ * If an application makes a custom check of the keys stricter, the stored shape stays the same, because it can't show
+ * code. Stored entries would then vanish without an error. So this adds an index signature that takes the skipped keys,
+ * and accepts no value. The bytes stay the same.
  */
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"

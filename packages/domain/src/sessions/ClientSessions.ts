@@ -242,7 +242,10 @@ class AttachedSession extends SessionEnd implements Sessions.Session {
   readonly mayHaveExpired = (): boolean => false
   readonly #engine: Engine
   readonly #origin: TokenRules.TokenOrigin
-  /** A random prefix for the slots that this server makes, because other servers make slots in the same session. */
+  /**
+   * A *slot* is the key of a cleanup action within its session. Those that this server makes have a random prefix,
+   * because other servers make slots in the same session.
+   */
   readonly #slotPrefix: string
   #slots = 0
 

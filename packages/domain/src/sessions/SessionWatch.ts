@@ -5,6 +5,8 @@
  *
  * A lasting process reads all heartbeats every quarter of a lease (`HeartbeatObserver.ts`). A short one reads them when
  * it closes, or finds a lock taken, and then waits only for suspects (`suspects.ts`).
+ *
+ * The watch also looks for *leftovers*: cleanup actions whose session has ended, and reminders that are due.
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"

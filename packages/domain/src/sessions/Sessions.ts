@@ -107,7 +107,10 @@ class OpenSession extends SessionEnd implements Session {
 
   #slots = 0
 
-  /** Whether its owner has ended the session while it had its lease. Otherwise a handler may have blocked the process. */
+  /**
+   * Whether its owner has ended the session while it still had its lease. If not, a handler may have blocked the
+   * process, and so the work under the session may be to blame.
+   */
   isStopped = false
 
   stop(): void {

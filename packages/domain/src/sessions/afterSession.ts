@@ -1,4 +1,8 @@
-/** Ends the sessions of other processes, and runs their cleanup. If one cleanup action fails, the others still run. */
+/**
+ * Ends the sessions of other processes, and runs their cleanup. If one cleanup action fails, the others still run.
+ *
+ * `SessionWatch.ts` decides when a session is dead, and `cleanup.ts` has what each kind of action does.
+ */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"

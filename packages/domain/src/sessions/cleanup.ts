@@ -1,7 +1,9 @@
 /**
- * The table of all kinds of cleanup actions: what each looks like, which cells it changes, and how it runs. A user
- * could otherwise write an action that makes a process with more rights change forbidden cells. So a server checks each
- * new action by this table, and `prefixes` must name all that `run` writes.
+ * The table of all kinds of cleanup actions: what each looks like, which cells it changes, and how it runs.
+ *
+ * When a session ends, any process may run its actions, also one with more rights. So a user could write an action that
+ * changes cells which are forbidden to that user. To prevent that, a server checks each new action by this table, and
+ * `prefixes` must name all that `run` writes.
  */
 import * as Schema from "effect/Schema"
 import { moveBack, requeue, undoDelivery } from "../collections/queue/QueueCells.ts"
@@ -47,6 +49,9 @@ const withRandomBackoff = (cleanup: Cells.RequeueItem, seed: Key): Cells.Requeue
 
 const sidOf = (key: Key): string => Cells.sidOf(key, Cells.prefixes.cleanup)
 
+/**
+ * Whether the session of the action at `key` has ended in good order, so that its work is not to blame (`closeOwn`).
+ */
 const isPlanned = (tx: TxView, key: Key): boolean => tx.get(Cells.plannedEndKey(sidOf(key))) !== undefined
 
 const kinds: Kinds = {

@@ -19,8 +19,10 @@ import { patiently } from "../transaction/run/patiently.ts"
 import { Fences } from "./LockFences.ts"
 
 /**
- * - `release`: the end of the session would do the same. So no caller waits for it in a known outage.
- * - `requeue`: only this process has the items. So even closing waits for it.
+ * What the work gives back, which decides who waits for it:
+ * - `release`: a lock or a leased item. The end of the session would give it back, too. So no caller waits for it in a
+ *   known outage.
+ * - `requeue`: items that only this process has. So even a store that closes waits for it.
  */
 type Duty = "release" | "requeue"
 

@@ -1,10 +1,10 @@
 /**
- * Ends dead sessions in a process that may not live for a lease.
+ * Lets short processes end dead sessions, although none of them may live for a whole lease.
  *
- * A session is *suspect* if its last heartbeat is more than a lease away by the store's clock. That clock may have jumped,
- * so this only says that a wait is worth it. The session ends when its heartbeat has stood still for a lease, by monotonic
- * clocks. A process stores how long it has watched, and a later one counts on from there. It begins to count only after it
- * has read that figure, so no time counts twice.
+ * A session is *suspect* if its last heartbeat is more than a lease away by the store's clock. That clock may have
+ * jumped, so this only says that a wait is worth it. The session ends when its heartbeat has stood still for a lease,
+ * by monotonic clocks. A process stores how long it has watched, and a later one counts on from there. It begins to
+ * count only after it has read that figure, so no time counts twice.
  */
 import * as Effect from "effect/Effect"
 import type { Key } from "../core/keys/Key.ts"
@@ -27,7 +27,10 @@ export interface Suspect {
 /** Time between two reads of a suspect's heartbeat, in milliseconds. */
 export const checkMillis = 1_000
 
-/** The figure is stored as a cleanup action that does nothing, so it disappears with the session. */
+/**
+ * The key of the time for which a suspect has been watched. That time is stored as a cleanup action that does nothing,
+ * so it disappears with the session.
+ */
 const watchedKey = (sid: string): Key => Cells.cleanupPrefix(sid) + encodePart("watched")
 
 /**

@@ -27,6 +27,8 @@ export const requeueTuple = (tx: TxView, cleanup: RequeueTuple, counts: boolean)
     tx.set(cleanup.dead, value)
     return
   }
+  // The action has the tuple's cells only for the indexes in `masks`. Any other index of the space would lack the
+  // tuple, so it is set back to `building`.
   const known = new Set(cleanup.masks)
   for (const { key } of tx.range({ start: cleanup.registry, end: prefixEnd(cleanup.registry) })) {
     if (!known.has(key)) tx.set(key, buildingValue)

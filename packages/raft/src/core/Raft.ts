@@ -297,8 +297,9 @@ const setClock = (s: State, now: number): void => {
 }
 
 /**
- * The machine may have been suspended, or somebody has set its clock forward. Only the first one lets time pass for the
- * leader, too. So the promise to it, on which its lease depends, lasts as much longer.
+ * The clock has jumped: either the machine was suspended, or somebody has set the clock forward. Only in the first case
+ * has that time passed for the leader, too. This node has promised the leader to vote for nobody for a while, and the
+ * leader's lease depends on that. So the jump does not count, and the promise lasts that much longer.
  */
 const prolongPromise = (s: State, suspended: number): void => {
   const ticks = suspended - s.suspended
@@ -326,7 +327,10 @@ const unreachable = (s: State, id: NodeId): void => {
   else resendChunks(s, peer)
 }
 
-/** The transport had no capacity for a message. All others are sent again anyway, or their requests time out. */
+/**
+ * The transport had no capacity for a message. Kinds that are not named here are sent again anyway, or their requests
+ * time out.
+ */
 const dropped = (s: State, message: Message): void => {
   if (message._tag === "Append") unreachable(s, message.to)
   else if (message._tag === "Forward") forwardDropped(s, message)

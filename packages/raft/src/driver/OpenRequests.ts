@@ -17,8 +17,9 @@ const KEPT_CAPACITY = 4096
 export class OpenRequests {
   private readonly timeoutTicks: number
   /**
-   * The requests from number `first` to `lastNumber`, in a ring. A `Map` that gains and loses entries all the time makes new
-   * tables. After the first garbage collections, each keeps the next one and its requests in memory.
+   * The requests from number `first` to `lastNumber`, in a ring. A `Map` would use more memory: one that gains and
+   * loses entries all the time makes new hash tables. After the first garbage collections, each old table keeps the
+   * next one and its requests in memory.
    */
   private ring = new Array<OpenRequest | undefined>(FIRST_CAPACITY).fill(undefined)
   private first = 1

@@ -8,7 +8,9 @@ import type { NetPort } from "../driver/Ports.ts"
 
 /** Learns the time of day of the leader. */
 export interface ClockObserver {
-  /** Called before the node asks. */
+  /**
+   * Called before the node asks the leader. Returns a mark for this moment, which `observe` gets back with the reply.
+   */
   readonly mark: () => number
   /** The leader had this time, in milliseconds since 1970, at some moment since `mark`. */
   readonly observe: (wallMillis: number, mark: number) => void

@@ -140,7 +140,7 @@ export const awaitRemoval = (
   )
 }
 
-/** Removes nobody. The leader answers with the members. */
+/** Asks the leader for the members. It is a request to remove a node that does not exist, whose reply lists them. */
 const listMembers = { _tag: "Remove", id: "" } as const
 
 /** Time between two steps of a joining node, in milliseconds. */
@@ -172,7 +172,7 @@ export const join = (
     return wasMember && !isMember
   }
   const step = Effect.gen(function* () {
-    // It was removed before it had learned that it was complete. Another request would add it again.
+    // This node was removed before it had learned that its join was complete. Another request would add it again.
     if (isRemoved()) return true
     const { contacts } = finder
     const seed = contacts[steps++ % contacts.length]

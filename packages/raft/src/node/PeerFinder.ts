@@ -49,7 +49,7 @@ export class PeerFinder {
   private readonly driver: Driver
   private readonly connections: Connections
   private readonly options: FinderOptions
-  /** By the address that each node has named as its own. */
+  /** What each other node has last said about itself, by the address that it has named as its own. */
   private readonly sightings = new Map<
     string,
     Sighting & { readonly atMillis: number; readonly problem: string | undefined }
@@ -59,7 +59,7 @@ export class PeerFinder {
   /** The members according to another node. They count while this node copies the log, which may have older ones. */
   private told: AddressBook = {}
   private readonly asking = new Set<string>()
-  /** The core gets `Abstain` only in its next cycle. */
+  /** Whether this node has decided to cast no vote. The core learns that only in its next cycle. */
   private hasAbstained = false
   private rounds = 0
   /** The last warning about the founding. */
@@ -142,7 +142,10 @@ export class PeerFinder {
     })
   }
 
-  /** An only founder with an empty disk may have lost it. It has nobody to ask, but the nodes that joined it will call. */
+  /**
+   * If this node is the only founder and its disk is empty, it may have lost the data of a cluster that still runs. It
+   * knows no other node to ask. But the nodes that joined it will call, so it waits a moment for them.
+   */
   private awaitJoiners(): Effect.Effect<void> {
     const { id, lineage, voters } = this.profile
     const isAlone = lineage === undefined && voters.length === 1 && voters[0] === id

@@ -1,4 +1,9 @@
-/** Keeps the work of a node until the application's own loop asks for it: the option `stepped`. */
+/**
+ * Keeps the work of a node until the application's own loop asks for it: the option `stepped`.
+ *
+ * An application with a loop of its own, such as a game, may want its replicated state to change only at one point of
+ * that loop. The driver defers its work through this class, which holds it until the next call of `step`.
+ */
 import type { DeferPort } from "../driver/Ports.ts"
 
 /** After this time a step begins no further work, in milliseconds. The rest waits for the next one. */

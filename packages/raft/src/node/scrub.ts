@@ -1,6 +1,6 @@
 /**
- * Reads all data of a Raft node from its disk and reports corruption, because a disk can corrupt data that nobody reads. The
- * node still has everything in memory and writes it again.
+ * Implements `RaftNode.scrub`: reads all data of a Raft node from its disk, because a disk can corrupt data that nobody
+ * reads. If something is corrupted, the node still has it in memory, and writes it again.
  */
 import * as Effect from "effect/Effect"
 import type { Driver } from "../Driver.ts"
@@ -43,17 +43,20 @@ const isSnapshotCorrupted = Effect.fnUntraced(function* (driver: Driver, storage
     const chunk = yield* read<Uint8Array | undefined>((done) => storage.readChunk({ index, offset, length }, done))
     if (chunk !== undefined) continue
     yield* nextIteration
-    // Otherwise a newer snapshot has replaced it.
+    // A chunk is also missing if a newer snapshot has replaced this one. That is no corruption.
     return driver.raft.snapshotIndex === index && driver.raft.snapshot().installing === 0
   }
   return false
 })
 
-/** Makes another snapshot. That needs another entry, so this closes a session that does not exist. */
+/**
+ * Replaces a corrupted snapshot. A new snapshot needs a new entry in the log, so this proposes one without an effect:
+ * it closes a session that does not exist.
+ */
 const replaceSnapshot = (driver: Driver): Effect.Effect<void> =>
   Effect.suspend(() => {
     driver.hint({ _tag: "Compact" })
-    // Without a leader this is refused. Then the first entry of the next leader is enough.
+    // Without a leader, the proposal is refused. The first entry of the next leader then serves as the new entry.
     driver.propose({ kind: "closeSession", ...withoutSession, data: new Uint8Array(0) }, () => {})
     return Effect.logWarning(
       `raft node "${driver.raft.id}": the snapshot on its disk is corrupted. The node makes another one. Check the disk`

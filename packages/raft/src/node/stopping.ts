@@ -18,8 +18,9 @@ const within = <A>(millis: number, start: (done: (result?: A) => void) => Cancel
   )
 
 /**
- * A follower learns of a commit only with the next message, so its snapshot could lack an acknowledged command. A read
- * brings that command. At the leader, it brings the followers theirs.
+ * Does a linearizable read before the last snapshot. A follower learns of a commit only with the next message, so its
+ * snapshot could lack an acknowledged command. The read brings it that command. If this node leads, the read tells its
+ * followers of the last commits.
  */
 const catchUp = (driver: Driver, connections: Connections, tickMillis: number): Effect.Effect<void> => {
   const { configuration, id, leader } = driver.raft

@@ -32,6 +32,7 @@ export interface Results {
   readonly Transfer: string | undefined
 }
 
+/** `number` identifies a request, and comes back with its result or its error. */
 export type ToThread = { readonly number: number; readonly request: Request } | "stop"
 
 export type FromThread =

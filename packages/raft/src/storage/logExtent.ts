@@ -3,6 +3,8 @@
  *
  * Invariants: `first <= last + 1`. `corrupted` is sorted, disjoint, not adjacent, and within `[first, last]`. Once there
  * is a snapshot, `snapshot <= last`, so the log never ends before it.
+ *
+ * A *work* (`PersistWork`) is one write that the protocol core asks for: a truncation, new entries, and a compaction.
  */
 import { maxNameChars } from "../core/membership/Configurations.ts"
 import type { CorruptedRange, IndexRange, Index, Install, PersistWork, SnapshotMeta } from "../core/Types.ts"

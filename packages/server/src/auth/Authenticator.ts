@@ -10,6 +10,10 @@ import * as StoreError from "@weft/domain/StoreError"
 import type { TokenCheck } from "../protocol/connection/tokenProof.ts"
 import * as Tokens from "./Tokens.ts"
 
+/**
+ * Who may connect. `token` has the administrator's tokens, and `users` those of each user. `admin` is the common name
+ * in the administrator's certificate. `login` is set if end users come by the application's login.
+ */
 export interface Identities {
   readonly token?: Tokens.Accepted | undefined
   readonly users?: Readonly<Record<string, Tokens.Accepted>> | undefined

@@ -1,8 +1,10 @@
 /**
- * Runs only so many checks of logins at once. After a restart, all pages connect together. In the queue of the
- * application's database, their lookups would outlast their clients, and each retry would add another one.
+ * Limits how many checks of logins run at once. After a server restarts, all pages connect together. Without a limit,
+ * their lookups would queue in the application's database until their clients have given up, and each retry would add
+ * another lookup. Here they wait instead, and the clients' addresses are served one after the other.
  *
- * A `Lane` would refuse calls that wait for long, and take a lookup for ended when its client has left.
+ * A `Lane` does not fit: it would refuse calls that wait for long, and take a lookup for ended when its client has
+ * left.
  */
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"

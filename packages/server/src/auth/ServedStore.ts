@@ -1,6 +1,9 @@
 /**
- * A store as a server hands it from one wrapper to the next. A wrapper must not pass on `sync` or `readCache`, through which
- * a caller would get around it. Clients need one thing of these for their own caches: the keys of recent commits.
+ * The type of a store that a server hands from one wrapper to the next, such as those for rights and for the audit log.
+ *
+ * A wrapper must not pass on the backend's `sync` or `readCache`, because a caller would get around the wrapper through
+ * them. But clients need one thing from these two for their own caches: the keys of recent commits. So a wrapper passes
+ * on `recentKeys` alone.
  */
 import type { Backend, ReadCache } from "@weft/domain/Backend"
 

@@ -50,8 +50,9 @@ const newsAfter = Effect.fnUntraced(function* (seen: Entry | undefined) {
 })
 
 /**
- * Call it before `authenticate`, and its result with the user. That closes the socket at once if the user was disconnected
- * in between, because `authenticate` may have read a session that has ended since.
+ * Closes a socket when its user is disconnected. Call it with the socket before `authenticate`, and call its result
+ * with the user afterwards. If that user was disconnected in between, the socket closes at once, because `authenticate`
+ * may have read a session that has ended since.
  */
 export type WatchSocket = (socket: Duplex) => (user: string | undefined) => void
 

@@ -1,4 +1,8 @@
-/** Turns the names and paths in a user's rights into ranges of keys. Pure. */
+/**
+ * Turns the names and paths in a user's rights into ranges of keys. Pure.
+ *
+ * `Access.ts` checks the reads and writes of a user against these ranges.
+ */
 import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
 import { encode, encodePart, encodeStringPrefix } from "@weft/domain/core/keys/KeyCodec"
 import { modeKinds, modesRoot, mutexTree } from "@weft/domain/core/locks/CoordinationCells"

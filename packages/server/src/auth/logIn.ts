@@ -30,7 +30,7 @@ const requestOf = ({ headers, url = "/" }: IncomingMessage, bearer: string | und
   url
 })
 
-/** The message of an error may quote a token. Its name, such as `JWTExpired`, does not. */
+/** Describes an error for the log by its name, such as `JWTExpired`. Its message could quote a token. */
 const nameOf = (error: unknown): string => {
   if (Cause.isUnknownError(error)) return nameOf(error.cause)
   return error instanceof Error ? error.name : "an error"
@@ -43,7 +43,10 @@ const refusal = (why: string): Effect.Effect<never, Reason> =>
 export const logInBy = (login: Implementation<any>, refused: Refused, queue: LoginQueue, watch: WatchSocket) => {
   const invalid = (reason: string, message: string) => Effect.as(refused({ what: "login", reason, message }), undefined)
 
-  /** A user whom the server can't check now is not logged out. Its client tries again. */
+  /**
+   * Fails with `Unavailable` when `authenticate` itself has failed. The user is then not logged out, and its client
+   * tries again.
+   */
   const broken = (why: unknown) =>
     Effect.andThen(
       invalid("Unavailable", `\`authenticate\` could not check it: ${String(why)}`),
@@ -94,7 +97,8 @@ export const logInBy = (login: Implementation<any>, refused: Refused, queue: Log
     { address, request }: { readonly address: string; readonly request: IncomingMessage },
     { bearer, user }: Claims
   ): Effect.fn.Return<Caller, Reason> {
-    // A client that began without a login stays so. Otherwise a call that it retries could take effect for two users.
+    // `user` is who the client was at its first connection, and empty if it had no login. Such a client stays without
+    // one. Otherwise a call that it retries could take effect for two users.
     const identity = user === "" ? undefined : yield* checkInQueue(request, address, bearer)
     if (user !== undefined && user !== (identity?.user ?? ""))
       return yield* refusal(

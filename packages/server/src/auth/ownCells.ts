@@ -1,13 +1,14 @@
 /**
- * Checks the sessions and tickets in a commit of a user, which `Access.ts` has checked write by write. Others rely on
- * these rules, because they clean up after the user and wait behind its tickets. Pure.
- *
- * - A session has both of its cells or none. So an observer finds it when it is dead.
+ * Checks the sessions and the tickets of locks in a commit of a user. `Access.ts` has checked each write alone, and
+ * this checks that the writes fit together. Other processes rely on these rules, because they clean up after the user
+ * and wait behind its tickets. Pure.
+ * - A session has both of its cells, `exists` and `heartbeat`, or none. So an observer finds it when it is dead.
  * - A user has at most `maxSessions` sessions. Every observer reads them all.
- * - The record of a request begins as an append, so its stamp is the user's own. The tickets with that stamp are exactly
- *   those that the record names. So a user reaches no ticket of others, and none of its own outlives its session.
+ * - The *record* of a request for a lock is the cleanup action that names its tickets. It begins as an append, so its
+ *   stamp is the user's own. The tickets with that stamp are exactly those that the record names. So a user reaches no
+ *   ticket of others, and none of its own outlives its session.
  *
- * This needs stored cells. The server reads them first, and the commit checks that they are unchanged.
+ * The check needs stored cells. The server reads them first, and the commit checks that they are unchanged.
  */
 import * as Schema from "effect/Schema"
 import type { Cell, CommitRequest, Range, Write } from "@weft/domain/core/commits/Commit"
@@ -94,7 +95,8 @@ export const checkOwnCells = (user: string, request: CommitRequest): OwnCellsChe
         (records.has(key) && (after !== undefined || version !== versionOf(key))) ||
         (key.startsWith(exists) && after !== undefined && written.has(heartbeat + key.slice(exists.length)))
     )
-    // The client has seen other cells, so it must run again. No cell has this version.
+    // The client has read other versions than the server has, so its transaction must run again. The server sends a
+    // commit that is sure to conflict instead: no cell has the version that it claims to have read.
     if (stale !== undefined) {
       const reads = [{ key: stale.key, version: Number.MAX_SAFE_INTEGER }]
       return { _tag: "Allowed", request: { ...request, reads, writes: [] } }

@@ -77,7 +77,8 @@ const cleanedUp = (writes: ReadonlyArray<Write>): ReadonlyArray<string> => {
   const owners = writes.flatMap((write) => {
     const sid =
       write._tag === "Delete" && write.key.startsWith(cleanup) ? Cells.trySidOf(write.key, cleanup) : undefined
-    // A session that a server holds for a user has a colon in place of the slash.
+    // `userOf` expects a slash after the user in the id of a session. A session that a server holds for a user has a
+    // colon there.
     return (sid && Cells.userOf(sid.replace(":", "/"))) || []
   })
   return [...new Set(owners)]
@@ -95,14 +96,17 @@ const namesOfWrite = (write: Write): ReadonlyArray<string | undefined> => {
 
 const firstName = String.fromCharCode(typeBytes.string)
 
-/** The keys that go on with the name of a collection after `at` bytes. */
+/** The ranges whose keys have the name of a collection. In each, the name begins after `at` bytes. */
 const named = ["", ...Object.values(perCollection)].map((root) => ({
   at: root.length,
   start: root + firstName,
   end: prefixEnd(root + firstName)
 }))
 
-/** `*` if the range has keys of several collections, which only a foreign client deletes at once. */
+/**
+ * Returns the name of the collection that a range of keys is in, or `undefined` for other cells of Weft. Returns `*` if
+ * the range has keys of several collections. Only a client that is not Weft's own deletes such a range.
+ */
 const nameOf = (start: Key, end: Key = successor(start)): string | undefined => {
   const keys = named.find((each) => end > each.start && start < each.end)
   if (keys === undefined) return undefined

@@ -1,4 +1,8 @@
-/** Removes the expired tuples of a space. They have no index by time, so this searches the space page by page. */
+/**
+ * Removes the expired tuples of a space. They have no index by time, so this searches the space page by page.
+ *
+ * `StoreTupleSpace.ts` runs `step` as the chore of the space. A *round* is one search from the first tuple to the last.
+ */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import { type Key, prefixEnd, successor } from "@weft/domain/core/keys/Key"

@@ -306,7 +306,7 @@ const selectorAdvice = (members: ReadonlyArray<Shape>): string =>
 const isSameType = (old: ShapeOf<"declared">, next: ShapeOf<"declared">): boolean =>
   old.id === next.id && old.of.length === next.of.length && (old.encoded === undefined) === (next.encoded === undefined)
 
-/** Whether `next` has all values of `old`, checks aside. */
+/** Whether each value of `old` is a value of `next`, checks aside. */
 const includesLeaf = (next: Shape, old: Shape): boolean => {
   if (next.t !== "leaf") return equal(old, next)
   if (old.t === "leaf" && old.kind === next.kind) return true

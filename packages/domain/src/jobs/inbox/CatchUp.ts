@@ -17,23 +17,35 @@ import type { Inbox } from "./Inbox.ts"
 import { afterBody, allowsOtherCommits, InboxProbe, restartAfter, transactionOf } from "./InboxProbe.ts"
 import { hasInbox } from "./rows.ts"
 
-/** SQL may add rows faster than a transaction can catch up. So `observe` relays again at most so often in a row. */
+/**
+ * SQL may add rows faster than a transaction can catch up. So `observe` starts at most this many further relays in a
+ * row.
+ */
 const maxFurtherRelays = 3
 
-/** No stream tells of a row. So a transaction that waits probes again after so many milliseconds, in case no worker runs. */
+/**
+ * The stream of changes does not report a row that SQL adds, and there may be no worker to relay it. So a transaction
+ * that waits for a change probes again after this time, in milliseconds.
+ */
 const waitingProbeMillis = 5000
 
 /** What a transaction knows of the inbox of one queue. */
 interface Known {
   readonly probe: InboxProbe
-  /** `forbidden`: this process may not write to the queue. */
+  /**
+   * - `unknown`: rows may wait, so the next call probes.
+   * - `relayed`: the transaction has relayed the inbox, and does not probe before its body again.
+   * - `forbidden`: the transaction can't relay, for example because this process may not write to the queue.
+   */
   state: "unknown" | "relayed" | "forbidden"
   furtherRelays: number
   /** The last attempt that has probed again. */
   checkedIn?: TxView
 }
 
-/** The callers of an engine share their relays, which would only conflict. */
+/**
+ * Relays that run side by side would only conflict. So the callers in one engine share them, and one runs at a time.
+ */
 interface Rounds {
   readonly mutex: Semaphore.Semaphore
   begun: number
@@ -51,6 +63,10 @@ export class CatchUp implements CatchesUp {
     this.inbox = inbox
   }
 
+  /**
+   * Runs `read`. If a row waits in the inbox, the attempt ends instead, and starts over after a relay. If `subject` has
+   * the id of a job, only a row with that id counts.
+   */
   before<A>(tx: TxView, read: () => A, subject?: Subject): A {
     if (!this.isEnabled || !hasInbox(tx)) return read()
     const { id, queue = this.inbox.name } = subject ?? {}
@@ -64,6 +80,7 @@ export class CatchUp implements CatchesUp {
     return restartAfter(tx, this.#relay(tx, queue, known))
   }
 
+  /** Like `before`, for a call that shows jobs to a body. The transaction probes again after that body. */
   observe<A>(tx: TxView, read: () => A, subject?: Subject): A {
     const result = this.before(tx, read, subject)
     if (this.isEnabled && hasInbox(tx) && afterBody(tx, (root) => this.#probeAgain(root, subject)))

@@ -1,8 +1,10 @@
 /**
- * Turns the rows of a queue's inbox (`core/InboxCells.ts`) into jobs.
+ * *Relays* the rows of a queue's inbox (`core/InboxCells.ts`): turns the rows that SQL has added into jobs. `Relay.ts`
+ * calls this as rows come, and `CatchUp.ts` for a call that must see them now.
  *
- * One commit deletes rows and adds their jobs, and has the rows in its read set. So each row becomes one job, however many
- * relays run or die. Each relay handles the first rows in their order, so no row passes one that it could see.
+ * One commit deletes rows and adds their jobs, and has the rows in its read set. So each row becomes one job, however
+ * many relays run or die. Each relay handles the first rows in their order, so no row passes an earlier one that the
+ * relay could see.
  *
  * A row of `toSql` has its value as `add` would store it, so any process can relay it without decoding. Other rows have
  * only JSON, which needs the queue's Schema. A row that the queue refuses moves to a list of its own, with its error.
@@ -58,7 +60,10 @@ interface Typed {
   readonly codec: RowCodec<any>
 }
 
-/** Whether an error may be the fault of one row. Any other would meet all rows, and must not refuse them. */
+/**
+ * Whether an error may be the fault of one row. Any other error would hit all rows alike, and is no reason to refuse
+ * them.
+ */
 const isOfRow = (error: StoreError): boolean => error.reason._tag === "InvalidInput" || isTooLarge(error)
 
 const jobsOf = (rows: ReadonlyArray<Row>) => rows.flatMap(({ job }) => (Result.isSuccess(job) ? [job.success] : []))
@@ -90,7 +95,10 @@ export class Inbox {
     return new Inbox(this.store, { ids: this.#queue.ids, cells: new JobStates(name) })
   }
 
-  /** A transaction would have the ranges in its read set, and conflict with each new row. */
+  /**
+   * Reads rows directly from the store. A transaction would have the ranges in its read set, and conflict with each new
+   * row.
+   */
   read(ranges: ReadonlyArray<Range>): Effect.Effect<ReadonlyArray<ReadonlyArray<Entry>>, StoreError, any> {
     return Effect.flatMap(this.store, ({ engine }: StoreShape) =>
       Effect.map(engine.backend.read({ keys: [], ranges }), (reply) => reply.ranges)
@@ -163,8 +171,9 @@ export class Inbox {
   /**
    * Adds the jobs of rows, and refuses the other rows. Returns how many fit the queue.
    *
-   * Some errors show only in the transaction, such as the id of a schedule, or an encoder that throws. The row would end each
-   * worker that meets it. Halving finds that row.
+   * Some faults of a row show only in the transaction, such as an id that belongs to a schedule, or an encoder that
+   * throws. Such a row would end each worker that meets it. So after an error, this relays each half of the rows
+   * separately, until the faulty row is alone and can be refused.
    */
   relay(rows: ReadonlyArray<Row>, listener?: Listener): Effect.Effect<number, StoreError, any> {
     if (rows.length === 0) return Effect.succeed(0)

@@ -1,6 +1,9 @@
 /**
- * Relays the rows of a queue's inbox as they come. More than one such relay would only conflict, so among workers it is the
- * scheduler's task (`Maintenance.ts`). A deploy may cure a refused row, so these are tried again.
+ * *Relays* the rows of a queue's inbox as they come: turns the rows that SQL has added into jobs (`Inbox.ts`). Several
+ * such loops would only conflict, so among workers only the scheduler runs one (`Maintenance.ts`).
+ *
+ * The queue refuses a row that does not fit, for example its Schema. A deploy may cure that, so refused rows are tried
+ * again every minute.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -29,7 +32,7 @@ const takePatienceMillis = 50
 
 /** What the relays of a queue in one engine share. */
 interface Local {
-  /** Only one of them listens. */
+  /** Held by the one relay that listens for rows. */
   readonly mutex: Semaphore.Semaphore
   /** Open when rows may have come. */
   readonly woken: Latch.Latch

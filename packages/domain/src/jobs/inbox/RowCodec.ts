@@ -19,7 +19,10 @@ import * as JobSchemas from "../types/JobSchemas.ts"
 import { tracePattern } from "../worker/observeRun.ts"
 import { fingerprintOf } from "./schemas.ts"
 
-/** Each queue relays its own rows, so a child could be done and gone before its parent arrives. A row therefore has none. */
+/**
+ * A row can't have children. Each queue relays its own rows, so a child could be done and gone before its parent
+ * arrives.
+ */
 type RowOptions = Omit<AddOptions, "children" | "onChildFailure">
 
 /** A job as a row describes it. `hasOwnId` says that the caller has chosen its id. */
@@ -33,7 +36,10 @@ export interface RelayedJob extends RowOptions {
   readonly encoded?: Uint8Array | undefined
 }
 
-/** With another codec, the store would take the bytes for one of Weft's own records. */
+/**
+ * Whether bytes have the header of a user's value. With any other codec in their header, the store would take them for
+ * one of Weft's own records.
+ */
 const isUsersValue = (bytes: Uint8Array): boolean =>
   bytes.length >= headerBytes && bytes[0]! >= codecBytes.number && bytes[0]! <= codecBytes.binary
 
@@ -86,7 +92,10 @@ const strictly = { onExcessProperty: "error" } as const
 
 const significantDigits = (number: string): string => number.replace(/e.*|[-.]/g, "").replace(/0+$/, "")
 
-/** A `bigint` of SQL would be rounded without an error, and the job would get the id of another row. */
+/**
+ * A reviver for `JSON.parse` that refuses an integer which JavaScript would round. Otherwise a `bigint` of SQL could
+ * become the id of another row without an error.
+ */
 const refuseRounding = (_key: string, value: unknown, { source = "" }: { readonly source?: string } = {}): unknown => {
   if (/^-?\d+$/.test(source) && significantDigits(source) !== significantDigits(String(value)))
     throw new RangeError(`JavaScript would round the number ${source}. Pass it as a string`)
@@ -98,7 +107,7 @@ const parse = (row: Value): unknown => {
   return JSON.parse(text, /\d{16}/.test(text) ? refuseRounding : undefined)
 }
 
-/** On one line, because tables show it. A `SchemaError` has its path on a second one. */
+/** Returns the message on one line, because tables show it. A `SchemaError` has its path on a second line. */
 const messageOf = (error: unknown): string =>
   (error instanceof Error ? error.message : String(error)).replace(/\n\s*/g, " ")
 

@@ -21,7 +21,7 @@ export interface Row {
   readonly error: string | undefined
 }
 
-/** A user who may write a queue can store anything in its inbox. */
+/** Reads a row without trusting it, because a user who may write a queue can store anything in its inbox. */
 export const rowOf = (stored: Value): Row => {
   const json = Object(Result.getOrUndefined(Result.try(() => JSON.parse(InboxCells.textOf(stored)))))
   const { addedMillis, error, id, options, value } = json

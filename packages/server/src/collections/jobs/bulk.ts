@@ -1,6 +1,8 @@
 /**
- * Changes many jobs over RPC. The client asks for one step after the other. So no call lasts long, the right is checked
- * for each step, and another server can go on after a lost connection.
+ * Implements `cancelAll`, `removeAll` and `retryAll` of a remote job queue: the server's RPC and the client's methods.
+ *
+ * The client asks for one step after the other. So no call lasts long, the right is checked for each step, and another
+ * server can go on after a lost connection.
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
@@ -12,7 +14,10 @@ import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../../client/Remote.ts"
 import { type Stub, rpc, type ServerCall } from "../Kind.ts"
 
-/** A flow may reach into other queues. The error does not name a queue of which the caller may not know. */
+/**
+ * A job's parent or children may be in other queues, so the caller needs the right to write those, too. The error names
+ * no queue, because the caller may have no right to know of it.
+ */
 const requireFlow = (server: ServerCall) => (queues: ReadonlyArray<string>) =>
   Effect.flatMap(server.offersQueue, (offers) =>
     queues.every(offers)
@@ -34,7 +39,10 @@ export const bulkTable = (h: { readonly forClients: Pick<JobsForClients<unknown,
   )
 })
 
-/** Returns what a client sends of a filter. To drop a predicate would select too many jobs. */
+/**
+ * Returns the part of a filter that a client can send. Fails if the filter has the predicate `where`: that can't be
+ * sent, and without it the filter would select too many jobs.
+ */
 export const sentCriteria = ({ criteria, where }: Search<never>): Effect.Effect<Criteria, StoreError> => {
   const message = "A client cannot send `where` to its server. Nothing was sent. Use it in a `ServerFunction`"
   return where === undefined ? Effect.succeed(criteria) : Effect.fail(invalidInput(message))

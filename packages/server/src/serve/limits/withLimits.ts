@@ -1,4 +1,9 @@
-/** Applies the limits of a server to the calls of a store. `middleware.ts` does the same for those of collections. */
+/**
+ * Applies the limits of a server to the calls of a store. `middleware.ts` does the same for those of collections.
+ *
+ * Each call gets a lane by its kind (`read`, `write`, `wait` or `upkeep`) and a size in bytes. The server's `Workload`
+ * then runs it, queues it, or refuses it.
+ */
 import * as Stream from "effect/Stream"
 import type { Backend } from "@weft/domain/Backend"
 import type { ChangesRequest, CommitRequest } from "@weft/domain/core/commits/Commit"
@@ -57,5 +62,6 @@ const bytesOfKeys = (keys: ReadonlyArray<string>): number => keys.reduce((sum, k
 
 const laneOf = (requests: ReadonlyArray<CommitRequest>): LaneName => {
   if (requests.some(({ writes }) => isUpkeepCommit(writes))) return "upkeep"
+  // A commit without an id writes nothing. It only checks its reads.
   return requests.some(({ id }) => id !== undefined) ? "write" : "read"
 }

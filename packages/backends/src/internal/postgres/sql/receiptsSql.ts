@@ -1,12 +1,17 @@
 /**
- * Which commits of a store are durable, and how a reader sees the store without the others.
+ * SQL fragments that tell which commits of a store are durable, and let a reader see the store without the others.
  *
- * A *receipt* is a row of `cells` that names a version. A synchronous transaction writes it after the commit of that version.
- * PostgreSQL shows such a row only when the disk and the synchronous standbys have it, and with it all earlier commits.
- * A batch that commits synchronously needs none: its row of the log says so.
+ * PostgreSQL shows an asynchronous commit before it is on disk, so a crash can still lose it. A *receipt* proves that a
+ * version is durable. It is a row of `cells` that names the version, and a synchronous transaction writes it after the
+ * commit of that version. PostgreSQL shows such a row only when the disk and the synchronous standbys have it, and with
+ * it all earlier commits. A batch that commits synchronously needs no receipt: its row of the log says that it is
+ * durable.
  */
 
-/** The number under which `cells` has the receipts of a store. The id of a store ends with two bits of 1. */
+/**
+ * The number under which `cells` has the receipts of a store. It is the id of no store, because the lowest two bits of
+ * each id are 1.
+ */
 export const receiptStoreOf = (id: string): string => `${id} - 2`
 
 /** The highest durable version of the store `s`, whose last row of the log is `l`. */
@@ -19,7 +24,10 @@ export const durableVersion = (schema: string): string => `coalesce(case when l.
 /** Whether the store `head` has waited too long for a receipt. A session has ended, or a standby is away. */
 export const isOverdue = `(head.durable < head.version and head.waits_since < statement_timestamp() - interval '5 seconds')`
 
-/** For the next row of the log. If each batch began the wait anew, a store with steady commits would never be overdue. */
+/**
+ * The value of `waits_since` for the next row of the log: since when the store has waited for a receipt. If each batch
+ * began the wait anew, a store with steady commits would never be overdue.
+ */
 export const waitsSince = `case when head.durable < head.version and head.durable = head.logged_durable then head.waits_since end`
 
 /** The key has the id of the transaction, so that two receipts for one version don't wait for each other. */

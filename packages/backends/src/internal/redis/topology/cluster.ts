@@ -14,7 +14,7 @@ import { Primary, type Route, type Topology } from "../connections/Primary.ts"
 import { slotCount, slotOf } from "../keys.ts"
 import { ClosedError, failureOf, ignore, isTransient, NotSent, textOf } from "../redisError.ts"
 
-/** A call follows so many redirections at once. After that it fails, and is sent again after a backoff. */
+/** A call follows at most this many redirections in a row. After that it fails, and is sent again after a backoff. */
 const maxRedirections = 3
 
 const { backoffMillis, checkMillis } = timeoutsOf()
@@ -85,7 +85,7 @@ class Cluster implements Topology {
       if (kind === undefined || redirections === maxRedirections) throw error
       const next = addressOf([host!, Number(port)], address)
       if (kind === "MOVED") this.owners[Number(slot)] = next
-      // While a slot moves, its next primary takes only the command that follows this one.
+      // `ASK`: the slot is moving. Its next primary accepts a command for it only directly after `ASKING`.
       else this.nodeAt(next).link.ask(["ASKING"]).catch(ignore)
       return this.send(next, args, raw, redirections + 1)
     })
@@ -113,7 +113,8 @@ class Cluster implements Topology {
     }
     const node = { link, primary, close }
     this.nodes.set(address, node)
-    // A store may come here with its slot, long after it was opened.
+    // The slot of a store may move to this node long after the store was opened. So each new node gets its health check
+    // here.
     primary.health.start().catch(ignore)
     return node
   }
@@ -134,7 +135,7 @@ class Cluster implements Topology {
    */
   async readSlots(suspect?: string): Promise<void> {
     const { clients, members } = this
-    // A partitioned node knows only the old primaries, so another one is the first each time.
+    // A node that is cut off from the others knows only the old primaries. So each refresh begins with another node.
     const first = this.refreshes++ % Math.max(1, members.length)
     const rotated = [...members.slice(first), ...members.slice(0, first)].map(clients.nodeAt)
     const targets = [...rotated, ...clients.seeds.filter(({ address }) => !members.includes(address))]
