@@ -1,19 +1,23 @@
 /**
- * Decides of which channels a `ReadCache` hears the changed keys, and knows since when it has heard all of each. Pure.
+ * Decides which changes a `ReadCache` asks its store for. The cache *hears* a channel if each response brings the keys
+ * that other processes have changed in it. This class also knows since when the cache has heard all of each channel.
+ * Pure.
  *
- * Hearing a channel keeps its cached cells usable beside the commits of others, and costs their keys. Workers that share a
- * queue would each get all keys of all others, and hardly read one of them: with 16 workers, a job cost 13 times the bytes.
- * So a channel has a credit. Each key costs 1, and a lookup that needs the keys earns about what a miss would cost. A channel
- * without credit is not heard. The store searches its log for a quiet channel, too, so the heard channels share that cost.
+ * Hearing a channel keeps its cached cells usable beside the commits of others, but their keys must be sent. Workers
+ * that share a queue would each get all keys of all others, and hardly read one of them: with 16 workers, a job cost 13
+ * times the bytes. So a channel has a *credit*. Each key costs 1, and a lookup that needs the keys earns about what a
+ * miss would cost. A channel without credit is not heard. The store searches its log for a quiet channel, too, so the
+ * heard channels share that cost.
  *
- * The new values of these keys have a second credit. A commit earns some if it has read a cell that another process had changed,
- * because that value has saved, or would have saved, a round trip. A reader earns none: it has to ask the store anyway.
+ * A response can also bring the new values of the changed keys. For that, a channel has a second credit. A commit earns
+ * some if it has read a cell that another process had changed, because that value has saved, or would have saved, a
+ * round trip. A transaction that only reads earns none: it has to ask the store anyway.
  */
 import type { CommitKeys, Entry } from "../core/commits/Commit.ts"
 import type { Version } from "../core/commits/Version.ts"
 import { type Channel, everything, prefixesOf, prefixOf } from "../core/keys/Channels.ts"
 
-/** What a channel begins with, and the most that it saves up, in keys. */
+/** The credit that a channel begins with, and the most that it saves up, in keys. */
 const firstCredit = 128
 const maxCredit = 4096
 
@@ -55,7 +59,9 @@ interface Used {
   earnedAt: number
 }
 
-/** What follows from the credits. Most calls change nothing of it. */
+/**
+ * Which channels the calls ask for, as follows from the credits. It is kept, because most calls change nothing of it.
+ */
 interface Selection {
   /** The channels that have credit. */
   readonly heard: ReadonlyArray<Used>

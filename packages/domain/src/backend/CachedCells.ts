@@ -1,9 +1,10 @@
 /**
- * The cells of a `ReadCache`, in two segments: those that the process has read, and those that only commits have brought. Pure.
+ * The cells of a `ReadCache`, in two segments: those that the process has read, and those that it has only written or
+ * been told of. Pure.
  *
- * Most new orders and log lines are never read. In one segment, they would push out what the process reads all the time: an
- * order with an invoice of 40 kB took 2.4 calls instead of 1. But a process may also fill a map, and read it later. So unread
- * cells get all memory that the others leave, and leave first.
+ * Most new orders and log lines are never read. In one segment, they would push out what the process reads all the
+ * time: an order with an invoice of 40 kB took 2.4 calls instead of 1. But a process may also fill a map, and read it
+ * later. So unread cells get all memory that the read ones leave, and are evicted first.
  */
 import type { Cell } from "../core/commits/Commit.ts"
 import type { Version } from "../core/commits/Version.ts"
@@ -19,7 +20,10 @@ export interface CachedCell extends Cell {
   readonly knownAt: Version
   /** Whether a read has found the key absent, and the cache had nothing of it before. An insert begins with such a read. */
   readonly isFirstMiss: boolean
-  /** Set if another process has changed it since a commit of this one has last read it: whether its value came with that news. */
+  /**
+   * Set if another process has changed the cell since a commit of this process has last read it. `true` if the store
+   * has sent the new value together with the changed key. `CacheInterest.ts` learns from this whether such values pay.
+   */
   wasSent: boolean | undefined
 }
 

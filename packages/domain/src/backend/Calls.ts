@@ -1,11 +1,11 @@
 /**
- * Starts the calls of a store, and knows how much company a request usually has.
+ * Starts the calls of a store, and knows how much *company* a request usually has: how many requests are open at once.
  *
- * Concurrent requests share a call if the first one waits for an iteration of the event loop. A lone request would wait for
- * nothing, so its caller starts the call at once.
+ * Concurrent requests can share a call if the first one waits for an iteration of the event loop. A lone request would
+ * wait for nothing. So while there is no company, its caller starts the call at once.
  *
- * Even that call has a fiber of its own. It must outlive an interrupted caller, must end when the store closes, and must
- * not see the caller's services, such as a SQL transaction or a `TestClock`.
+ * Even that call has a fiber of its own. It must outlive an interrupted caller, must end when the store closes, and
+ * must not see the caller's services, such as a SQL transaction or a `TestClock`.
  */
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"

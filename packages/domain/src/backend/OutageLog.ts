@@ -1,10 +1,12 @@
 /**
  * Logs once when an outage begins, and once when it has ended, however many calls fail.
  *
- * A store on a network retries a call for half a minute before it fails. So such a store has the log, tells it of each
- * failed attempt, and shares it with its engines. One failed attempt is no outage: the log first asks the store itself.
+ * A store on a network retries a call for half a minute before the call fails. To warn sooner, such a store owns the
+ * log, tells it of each failed attempt, and shares it with its engines. One failed attempt is no outage: the log first
+ * sends a *probe*, a cheap call of its own.
  *
- * Some calls may fail for ever while the store answers others. The log goes on asking then, so that it sees the next outage.
+ * Some calls may fail for ever while the store answers others. The log then goes on probing, so that it sees the next
+ * outage.
  */
 import * as Effect from "effect/Effect"
 import { hasCode, isOutage } from "./errors.ts"
@@ -12,7 +14,10 @@ import { hasCode, isOutage } from "./errors.ts"
 /** Between two probes, in milliseconds. Each loop that still fails has retried in this time (`Outages.ts`). */
 const roundMillis = 1_500
 
-/** A probe is late after another round. That is counted in so many steps, because this process may itself be blocked. */
+/**
+ * A probe is late if it has no answer after another `roundMillis`. That time is slept in this many steps, so that a
+ * block of this process's own event loop does not count as the store's delay.
+ */
 const stepsPerRound = 6
 
 /** If the store answers so many probes in a row while failures go on, these concern only some calls. */

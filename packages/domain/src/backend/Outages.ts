@@ -25,7 +25,10 @@ const maxBackoffMillis = 1_000
 /** Whether a caller would rather wait than fail. After `CommitUnknown`, its calls then find out their outcome. */
 export const IsPatient = /* @__PURE__ */ Context.Reference<boolean>("@weft/IsPatient", { defaultValue: () => false })
 
-/** A fiber looks up all its settings again in each new context. So a consumer gets the same context for each take. */
+/**
+ * Adds `IsPatient` to a context. A fiber looks up all its settings again in each new context. So the result is
+ * memoized, and a consumer gets the same context for each take.
+ */
 const patientContext = /* @__PURE__ */ memoize((context: Context.Context<any>) => Context.add(context, IsPatient, true))
 
 export const asPatient = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
@@ -94,7 +97,8 @@ export class Outages {
         if (this.owner.isClosed()) return yield* this.owner.closedError()
         if (StoreError.is(error) && error.isOutage) this.owner.log.callFailed(error.message)
         const nowMillis = Number(yield* Clock.monotonicTimeNanos) / 1e6
-        // A wait does not return when the store is back. So a try that has lasted counts as a success.
+        // When the store is back, a wait for a change just goes on, and reports no success. So a try that has lasted
+        // counts as one, and the backoff begins anew.
         const hasLasted = nowMillis - retryAtMillis > maxBackoffMillis
         millis = hasLasted ? firstBackoffMillis : Math.min(2 * millis, maxBackoffMillis)
         retryAtMillis = nowMillis + millis

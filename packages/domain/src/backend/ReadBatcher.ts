@@ -1,6 +1,6 @@
 /**
  * Combines the reads of many fibers into few calls to a remote store, and keeps a `ReadCache` up to date with the
- * responses. A read without company is sent at once (`Calls.ts`).
+ * responses. If reads have lately come one at a time, a read is sent at once (`Calls.ts`).
  *
  * A read never joins a call that was sent already. So it sees every commit that was acknowledged before it.
  */

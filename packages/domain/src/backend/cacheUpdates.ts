@@ -18,7 +18,10 @@ export interface CacheRequest {
   readonly valueChannels?: ReadonlyArray<Channel> | undefined
 }
 
-/** What a response of the store says about its commits. */
+/**
+ * What a response of the store says about its commits. Those up to `missedUpTo` were made outside this call, and the
+ * later ones by this call.
+ */
 export interface CacheUpdate {
   readonly version: Version
   /**

@@ -1,4 +1,7 @@
-/** What a process says when it has reached another store, or its own has lost commits. */
+/**
+ * The messages for a process whose address now leads to another store than the one it has opened, or whose store has
+ * lost commits.
+ */
 import type { LostCommits } from "../core/StoreIdentity.ts"
 import { denied } from "./errors.ts"
 import type { StoreError } from "./StoreError.ts"

@@ -1,4 +1,7 @@
-/** Reads and change streams of a store that outlive its outages. Streams and scans use these. */
+/**
+ * Wraps the `read` and the `changes` of a store so that they outlive its outages: a read is retried, and a stream of
+ * changes goes on after the last change that it has delivered. Streams and scans use these.
+ */
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import type { Backend } from "./Backend.ts"
@@ -23,6 +26,8 @@ export const patientReads = (backend: Reads, outages: Outages, closed: Effect.Ef
           return changes
         })
       })
+      // If a server refuses a new stream because it has too many, the caller gets that error. A stream that has run
+      // before retries.
       const isNew = () => opened === 1 && from === request.from
       return outages.retryStream(
         Stream.transformPull(rest, (pull) => Effect.succeed(Effect.raceFirst(closed, pull))),

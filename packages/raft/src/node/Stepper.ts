@@ -1,8 +1,6 @@
 /**
- * Keeps the work of a node until the application's own loop asks for it: the option `stepped`.
- *
- * An application with a loop of its own, such as a game, may want its replicated state to change only at one point of
- * that loop. The driver defers its work through this class, which holds it until the next call of `step`.
+ * Implements the option `stepped`, with which a node works only when the application's own loop calls `step`. The
+ * driver defers all its work through this class, which holds it until then.
  */
 import type { DeferPort } from "../driver/Ports.ts"
 

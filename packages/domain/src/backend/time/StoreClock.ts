@@ -9,7 +9,10 @@ export const monotonicMillis = (clock: Clock.Clock): number => Number(clock.mono
 /** The wall clock of a process counts as right if it is this close to the estimate, in milliseconds. */
 const roundingMillis = 2
 
-/** The estimate stands still rather than go back by less than this, in milliseconds. More than this is a jump. */
+/**
+ * If the estimate would go back by less than this, in milliseconds, it stands still instead. A larger difference counts
+ * as a jump of the clock.
+ */
 const jumpMillis = 1_000
 
 /** Clocks drift apart by up to 60 ms in this time, so an older estimate is renewed. In milliseconds. */

@@ -53,7 +53,10 @@ export const findJob = ({ cells, ids }: JobIds, tx: TxView, id: string): StoredJ
 export const findAddedJob = <A>(queue: JobQueue<A>, tx: TxView, id: string): StoredJob | undefined =>
   queue.catchUp.observe(tx, () => findJob(queue, tx, id), { id })
 
-/** The key under which a transaction remembers that it has seen the value of a job, wherever that is stored. */
+/**
+ * A transaction remembers if it has seen only a part of a value that a newer Schema has written (`newerReads`). For the
+ * value of a job it uses this key, wherever that value is stored.
+ */
 const sightingKey = ({ jobs }: JobQueue<unknown>["cells"], id: string) => jobs + encodePart(id)
 
 /**

@@ -3,6 +3,8 @@
  * or of the one that replaces it (`outcomes.ts`). The wait reads only cells of this id, so other jobs don't wake it.
  *
  * A row of the inbox is newer than any job with its id. So the caller first waits until that row is relayed.
+ *
+ * Jobs with the same id are told apart by their *serial*, a number that grows with each of them.
  */
 import * as Effect from "effect/Effect"
 import { undecodable } from "../../backend/errors.ts"

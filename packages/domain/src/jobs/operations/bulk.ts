@@ -1,12 +1,15 @@
 /**
- * Runs one step of `retryAll`, `cancelAll` or `removeAll`. A step reads a stretch of a list (`findJobs.ts`). A second
- * transaction then reads the jobs that matched by their keys, tests them again, and changes them. That set is fixed, and
- * each job that a worker takes drops out of it. So the conflicts of a step come to an end.
+ * Runs one step of `retryAll`, `cancelAll` or `removeAll`. `bulkSteps.ts` asks for one step after the other, and hands
+ * on a cursor.
+ *
+ * A step first reads a *stretch* of one state's list of jobs: as many entries as fit one read (`findJobs.ts`). A second
+ * transaction then reads the jobs that matched by their keys, tests them again, and changes them. That set is fixed,
+ * and each job that a worker takes drops out of it. So the conflicts of a step come to an end.
  *
  * Cancels and removals go through a list backwards. They then move away from where jobs arrive, and meet the workers
- * only at the end. They also reach a parent before its children, and a group's wait queue before its slots. Retries must
- * keep the order of their jobs, so they go forwards, up to the key that was the last when the call began. A parent that
- * comes before its children waits for another pass.
+ * only at the end. They also reach a parent before its children, and a group's wait queue before its slots. Retries
+ * must keep the order of their jobs, so they go forwards, up to the key that was the last when the call began. A parent
+ * that comes before its children is left for another pass through the lists.
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
@@ -71,8 +74,9 @@ type Cursor = typeof Cursor.Type
 const CursorText = Schema.StringFromBase64Url.pipe(Schema.decodeTo(Schema.fromJsonString(Cursor)))
 
 /**
- * A child that ends reads the last pending child of its parent (`flows.ts`). Backwards, each child would have to read
- * past all those that the step has ended, in one more round trip. So the children of a step end last, in their order.
+ * Reorders the jobs of a backward step, so that children end last, and forwards. A child that ends reads the last
+ * pending child of its parent (`flows.ts`). Backwards, each child would have to read past all those that the step has
+ * ended, in one more round trip.
  */
 const childrenForwards = <J extends { readonly job: StoredJob }>(backwards: ReadonlyArray<J>): ReadonlyArray<J> => {
   const isLeaf = ({ job: { record } }: J) => record.parents !== undefined && record.children === undefined

@@ -1,13 +1,16 @@
 /**
- * Decides which version of an application's schedules is in force. During a deploy, old and new processes start and
- * restart side by side. If each start set its schedules, these would flap. No clock can tell which version is meant either,
- * because a rollback brings back an older one. So one cell remembers the digests of the latest sets, and the rules are:
+ * Decides which version of an application's schedules is in force. A *set* is the list of schedules that a process
+ * passes to `declareSchedules`.
  *
- * 1. A set that the cell does not know is new, and takes effect when its process starts.
- * 2. A process with a set that was replaced opens a *challenge*. Any process with the set in force answers it.
- * 3. If a challenge has had no answer for some time, the challenger's set takes effect (`keepDeclared.ts`).
- * 4. After `deployMillis` without a change or a new challenge, the deploy is over, and earlier sets count as new. A release
- *    that deletes the schedule that was added last has such a set. Its processes may be too short for a challenge.
+ * During a deploy, old and new processes start and restart side by side. If each start wrote its set, the schedules
+ * would flap. No clock can tell which set is meant either, because a rollback brings back an older one. So one cell
+ * remembers the digests of the latest sets, and the rules are:
+ * - A set that the cell does not know is new, and takes effect when its process starts.
+ * - A process with a set that was replaced opens a *challenge*. Any process with the set in force answers it.
+ * - If a challenge has had no answer for some time, the challenger's set takes effect (`keepDeclared.ts`).
+ * - After `deployMillis` without a change or a new challenge, the deploy is over, and earlier sets count as new. For
+ *   example, a release that deletes the schedule that was added last has an earlier set again. Its processes may not
+ *   live long enough to win a challenge.
  *
  * While all processes agree, they only read the cell.
  */
@@ -28,7 +31,10 @@ import { type PlannedSchedule, planSchedule, putSchedule } from "./repeat.ts"
 /** How many sets the cell remembers. An older set counts as new. */
 const maxKnownSets = 32
 
-/** Twice the time for which Kubernetes may wait before it restarts an old process. */
+/**
+ * A deploy counts as over after this time, in milliseconds. It is twice as long as Kubernetes may wait before it
+ * restarts an old process.
+ */
 const deployMillis = 600_000
 
 const plan = <A>(queue: JobQueue<A>, tx: TxView, set: string, schedules: ReadonlyArray<DeclaredSchedule<A>>) => {
@@ -40,7 +46,10 @@ const plan = <A>(queue: JobQueue<A>, tx: TxView, set: string, schedules: Readonl
   })
 }
 
-/** Neither the order of the schedules nor the number of the queue's Schema makes another set. */
+/**
+ * Returns the digest of a set. It depends neither on the order of the schedules, nor on the number of the queue's
+ * Schema.
+ */
 const digestOf = (planned: ReadonlyArray<PlannedSchedule>): string => {
   const lines = planned.map(({ id, record: { group, maxAttempts, name, priority, timeout }, schedule, value }) =>
     JSON.stringify([
@@ -82,7 +91,10 @@ const apply = <A>(
   return [...ids]
 }
 
-/** One look of a process. `last` is `undefined` when the process starts. */
+/**
+ * Applies the rules above once. A process calls this when it starts, with `last` as `undefined`, and then again and
+ * again with what it has last learned.
+ */
 export const declareSchedules = <A>(
   queue: JobQueue<A>,
   tx: TxView,

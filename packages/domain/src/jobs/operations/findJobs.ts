@@ -1,6 +1,6 @@
 /**
- * Finds the jobs that match a filter. One transaction that read a long list would keep conflicting with the workers. So
- * a search reads *stretches* of a list, each with one read of the store.
+ * Finds the jobs that match a filter, for `list` and for `bulk.ts`. One transaction that read a long list of jobs would
+ * keep conflicting with the workers. So a search reads the list in *stretches*, each with one read of the store.
  */
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"

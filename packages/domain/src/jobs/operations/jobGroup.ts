@@ -1,4 +1,8 @@
-/** Implements `DJobs.group`: the controls and the counts of one group. */
+/**
+ * Implements `DJobs.group`: the controls and the counts of one group.
+ *
+ * The controls are stored in the group's *gate*: one cell with its pause, its hold and its rate limit (`gates.ts`).
+ */
 import { invalidInput } from "../../backend/errors.ts"
 import { millisOf } from "../../backend/input/durations.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"

@@ -1,6 +1,9 @@
 /**
- * The caller's side of `declareSchedules`: declares a set, and then keeps asking whether it is in force. Clients of a
- * server use this too, so it imports nothing of the engine. `declaredSchedules.ts` has the rules.
+ * The caller's side of `declareSchedules`. It declares a set of schedules, and then asks every 15 seconds whether that
+ * set is in force. One such question is a *look*. If another set is in force, the process opens a *challenge*, which it
+ * wins unless a process with that other set answers. `declaredSchedules.ts` has the rules.
+ *
+ * Clients of a server use this too, so it imports nothing of the engine.
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"

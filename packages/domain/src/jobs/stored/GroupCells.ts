@@ -1,6 +1,7 @@
 /**
- * The cells that follow from the jobs of a group: their slots, and what counts them. `JobCells` keeps these in step with
- * the entries. A group without unfinished jobs has none of them.
+ * The cells that follow from the jobs of a group. A group lets only so many of its jobs run at once: each of these has
+ * a *slot*, and the others are in the group's *wait queue*. This has the cells of the slots, and those that count the
+ * other jobs. `JobCells` keeps them in step with the jobs. A group without unfinished jobs has none of them.
  */
 import type { Range } from "../../core/commits/Commit.ts"
 import type { Key } from "../../core/keys/Key.ts"

@@ -130,8 +130,8 @@ class Cluster implements Topology {
   }
 
   /**
-   * Asks the nodes one after the other, and `suspect` last. Each has a head start, so a silent one delays the next only
-   * that long.
+   * Finds out which node has each slot. Asks one node after the other, and `suspect` last, until one answers. Each is
+   * asked `checkMillis` after the one before, so a silent node delays the result only that long.
    */
   async readSlots(suspect?: string): Promise<void> {
     const { clients, members } = this
