@@ -55,7 +55,9 @@ class TurnGranter {
     if (use === undefined) return this.#store.commit(requests)
     return Effect.suspend(() => {
       const taken = this.#queue.size === 0 ? [] : requests.map((request) => this.#queue.takenKeyOf(request))
-      // A seal rejects an id, unless an earlier copy has taken effect. Requests that depend on it have no effect either.
+      // A request that writes a key of another client's turn must be rejected. But it may be a copy of a request that
+      // has taken effect already. So it goes to the store as a *seal*, which rejects its id unless an earlier copy has
+      // taken effect. Requests that depend on a rejected one have no effect either.
       const sent = requests.map((request, i): CommitRequest =>
         taken[i] === undefined ? { ...request, turn: undefined } : { ...request, turn: undefined, seal: true }
       )

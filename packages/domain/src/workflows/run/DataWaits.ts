@@ -82,7 +82,8 @@ export class DataWaits {
       [Effect.map(queue.get(ref[1]), Option.getOrUndefined), journal.has([...ref, "step", key]), queue.controls],
       together
     )
-    // A signal, a time limit or an interrupt has come first if the job is due.
+    // If the job is due already, a signal, a time limit or an interrupt has come before this data. The step may no
+    // longer be wanted then, and only a run can decide that.
     const isAsleep = job?.state === "delayed" && job.failure === undefined && Math.floor(job.readyMillis) > entry.at
     if (!isAsleep || isStored || isPaused) return yield* Effect.fail(needsRun)
     yield* Effect.all([journal.set([...ref, "step", key], entry), this.forget(wait), queue.retry(ref[1])])

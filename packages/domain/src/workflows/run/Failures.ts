@@ -44,7 +44,7 @@ const mayReactTo = (failed: Failed, step: OuterStep | undefined): boolean =>
   failed.coroutine.step === step || (step?.interruption !== undefined && mayReactTo(failed, step.coroutine.step))
 
 export class Failures {
-  /** By the names that operators use, the latest last. */
+  /** The failures, by the names that operators use for them. The latest comes last. */
   readonly #all = new Map<string, Failed>()
 
   /** `inner` is the repair of what has failed inside a step or a race. */

@@ -8,7 +8,9 @@ export class ReceivedSignals {
   readonly #outer: ReceivedSignals | undefined
   /** How many the outer coroutine had when this one began. Later ones have come side by side with this coroutine. */
   readonly #inherited: number
-  /** For each attempt and label, how many came before it. */
+  /**
+   * The order in which the signals were received. The key is the attempt of `Activity.retry`, and the signal's label.
+   */
   readonly #positions = new Map<string, number>()
 
   constructor(outer: ReceivedSignals | undefined) {

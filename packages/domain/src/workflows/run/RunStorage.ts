@@ -34,7 +34,13 @@ export class RunStorage {
   readonly #run: Run
   readonly #limit = new StepLimit(maxChanges)
   #hasAdvanced = false
-  /** `read`: the run has not waited since it has read its inbox. `watched`: a fiber will report the next entry. */
+  /**
+   * What the run knows of its inbox:
+   * - `read`: the run has read the inbox, and has not waited or committed since.
+   * - `unknown`: an entry may have arrived since.
+   * - `watched`: a fiber waits for the next entry (`watchInbox`).
+   * - `hasNews`: an entry has arrived, and the run must read the inbox before its next move.
+   */
   inbox: "read" | "unknown" | "watched" | "hasNews" = "read"
   /**
    * The store's time just before the inbox was last read. The run knows all signals up to this time. A sleep that is
@@ -106,7 +112,11 @@ export class RunStorage {
     return Effect.andThen(shared.executions.journal.set([...ref, kind, name], entry), Tx.onCommit(learn))
   }
 
-  /** A job with many crashes backs off for hours, and is dead in the end. A checkpoint with a new step resets that count. */
+  /**
+   * Saves a checkpoint of the job, once in each run after the first. A job that crashes often backs off for hours, and
+   * is dead in the end. A long execution that still completes steps should not die that way, and a checkpoint resets
+   * the count.
+   */
   readonly noteProgress = Effect.gen(() => this.#noteProgress());
 
   *#noteProgress() {
