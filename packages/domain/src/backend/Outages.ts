@@ -47,6 +47,11 @@ export class Outages {
     this.owner = owner
   }
 
+  /** Whether the store is known not to answer. */
+  get isDown(): boolean {
+    return this.owner.log.isDown
+  }
+
   /**
    * Runs `self` again after each transient error. Pass `isOutage` only if `self` is idempotent, because that also retries
    * after `CommitUnknown`. Fails with `Closed` once the owner has closed.

@@ -39,7 +39,12 @@ export class AlreadyHeld extends Schema.TaggedError<AlreadyHeld>()("AlreadyHeld"
 /** The lock did not become free in time. The request got no lock. */
 export class LockTimeout extends Schema.TaggedError<LockTimeout>()("LockTimeout", {
   message: Schema.String,
-  timeoutMillis: Schema.Number
+  timeoutMillis: Schema.Number,
+  /**
+   * Whether the request was waiting for other holders. Reports count that as an expected error. If `false`, the store did
+   * not answer in time, which is a fault.
+   */
+  wasWaiting: Schema.Boolean
 }) {}
 
 /** Any failure of a lock. Catch one reason by `Effect.catchReason("LockError", "Deadlock", ...)`. */

@@ -242,7 +242,7 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
           }
           const deadlockCheck = waiting.holding.length === 0 ? Effect.void : held.failOnDeadlock()
           const granted = patiently(store, held.awaitGrant(this.maxWaiters))
-          return Effect.as(Effect.andThen(deadlockCheck, limitWait(granted, options.deadline)), held)
+          return Effect.as(Effect.andThen(deadlockCheck, limitWait(requester, granted, options.deadline)), held)
         }
       )
     })

@@ -1,6 +1,6 @@
 /** Tells the errors that an application expects from *faults*, and names both for reports. */
 import * as Cause from "effect/Cause"
-import { hasProperty } from "effect/Predicate"
+import { hasProperty, isTagged } from "effect/Predicate"
 import * as Result from "effect/Result"
 import { hasCode, isDenial } from "../backend/errors.ts"
 import { StoreError } from "../backend/StoreError.ts"
@@ -19,10 +19,18 @@ const faultTags: ReadonlySet<unknown> = new Set([
 
 const builtInErrors: ReadonlySet<unknown> = new Set([Error, RangeError, SyntaxError, TypeError])
 
+/** Whether a wait for data or for a lock has ended at the limit that its caller has set, while the store was well. */
+export const isEndOfWait = (error: unknown): boolean => {
+  const timeout = isTagged(error, "LockError") && hasProperty(error, "reason") ? error.reason : error
+  const isTimeout = isTagged(timeout, "TransactionTimeout") || isTagged(timeout, "LockTimeout")
+  return isTimeout && hasProperty(timeout, "wasWaiting") && timeout.wasWaiting === true
+}
+
 /** A duplicate or a missing right is an answer to the caller, and a closed store the end of its process. */
 const isUnexpected = (error: unknown): boolean => {
   if (StoreError.is(error))
     return !isDenial(error) && error.reason._tag !== "NotUnique" && error.reason._tag !== "Closed"
+  if (isEndOfWait(error)) return false
   return hasProperty(error, "_tag") ? faultTags.has(error._tag) : builtInErrors.has(error?.constructor)
 }
 

@@ -296,11 +296,17 @@ it.live(
       const app = {
         buy: ServerFunction.make("buy", by(Effect.fail("sold out"))),
         pay: ServerFunction.make("pay", by(Effect.die("a bug"))),
+        poll: ServerFunction.make("poll", {
+          payload: {},
+          success: Schema.Void,
+          timeout: 1,
+          run: () => Effect.flatMap(stock.has("tea"), Tx.check)
+        }),
         find: ServerQuery.make("find", by(Effect.fail("not found"))),
         board: ServerQuery.make("board", by(Effect.die("a bug"))),
         mean: ServerQuery.make("mean", by(Effect.succeed(0.5)))
       }
-      const { board, buy, find, mean, pay } = Collections.remote(app)
+      const { board, buy, find, mean, pay, poll } = Collections.remote(app)
       const calls = [buy({}), pay({}), mean({}), ...[find, board, mean].map(({ live }) => Stream.runHead(live({})))]
       yield* Effect.gen(function* () {
         const { address } = yield* SocketServer
@@ -309,6 +315,8 @@ it.live(
           Effect.forEach(calls, (call) => Effect.exit<unknown, unknown, Collections.Remote>(call)),
           connection
         )
+        // A wait that reaches its limit is no problem.
+        assert.deepInclude(yield* Effect.provide(Effect.flip(poll({})), connection), { wasWaiting: true })
       }).pipe(Effect.provide(StoreServer.layerWith(app, { port: 0 })))
       assert.sameMembers(
         (yield* problems).map((line) => line.split(" · ")[1]),

@@ -135,7 +135,7 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
           if (queued.isGranted) return Effect.succeed(held)
           const deadlockCheck = wanted.holding.length === 0 ? Effect.void : held.failIfNeverGranted()
           const granted = patiently(store, held.awaitGrant(maxWaiters))
-          return Effect.as(Effect.andThen(deadlockCheck, limitWait(granted, options.deadline)), held)
+          return Effect.as(Effect.andThen(deadlockCheck, limitWait(requester, granted, options.deadline)), held)
         }
       )
     )

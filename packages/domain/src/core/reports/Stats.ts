@@ -19,7 +19,7 @@ import * as Histogram from "./Histogram.ts"
  * | `offer`, `take` | the queue, tuple space or topic | an attempt that adds or takes items, or moves a subscription |
  * | `handler` | the queue, tuple space or topic | the handling of an item or a message |
  * | `lock` | as `lockName` gives it | `withLock`, or `withLockIfFree` that has got the lock |
- * | `skip` | the same | `withLockIfFree` that has not |
+ * | `skip` | the same | `withLockIfFree` that has not, or a wait that has reached its `timeout` |
  * | `refusal` | the reason | something that a server has refused |
  * | `clock` | the process | a report from a process whose clock is off |
  */

@@ -10,17 +10,21 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { Grace } from "../../transaction/client/Grace.ts"
 import type { LockError } from "../LockTree.ts"
-import { timedOut } from "./lockErrors.ts"
+import { timedOut, unanswered } from "./lockErrors.ts"
 
 export class RequestDeadline {
   readonly #clock: Clock.Clock
   readonly #endMillis: number
-  readonly fail: Effect.Effect<never, LockError>
+  /** Fails a request that has waited for other holders. */
+  readonly failWaiting: Effect.Effect<never, LockError>
+  /** Fails a request to which the store has not responded. */
+  readonly failUnanswered: Effect.Effect<never, LockError>
 
   constructor(label: string, timeoutMillis: number, clock: Clock.Clock) {
     this.#clock = clock
     this.#endMillis = monotonicMillis(clock) + timeoutMillis
-    this.fail = Effect.failSync(() => timedOut(label, timeoutMillis))
+    this.failWaiting = Effect.failSync(() => timedOut(label, timeoutMillis))
+    this.failUnanswered = Effect.failSync(() => unanswered(label, timeoutMillis))
   }
 
   get leftMillis(): number {
@@ -32,7 +36,7 @@ export class RequestDeadline {
   /** Calls to the store also get the grace period. Otherwise a free lock could not be had in less than a round trip. */
   limitCalls<A, E, R>(calls: Effect.Effect<A, E, R>, grace: Grace): Effect.Effect<A, E | LockError, R> {
     const over = Effect.andThen(this.passed, grace.waitUnlessDown(Effect.never))
-    return Effect.raceFirst(calls, Effect.andThen(over, this.fail))
+    return Effect.raceFirst(calls, Effect.andThen(over, this.failUnanswered))
   }
 }
 

@@ -1,10 +1,11 @@
 /** Counts the work under a lock for the reports of this process. */
+import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import * as Option from "effect/Option"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import { countExit } from "../../observe/counted.ts"
+import { isEndOfWait } from "../../observe/faults.ts"
 import * as ClientRequests from "../../sessions/ClientRequests.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import type { AnyLock } from "../LockTree.ts"
@@ -17,23 +18,33 @@ export const countedLock = <Id>(
   nameOf: () => string | undefined,
   lock: Methods<Id>
 ): Methods<Id> => {
-  const counted = <A, E, R>(call: Effect.Effect<A, E, R>, isSkipped?: (result: NoInfer<A>) => boolean) =>
+  const counted = <A, E, R, B, E2, R2>(
+    underLock: (self: Effect.Effect<A, E, R>) => Effect.Effect<B, E2, R2>,
+    self: Effect.Effect<A, E, R>
+  ) =>
     Effect.withFiber(({ context }) => {
       const engine = Context.getOrUndefined(context, store)?.engine
-      if (engine?.reporter === undefined) return call
+      if (engine?.reporter === undefined) return underLock(self)
       const { clock, reporter } = engine
       const beganMillis = monotonicMillis(clock)
-      return Effect.onExitPrimitive(call, (exit): undefined => {
+      let hasBegun = false
+      const work = Effect.suspend(() => {
+        hasBegun = true
+        return self
+      })
+      return Effect.onExitPrimitive(underLock(work), (exit): undefined => {
         const name = nameOf()
         if (name === undefined) return
-        const tally = reporter.tally(Exit.isSuccess(exit) && isSkipped?.(exit.value) ? "skip" : "lock", name)
+        // A caller that finds the lock taken, or gives up its wait, has no fault. But its skips show a holder that is stuck.
+        const isSkipped = !hasBegun && (Exit.isSuccess(exit) || isEndOfWait(Cause.squash(exit.cause)))
+        const tally = reporter.tally(isSkipped ? "skip" : "lock", name)
         // For a client, the call ends with the grant. Its time says nothing of the work.
         const isTimed = Context.get(context, ClientRequests.Current) === undefined
         if (countExit(tally, exit) && isTimed) tally.time(monotonicMillis(clock) - beganMillis)
       })
     })
   return {
-    withLock: (self) => counted(lock.withLock(self)),
-    withLockIfFree: (self) => counted(lock.withLockIfFree(self), Option.isNone)
+    withLock: (self) => counted(lock.withLock, self),
+    withLockIfFree: (self) => counted(lock.withLockIfFree, self)
   }
 }

@@ -59,10 +59,17 @@ export const nestedDeadlock = (what: string, owner: string): Lock.LockError => {
   return new Lock.LockError({ reason: new Lock.Deadlock({ message, cycle: [owner] }) })
 }
 
+/** The time of a request has ended while others held the lock. */
 export const timedOut = (what: string, timeoutMillis: number, heldUpBy?: string): Lock.LockError => {
   const who = heldUpBy === undefined ? "" : `, because of ${heldUpBy}`
   const message = `The ${what} was not granted within ${timeoutMillis} ms${who}. Nothing was taken`
-  return new Lock.LockError({ reason: new Lock.LockTimeout({ message, timeoutMillis }) })
+  return new Lock.LockError({ reason: new Lock.LockTimeout({ message, timeoutMillis, wasWaiting: true }) })
+}
+
+/** The time of a request has ended while the store was silent. The lock may be free. */
+export const unanswered = (what: string, timeoutMillis: number): Lock.LockError => {
+  const message = `The ${what} was not granted within ${timeoutMillis} ms, because the store did not answer. Nothing was taken`
+  return new Lock.LockError({ reason: new Lock.LockTimeout({ message, timeoutMillis, wasWaiting: false }) })
 }
 
 /** A lock whose requests all fail. */

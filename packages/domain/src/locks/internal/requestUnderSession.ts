@@ -112,6 +112,7 @@ export const lookingOnce = (
  * read that tells is no wait, and gets the grace period of a call (`RequestDeadline.limitCalls`).
  */
 export const limitWait = <E, R>(
+  { engine }: Requester,
   granted: Effect.Effect<void, E, R>,
   deadline: RequestDeadline | undefined
 ): Effect.Effect<void, E | LockError, R> => {
@@ -123,7 +124,8 @@ export const limitWait = <E, R>(
       isWaiting.openUnsafe()
       tellCaller?.()
     }
-    const timedOut = isWaiting.await.pipe(Effect.andThen(deadline.passed), Effect.andThen(deadline.fail))
+    const fail = () => (engine.outages.isDown ? deadline.failUnanswered : deadline.failWaiting)
+    const timedOut = isWaiting.await.pipe(Effect.andThen(deadline.passed), Effect.andThen(fail))
     return Effect.raceFirst(Effect.provideService(granted, OnWait, onWait), timedOut)
   })
 }

@@ -21,6 +21,7 @@ import type { Participant } from "../kernel/Participant.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import { isWithoutResult } from "../kernel/signals.ts"
 import type { Conflict, Policy } from "../kernel/TransactOptions.ts"
+import { LastWait } from "../waiting/LastWait.ts"
 import { type RetriesExhausted, TransactionTimeout } from "./TxError.ts"
 
 type AnyEffect = Effect.Effect<any, any, any>
@@ -39,6 +40,7 @@ interface Options {
 /** One call of a nested transaction, over all attempts of the outermost one. */
 export interface NestedCall extends PolicyState {
   readonly options: Options
+  readonly timeoutMillis: number
   /** By the monotonic clock. Infinite without a `timeout`. */
   readonly deadlineMillis: number
   /** Whether the call has given its caller a result or an error in the current attempt. */
@@ -52,6 +54,7 @@ export class NestedLimits implements Participant {
   static readonly is = typeId(this, "NestedLimits")
   private readonly transaction: RunningTransaction
   private readonly clock: Clock.Clock
+  private readonly lastWait: LastWait
   private readonly calls = new Map<string, NestedCall>()
   /** The calls of the current attempt, by `kindOf`. */
   private readonly begun = new Map<string, Array<NestedCall>>()
@@ -59,6 +62,7 @@ export class NestedLimits implements Participant {
   constructor(transaction: RunningTransaction) {
     this.transaction = transaction
     this.clock = transaction.clock()
+    this.lastWait = LastWait.of(transaction)
   }
 
   /** The calls of the current attempt that have not reached a limit. */
@@ -79,7 +83,7 @@ export class NestedLimits implements Participant {
   run(body: AnyEffect, options: Options, asBranch: (body: AnyEffect) => AnyEffect): AnyEffect {
     return Effect.flatMap(inMillis("The timeout of a transaction", options.timeout ?? Infinity), (millis) => {
       const call = this.begin(options, millis)
-      if (call.attempts > 0 && this.millisLeft(call) <= 0) timeOut(call)
+      if (call.attempts > 0 && this.millisLeft(call) <= 0) this.timeOut(call)
       call.hasReturned = false
       if (call.failure !== undefined) return Effect.fail(call.failure)
       call.attempts++
@@ -113,6 +117,7 @@ export class NestedLimits implements Participant {
     const deadlineMillis = monotonicMillis(this.clock) + millis
     const call = this.calls.get(id) ?? {
       options,
+      timeoutMillis: millis,
       deadlineMillis,
       hasReturned: false,
       attempts: 0,
@@ -131,13 +136,16 @@ export class NestedLimits implements Participant {
 
   /** Waits until a call has no time left, and returns its error. */
   private expiryOf(call: NestedCall) {
-    return Effect.suspend(() => Effect.map(Effect.sleep(this.millisLeft(call)), () => timeOut(call)))
+    return Effect.suspend(() => Effect.map(Effect.sleep(this.millisLeft(call)), () => this.timeOut(call)))
+  }
+
+  private timeOut(call: NestedCall) {
+    const { attempts, options, timeoutMillis } = call
+    const wasWaiting = this.lastWait.isWaiting(timeoutMillis)
+    return (call.failure ??= new TransactionTimeout({ label: options.label, attempts, wasWaiting }))
   }
 }
 
 /** Contains which options a call has, so that it never gets an error that is not in its type. */
 const kindOf = ({ label, retry, timeout }: Options): string =>
   `${retry !== undefined} ${timeout !== undefined} ${label}`
-
-const timeOut = (call: NestedCall) =>
-  (call.failure ??= new TransactionTimeout({ label: call.options.label, attempts: call.attempts }))

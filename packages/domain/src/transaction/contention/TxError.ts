@@ -41,9 +41,16 @@ export class RetriesExhausted extends Schema.TaggedError<RetriesExhausted>()("Re
 /** The transaction did not commit within `timeout`. Nothing was written. */
 export class TransactionTimeout extends Schema.TaggedError<TransactionTimeout>()("TransactionTimeout", {
   label: Schema.UndefinedOr(Schema.String),
-  attempts: Schema.Number
+  attempts: Schema.Number,
+  /**
+   * Whether it was waiting for a change that did not come, as a long poll does. Reports count that as an expected error.
+   * If `false`, conflicts, a slow body, or a slow or unreachable store have used up the time, which is a fault.
+   */
+  wasWaiting: Schema.Boolean
 }) {
   override get message(): string {
+    if (this.wasWaiting)
+      return `${nameOf(this.label)} was still waiting for a change at its timeout. Nothing was written. Run it again to go on waiting`
     return `${nameOf(this.label)} did not commit within its timeout, in ${this.attempts} attempts. Nothing was written. Run it again later, or raise the timeout`
   }
 }

@@ -25,6 +25,7 @@ import { attemptOf, engineOf, inAttempt, inOtherEngine, refuseOtherVersion } fro
 import { guard } from "./guard.ts"
 import { nestedTransaction } from "./nestedTransaction.ts"
 import { runInOneStep } from "./runInOneStep.ts"
+import { LastWait } from "../waiting/LastWait.ts"
 import { withTimeout, type Progress } from "./timeLimit.ts"
 
 export { attemptOf, isInTransaction } from "./currentAttempt.ts"
@@ -91,7 +92,7 @@ const runWithTimeLimit = (
   options: TransactOptions,
   timeout: Duration.Input
 ): AnyEffect => {
-  const progress: Progress = { transaction: undefined }
+  const progress: Progress = { transaction: undefined, lastWait: undefined }
   const run = Effect.withFiber((fiber: AnyFiber) => transactOn(self, engine, fiber, options, undefined, progress))
   const onAbandoned = Effect.suspend(() => {
     const interrupted = progress.transaction && engine.interruptedCommits.get(progress.transaction)
@@ -120,7 +121,10 @@ const transactOn = (
 ): AnyEffect => {
   noteStoreUser(fiber)
   const transaction = new RunningTransaction(engine, guard, fiber, options, operation)
-  if (progress !== undefined) progress.transaction = transaction
+  if (progress !== undefined) {
+    progress.transaction = transaction
+    progress.lastWait = LastWait.of(transaction)
+  }
   if (engine.sync === undefined && fiber.getRef(IsPatient)) transaction.patience = "wanted"
   addParticipants(engine, transaction)
   // The first attempt starts lazily, inside `onExitPrimitive`. If it started earlier, an interruption in between would

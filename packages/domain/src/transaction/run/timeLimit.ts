@@ -13,12 +13,14 @@ import type { Tally } from "../../observe/Tally.ts"
 import { TransactionTimeout } from "../contention/TxError.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import { withoutYield } from "../kernel/withoutYield.ts"
+import type { LastWait } from "../waiting/LastWait.ts"
 
 type AnyEffect = Effect.Effect<any, any, any>
 
 /** Receives the transaction once it has begun. */
 export interface Progress {
   transaction: RunningTransaction | undefined
+  lastWait: LastWait | undefined
 }
 
 export interface TimeLimit {
@@ -57,6 +59,7 @@ const interruptAfter = (
           ),
           (exit): AnyEffect => {
             if (exit !== undefined) return exit
+            const wasWaiting = progress.lastWait?.isWaiting(timeout) ?? false
             return Effect.flatMap(Fiber.interrupt(fiber), () =>
               Effect.flatMap(Fiber.await(fiber), (ended): AnyEffect => {
                 const { number: attempts = 0, result } = progress.transaction ?? {}
@@ -64,7 +67,7 @@ const interruptAfter = (
                 if (Exit.isSuccess(ended) || !Cause.hasInterrupts(ended.cause)) return ended
                 const unknown = ended.cause.reasons.find(Cause.isFailReason)
                 if (unknown !== undefined) return Effect.fail(unknown.error)
-                const cause = Cause.fail(new TransactionTimeout({ label, attempts }))
+                const cause = Cause.fail(new TransactionTimeout({ label, attempts, wasWaiting }))
                 tally?.call(cause)
                 return Effect.failCause(cause)
               })

@@ -121,7 +121,10 @@ const askInTime = <A>(ask: Ask<A>, request: LockRequest, deadline: RequestDeadli
     orElse: () =>
       Effect.flatMap(
         Effect.timeoutOption(afterReleases(ask({ ...request, ifFree: true })), timeoutsOf().failoverMillis),
-        (last) => (Option.isSome(Option.flatten(last)) ? Effect.succeed(Option.flatten(last)) : deadline.fail)
+        Option.match({
+          onNone: () => deadline.failUnanswered,
+          onSome: (last) => (Option.isSome(last) ? Effect.succeed(last) : deadline.failWaiting)
+        })
       )
   })
 
