@@ -142,7 +142,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the pe
       await type("email", "new@example.com")
       await tab.getByRole("button", { name: "Save", disabled: true }).waitFor()
       await tab.keyboard.press("Escape")
-      await see("Nothing begins with")
+      await see("No entry matches")
     })
     expect(await service.runPromise(customers.by.email.entries({ equals: "new@example.com" }))).toEqual([
       [117, { name: markup, email: "new@example.com" }]
@@ -175,6 +175,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the pe
     expect(await tab.locator("button").allInnerTexts()).toEqual(["Log out"])
     await tab.goto(`${url}/#data?name=customers&search=new&entry=117`)
     await see("You may only read it")
+    await tab.getByText("1 match in").waitFor()
     await tab.getByRole("cell", { name: markup, includeHidden: true }).waitFor()
     expect(await tab.locator("button").allInnerTexts()).toEqual(["Log out", "Find"])
     expect(await tab.locator("img").count()).toBe(0)

@@ -1,14 +1,14 @@
 /** The view "Data" of the web page. It lists the store's collections, and shows the contents of one as a table. */
 import * as Effect from "effect/Effect"
-import { useEffect, useRef } from "preact/hooks"
-import type { By, Collection, Section, Row, Rows, Status } from "../src/protocol/operators/AdminAnswers.ts"
+import type { Collection, Section, Row, Status } from "../src/protocol/operators/AdminAnswers.ts"
 import { usePoll } from "./client.ts"
 import { EntryPanel } from "./EntryPanel.tsx"
-import { fieldOrder } from "./fieldOrder.ts"
-import { count, duration, inList, isTime, text } from "./format.ts"
+import { count, duration } from "./format.ts"
+import { MapEntries } from "./MapEntries.tsx"
 import { Named } from "./Named.tsx"
-import { Action, Alert, Card, type Column, Empty, Heading, Loaded, Pages, Short, Table, Tabs } from "./parts.tsx"
-import { go, link, type Params } from "./route.ts"
+import { Action, Alert, Card, type Column, Empty, Heading, Loaded, Table, Tabs } from "./parts.tsx"
+import { link, type Params } from "./route.ts"
+import { columnsOf, RowPages } from "./rows.tsx"
 import { useValues, Values } from "./secrets.tsx"
 
 /** Of many collections, the status has only the names. This asks for the rest of those that are shown. */
@@ -87,8 +87,10 @@ const OneCollection = ({ listed, params }: { readonly listed: Collection; readon
         {parts.length > 1 && <Tabs tabs={tabs} />}
         {part === undefined ? (
           <Empty>{problem ?? "Loading…"}</Empty>
+        ) : kind === "DMap" ? (
+          <MapEntries collection={name} part={part} here={here} />
         ) : (
-          <Contents collection={collection} part={part} here={here} />
+          <Contents collection={name} part={part} here={here} />
         )}
       </Card>
       {params.entry !== undefined && part !== undefined && (
@@ -97,68 +99,6 @@ const OneCollection = ({ listed, params }: { readonly listed: Collection; readon
     </>
   )
 }
-
-/** In the address, an index has a prefix, because one may be called `key`. */
-const byText = (by: By | undefined) => (typeof by === "object" ? `index:${by.index}` : by)
-const byOf = (by: string | undefined): By | undefined =>
-  by?.startsWith("index:") === true ? { index: by.slice("index:".length) } : by === "key" ? by : undefined
-
-const Search = ({ here, indexes }: { readonly here: Params; readonly indexes: ReadonlyArray<string> }) => {
-  const form = useRef<HTMLFormElement>(null)
-  const input = useRef<HTMLInputElement>(null)
-  // On a phone, the keyboard would hide the data.
-  useEffect(() => void (matchMedia("(pointer: fine)").matches && input.current!.focus()), [])
-  useEffect(() => void (input.current!.value = here.search ?? ""), [here.search])
-  const submit = (event: Event) => {
-    event.preventDefault()
-    const given = new FormData(form.current!)
-    const [search, by] = ["search", "by"].map((name) => String(given.get(name) ?? "") || undefined)
-    go(link("data", { name: here.name, search, by }))
-  }
-  return (
-    <form class="search" role="search" ref={form} onSubmit={submit}>
-      <input
-        ref={input}
-        type="search"
-        name="search"
-        aria-label="Find"
-        autocomplete="off"
-        autocapitalize="off"
-        placeholder={`Find by ${new Intl.ListFormat("en", { type: "disjunction" }).format(["key", ...indexes])}`}
-      />
-      {indexes.length > 0 && (
-        <select name="by" aria-label="Where to look" value={here.by ?? ""} onChange={submit}>
-          <option value="">anywhere</option>
-          <option value="key">key</option>
-          {indexes.map((index) => (
-            <option key={index} value={byText({ index })}>
-              {index}
-            </option>
-          ))}
-        </select>
-      )}
-      <button type="submit">Find</button>
-    </form>
-  )
-}
-
-const columnsOf = (rows: ReadonlyArray<Row>, group: "cells" | "fields"): ReadonlyArray<Column<Row>> =>
-  (group === "fields" ? fieldOrder(rows) : [...new Set(rows.flatMap((row) => Object.keys(row.cells)))]).map((title) => {
-    const valueIn = (row: Row) => (Object.hasOwn(row[group], title) ? row[group][title] : undefined)
-    const isNumber = title !== "key" && rows.every((row) => ["number", "undefined"].includes(typeof valueIn(row)))
-    return {
-      title,
-      class: isNumber ? "number stored" : "value stored",
-      cell: (row) => {
-        const value = valueIn(row)
-        return isTime(value) ? (
-          <time title={value}>{text(value)}</time>
-        ) : (
-          <Short text={inList(value) || (title === "key" ? '""' : "")} />
-        )
-      }
-    }
-  })
 
 const actionsOf = (collection: string, { actions, name: part }: Section): ReadonlyArray<Column<Row>> => {
   const buttons = ({ id }: Row) =>
@@ -175,43 +115,24 @@ const actionsOf = (collection: string, { actions, name: part }: Section): Readon
   return actions.length === 0 ? [] : [{ title: "", class: "number actions", cell: buttons }]
 }
 
-const Contents = ({
-  collection: { kind, name },
-  here,
-  part
-}: {
-  collection: Collection
-  part: Section
-  here: Params
-}) => {
-  const { cursor, search } = here
-  const question = { collection: name, part: part.name, cursor, search, by: byOf(here.by) }
-  const answer = useValues(question, (admin, asked) => admin["Admin.rows"](asked))
-  const isMap = kind === "DMap"
-  const indexes = useRef<ReadonlyArray<string>>([])
-  indexes.current = answer.value?.indexes ?? indexes.current
-  const table = ({ by, next, rows, warning }: Rows) => (
-    <>
-      <Alert tone="warn">{warning}</Alert>
-      <Table
-        rows={rows}
-        columns={[...columnsOf(rows, "cells"), ...columnsOf(rows, "fields"), ...(isMap ? [] : actionsOf(name, part))]}
-        // An entry occurs once for each of its index keys.
-        keyOf={({ id }, i) => (isMap ? `${i} ${id}` : id)}
-        linkOf={isMap ? ({ id }) => link("data", { ...here, entry: id }) : undefined}
-        empty={search === undefined ? "Nothing here." : `Nothing begins with “${search}”. Capitals count.`}
-      />
-      <Pages
-        first={cursor && link("data", { ...here, cursor: undefined })}
-        next={next && link("data", { ...here, by: search === undefined ? here.by : byText(by), cursor: next })}
-      />
-    </>
-  )
+const Contents = ({ collection, here, part }: { collection: string; part: Section; here: Params }) => {
+  const { cursor } = here
+  const answer = useValues({ collection, part: part.name, cursor }, (admin, asked) => admin["Admin.rows"](asked))
   return (
-    <>
-      {isMap && <Search here={here} indexes={indexes.current} />}
-      <Values answer={answer}>{table}</Values>
-    </>
+    <Values answer={answer}>
+      {({ next, rows, warning }) => (
+        <>
+          <Alert tone="warn">{warning}</Alert>
+          <Table
+            rows={rows}
+            columns={[...columnsOf(rows), ...actionsOf(collection, part)]}
+            keyOf={({ id }) => id}
+            empty="Nothing here."
+          />
+          <RowPages here={here} next={next} />
+        </>
+      )}
+    </Values>
   )
 }
 

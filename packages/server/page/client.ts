@@ -49,6 +49,9 @@ const problemOf = (cause: Cause.Cause<unknown>): string => {
   return isLost ? "The server does not answer" : error instanceof Error ? error.message : String(error)
 }
 
+const answerOf = <A>(exit: Exit.Exit<A, unknown>): Answer<A> =>
+  Exit.isSuccess(exit) ? { value: exit.value } : { problem: problemOf(exit.cause) }
+
 /** After a response, the page waits at least so many times as long as it took. */
 const pausePerWork = 3
 
@@ -100,9 +103,24 @@ export const usePoll = <A>(
   return answer.question === question ? answer : {}
 }
 
+/** Asks once, without a time limit. `signal` interrupts the call, and the caller must then ignore the answer. */
+export const askOnce = async <A>(ask: Call<A>, signal: AbortSignal): Promise<Answer<A>> =>
+  answerOf(await runtime.runPromiseExit(Effect.flatMap(Admin, ask), { signal }))
+
+/** Returns a number that grows with each change that is made here. */
+export const useChanges = (): number => {
+  const [changes, setChanges] = useState(0)
+  useEffect(() => {
+    const count = () => setChanges((last) => last + 1)
+    changed.addEventListener("change", count)
+    return () => changed.removeEventListener("change", count)
+  }, [])
+  return changes
+}
+
 /** Runs a call once, for a button. Then all views ask again. */
 export const call = async <A>(ask: Call<A>): Promise<Answer<A>> => {
   const exit = await runtime.runPromiseExit(Effect.flatMap(Admin, ask))
   changed.dispatchEvent(new Event("change"))
-  return Exit.isSuccess(exit) ? { value: exit.value } : { problem: problemOf(exit.cause) }
+  return answerOf(exit)
 }

@@ -22,6 +22,8 @@ type Name =
   | "part"
   | "search"
   | "by"
+  | "order"
+  | "reverse"
   | "entry"
   | "cursor"
   | "value"

@@ -13,16 +13,17 @@ interface WithSecrets<A> extends Answer<A> {
   readonly toggle: () => void
 }
 
-/** Like `usePoll`. Another question hides the secrets again, and no address shows them. */
+/** Like `usePoll`. Another question hides the secrets again, but not its next page. No address shows them. */
 export const useValues = <Q extends object, A>(
   question: Q,
   ask: (admin: Parameters<Call<A>>[0], question: Q & { readonly reveal: boolean }) => ReturnType<Call<A>>,
   timeout?: Duration.Input
 ): WithSecrets<A> => {
   const key = JSON.stringify(question)
+  const subject = JSON.stringify({ ...question, cursor: undefined })
   const [revealed, setRevealed] = useState<string>()
-  useEffect(() => setRevealed(undefined), [key])
-  const reveal = revealed === key
+  useEffect(() => setRevealed(undefined), [subject])
+  const reveal = revealed === subject
   const { problem, value } = usePoll(
     key,
     (admin) => Effect.map(ask(admin, { ...question, reveal }), (found) => ({ found, reveal })),
@@ -30,25 +31,37 @@ export const useValues = <Q extends object, A>(
     reveal
   )
   const isRevealed = value?.reveal === true
-  return { problem, value: value?.found, isRevealed, toggle: () => setRevealed(isRevealed ? undefined : key) }
+  return { problem, value: value?.found, isRevealed, toggle: () => setRevealed(isRevealed ? undefined : subject) }
 }
 
-/** Like `Loaded`, with a button if the response has secrets. */
+export const SecretsButton = ({
+  children,
+  isRevealed,
+  toggle
+}: Pick<WithSecrets<unknown>, "isRevealed" | "toggle"> & { readonly children: ComponentChildren }) => (
+  <p class="secrets">
+    <span class="muted">{children}</span>
+    <button type="button" onClick={toggle}>
+      {isRevealed ? "Hide" : "Show"} secrets
+    </button>
+  </p>
+)
+
+/** Like `Loaded`, with a button if the response has secrets, or `needsSecrets`. */
 export const Values = <A,>({
   answer,
-  children
+  children,
+  needsSecrets = false
 }: {
   answer: WithSecrets<A>
   children: (value: A) => ComponentChildren
+  needsSecrets?: boolean | undefined
 }) => (
   <>
-    {(answer.isRevealed || hasMask(answer.value)) && (
-      <p class="secrets">
-        <span class="muted">Redacted fields are {answer.isRevealed ? "shown" : "hidden"}.</span>
-        <button type="button" onClick={answer.toggle}>
-          {answer.isRevealed ? "Hide" : "Show"} secrets
-        </button>
-      </p>
+    {(answer.isRevealed || needsSecrets || hasMask(answer.value)) && (
+      <SecretsButton isRevealed={answer.isRevealed} toggle={answer.toggle}>
+        Redacted fields are {answer.isRevealed ? "shown" : "hidden"}.
+      </SecretsButton>
     )}
     <Loaded answer={answer}>{children}</Loaded>
   </>

@@ -31,7 +31,7 @@ const isRecord = (json: Schema.Json): json is Schema.JsonObject => Predicate.isO
 const isAbsence = (shape: Shape): boolean => shape.t === "leaf" && ["Undefined", "Null"].includes(shape.kind)
 
 /** Whether the application sees a time where the store has a number. */
-export const isTime = (shape: Shape | undefined): boolean =>
+const isTime = (shape: Shape | undefined): boolean =>
   shape?.t === "union"
     ? shape.of.every((each) => isAbsence(each) || isTime(each))
     : shape?.t === "coded" && shape.type.t === "declared" && /^effect\/schema\/Date(TimeUtc)?$/.test(shape.type.id)
@@ -42,13 +42,23 @@ const timeFieldsIn = (shape: Shape | undefined): ReadonlyArray<string> => {
   return shape?.t === "struct" ? Object.keys(shape.fields).filter((name) => isTime(shape.fields[name]!.shape)) : []
 }
 
-const shapeOf = ({ handle }: Catalog.Entry) => Description.of(handle)!.base.registration.description.value
+export const shapeOf = ({ handle }: Catalog.Entry) => Description.of(handle)!.base.registration.description.value
 
 /** The fields of a collection's values that are times, although their JSON is a number. */
 export const timeFieldsOf = (entry: Catalog.Entry): ReadonlyArray<string> => timeFieldsIn(shapeOf(entry))
 
-export const cellOf = (json: Schema.Json, isOfTime: boolean): Schema.Json =>
+const cellOf = (json: Schema.Json, isOfTime: boolean): Schema.Json =>
   isOfTime && typeof json === "number" ? dateOf(json) : cut(json)
+
+/** Returns the JSON of a key or a value with its times as strings, as tables show them. Looks into tuples, and the top fields. */
+export const withDates = (shape: Shape | undefined, json: Schema.Json): Schema.Json => {
+  if (typeof json === "number") return isTime(shape) ? dateOf(json) : json
+  if (Array.isArray(json))
+    return shape?.t === "array" ? json.map((part, i) => withDates(shape.elements[i]?.shape, part)) : json
+  if (!isRecord(json)) return json
+  const times = timeFieldsIn(shape).filter((name) => typeof json[name] === "number")
+  return { ...json, ...Object.fromEntries(times.map((name) => [name, dateOf(Number(json[name]))])) }
+}
 
 /** Returns a function that makes the columns of a value, or of the reason why it can't be read. */
 export const fieldsBy = (entry: Catalog.Entry) => {

@@ -12,7 +12,7 @@ import { InspectTopics, toJsonBy } from "@weft/domain/internal"
 import { Stamp, type Part } from "@weft/domain/Key"
 import { type By, pageRows, type Row, type Rows } from "../protocol/operators/AdminAnswers.ts"
 import { cut, dateOf, fieldsBy, fromId } from "./columns.ts"
-import { findEntries } from "./maps.ts"
+import { listEntries } from "./mapOrders.ts"
 import type { EntryOf, Read } from "./Viewer.ts"
 
 export interface Query {
@@ -20,6 +20,7 @@ export interface Query {
   readonly cursor?: string | undefined
   readonly search?: string | undefined
   readonly by?: By | undefined
+  readonly reverse?: boolean | undefined
 }
 
 /** A part of a collection, such as the entries of a map or the dead letters of a queue. */
@@ -59,7 +60,7 @@ export const partsOf = (entry: Catalog.Entry): ReadonlyArray<Section> => {
     case "DMap": {
       const { handle } = entry
       const remove = (id: string) => Effect.flatMap(keyOf(entry, id), (key) => handle.removeMany([key]))
-      const rows = (query: Query) => findEntries(entry, query)
+      const rows = (query: Query) => listEntries(entry, query)
       return [{ name: "entries", count: handle.size, rows, remove: (id) => Effect.map(remove(id), isAny) }]
     }
     case "DSet":

@@ -25,6 +25,7 @@ import { loadOf } from "./load.ts"
 import { watchWorkers } from "./lostWorkers.ts"
 import { openAll, splitByNeed } from "./manyCollections.ts"
 import { editEntry, entryOf } from "./maps.ts"
+import { searchStepOf } from "./mapSearch.ts"
 import { overviewOf, sampleEachSecond } from "./overview.ts"
 import { clients, endSession, lockRequests, processNames, spaces } from "./processes.ts"
 import { statsOf, statsOfQueue, hotKeysOf } from "./reports.ts"
@@ -175,6 +176,8 @@ export const handlersFor = (shared: Shared, identity: Identity, { hasLogin, isRe
         Effect.flatMap(({ rows }) => rows(query)),
         revealIf(reveal)
       ),
+    "Admin.searchEntries": ({ collection, cursor, reveal, text }) =>
+      Effect.flatMap(map(collection), (found) => searchStepOf(found, text, cursor)).pipe(revealIf(reveal)),
     "Admin.change": Effect.fnUntraced(function* ({ action, collection, id, part }) {
       const change = (yield* partOf(yield* any(collection, "write"), part))[action]
       return yield* (

@@ -6,7 +6,7 @@ import type * as Catalog from "@weft/domain/Catalog"
 import * as Secrets from "@weft/domain/core/values/Secrets"
 
 /** Whether the operator has asked to see secrets. */
-const Reveal = Context.Reference<boolean>("@weft/server/admin/Reveal", { defaultValue: () => false })
+export const Reveal = Context.Reference<boolean>("@weft/server/admin/Reveal", { defaultValue: () => false })
 
 export const revealIf = (reveal = false) => Effect.provideService(Reveal, reveal)
 

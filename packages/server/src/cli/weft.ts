@@ -4,9 +4,10 @@
  */
 import * as Console from "effect/Console"
 import * as Command from "effect/cli/Command"
+import { find } from "./data/find.ts"
 import { list } from "./data/list.ts"
 import { lock } from "./data/lock.ts"
-import { find, indexes, remove, set, watch } from "./data/map.ts"
+import { indexes, remove, set, watch } from "./data/map.ts"
 import { queue } from "./data/queue.ts"
 import { get, range } from "./data/read.ts"
 import { topic } from "./data/topic.ts"

@@ -19,7 +19,7 @@ import { isFullScale } from "@weft/domain/testing/scale"
 import { awaitWorkers, watchWorkers } from "../../src/admin/lostWorkers.ts"
 import { statusOf } from "../../src/admin/status.ts"
 import { administrator } from "../../src/admin/Viewer.ts"
-import { maxRows } from "../../src/protocol/operators/AdminAnswers.ts"
+import { type By, maxRows } from "../../src/protocol/operators/AdminAnswers.ts"
 import { client, served } from "./servedPage.ts"
 
 const mails = DJobs.make("mails", { value: Schema.String })
@@ -174,15 +174,16 @@ describe("an entry", () => {
       return Effect.gen(function* () {
         const admin = yield* client
         yield* people.setMany(Array.range(1, 60).map(person))
-        const find = (search: string) => admin["Admin.rows"]({ ...entries, search })
+        const email = { index: "email" }
+        const find = (search: string, by: By = email) => admin["Admin.rows"]({ ...entries, search, by })
         const fields = { email: "p7@example.org", age: 30, since: "1970-01-01T00:00:00.000Z" }
-        for (const search of ["7", "p7@"])
+        for (const found of [find("7", "key"), find("p7@")])
           assert.deepStrictEqual(
-            (yield* find(search)).rows.map((row) => row.fields),
+            (yield* found).rows.map((row) => row.fields),
             [fields]
           )
-        const { by, next: cursor } = yield* find("p")
-        assert.lengthOf((yield* admin["Admin.rows"]({ ...entries, search: "p", by, cursor })).rows, 10)
+        const { next: cursor } = yield* find("p")
+        assert.lengthOf((yield* admin["Admin.rows"]({ ...entries, search: "p", by: email, cursor })).rows, 10)
 
         const { version } = (yield* admin["Admin.entry"](seven))!
         const edit = (change: object) =>
@@ -303,7 +304,7 @@ it.live("no view reads more cells of a larger store", () => {
       admin["Admin.job"]({ queue: "mails", id: "7" }),
       admin["Admin.schedules"]({ queue: "mails" }),
       admin["Admin.rows"]({ collection: "people", part: "entries" }),
-      admin["Admin.rows"]({ collection: "people", part: "entries", search: "p1" }),
+      admin["Admin.rows"]({ collection: "people", part: "entries", search: "p1", by: { index: "email" } }),
       admin["Admin.entry"]({ collection: "people", id: "7" }),
       admin["Admin.rows"]({ collection: "news", part: "messages" }),
       admin["Admin.subscriptions"]({ collection: "news" })

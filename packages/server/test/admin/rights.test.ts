@@ -81,6 +81,7 @@ it.live("a user sees and changes on the page only what its rights allow", () =>
       ...["secret items", "missing", rights.name].map((collection) =>
         ada["Admin.rows"]({ collection, part: "waiting" })
       ),
+      ada["Admin.searchEntries"]({ collection: rights.name, text: "ada" }),
       ada["Admin.job"]({ queue: "secret jobs", id: "s1" }),
       ada["Admin.jobs"]({ queue: "secret jobs", list: "waiting" }),
       ada["Admin.history"]({ afterMillis: 0 }),

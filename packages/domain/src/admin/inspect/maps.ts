@@ -9,6 +9,7 @@ import type { Page, PageOptions } from "../../collections/map/MapTypes.ts"
 import { planPage } from "../../collections/map/pages.ts"
 import { cellPrefix, splitIndexCell } from "../../core/commits/Generations.ts"
 import { fits } from "../../core/values/Lineage.ts"
+import type { Shape } from "../../core/values/Shape.ts"
 import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { mismatchOf } from "../../schema/Comparison.ts"
 import { KeyOf } from "../../schema/Key.ts"
@@ -23,6 +24,10 @@ export interface Index {
   readonly name: string
   readonly isUnique: boolean
   readonly key: Schema.Codec<unknown, unknown>
+  /** Unlike `key`, this tells which numbers are times. */
+  readonly keyShape: Shape
+  /** `undefined` if the application computes the index keys. */
+  readonly fields: ReadonlyArray<string> | undefined
   /**
    * Returns index keys, each with the key of an entry. Reads `limit` + 1 cells, and their entries. Fails with
    * `SchemaMismatch` while the index is being built, or lacks changes of processes that don't declare it.
@@ -78,7 +83,7 @@ export const indexesOf = (map: object): Effect.Effect<ReadonlyArray<Index>, Stor
             }))
             return { ...found, entries }
           })
-        return [{ name, isUnique, key, page }]
+        return [{ name, isUnique, key, keyShape: definition.key, fields: definition.fields, page }]
       })
   )
 }

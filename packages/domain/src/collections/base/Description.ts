@@ -38,7 +38,16 @@ export interface Description {
   readonly fields?: Readonly<Record<string, Schema.Constraint>> | undefined
   /** `DMap.indexed`: its indexes, each with the Schema of its keys. */
   readonly indexes?:
-    | Readonly<Record<string, { readonly key: Schema.Constraint; readonly unique?: boolean | undefined }>>
+    | Readonly<
+        Record<
+          string,
+          {
+            readonly key: Schema.Constraint
+            readonly unique?: boolean | undefined
+            readonly fields?: ReadonlyArray<string> | undefined
+          }
+        >
+      >
     | undefined
   /** `DMap.indexed`: its totals, each with the Schema of its keys. */
   readonly totals?: Readonly<Record<string, { readonly key: Schema.Constraint }>> | undefined

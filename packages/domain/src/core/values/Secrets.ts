@@ -58,6 +58,19 @@ class Finder {
     return this.#known.get(shape)!
   }
 
+  /** If the shape does not tell where a field is, each of its secrets may be there. */
+  hasSecretAt(shape: Shape, path: Path): boolean {
+    const [name, ...rest] = path
+    if (name === undefined || !this.hasSecret(shape)) return this.hasSecret(shape)
+    return this.#layouts.members(shape).some((member) => {
+      if (member.t === "struct" && Object.hasOwn(member.fields, name))
+        return this.hasSecretAt(member.fields[name]!.shape, rest)
+      const encoded = member.t === "coded" || member.t === "declared" ? member.encoded : undefined
+      const isInEncoded = encoded !== undefined && !isRedacted(member) && this.hasSecret(encoded)
+      return isInEncoded ? this.hasSecretAt(encoded, path) : this.hasSecret(member)
+    })
+  }
+
   /** JSON does not say which member of a union it is, so each member that it fits hides its secrets. */
   find(shapes: ReadonlyArray<Shape>, json: Json): ReadonlyArray<Path> {
     if (json === null || !shapes.some((shape) => this.hasSecret(shape))) return []
@@ -115,6 +128,9 @@ export const finder = (shapes: ReadonlyArray<Shape>): ((json: Json) => ReadonlyA
   let found: Finder | undefined
   return (json) => (found ??= new Finder(shapes)).find(shapes, json)
 }
+
+/** Whether a value of this shape may have a secret in the field at `path`. The empty path is the whole value. */
+export const hasSecretAt = (shape: Shape, path: Path): boolean => new Finder([shape]).hasSecretAt(shape, path)
 
 const mapParts = (json: Json, f: (part: Json, step: string) => Json): Json =>
   Array.isArray(json)

@@ -1,4 +1,4 @@
-/** The commands `weft set`, `delete`, `find`, `watch` and `indexes`. They work with maps. */
+/** The commands `weft set`, `delete`, `watch` and `indexes`. They work with maps. */
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -9,11 +9,10 @@ import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import { DMap } from "@weft/domain"
 import * as Catalog from "@weft/domain/Catalog"
-import { findEntries } from "../../admin/maps.ts"
 import { Entry, rights } from "../../Rights.ts"
 import { fromText, name, open, toJson, writable } from "../collections.ts"
-import { inStore, NothingThere, onlyInNamedPlace, onStore, refuse, showStoreError, target } from "../common.ts"
-import { duration, optional, reveal, toggle } from "../flags.ts"
+import { inStore, NothingThere, onlyInNamedPlace, refuse, target } from "../common.ts"
+import { duration, reveal, toggle } from "../flags.ts"
 import { printRows, type Row, textOf } from "../output.ts"
 
 const key = Argument.String("key").pipe(Argument.withDescription("A string, or JSON"))
@@ -119,26 +118,3 @@ export const indexes = Command.make(
     yield* printRows(json, rows)
   }, inStore)
 ).pipe(Command.withDescription("Lists the indexes and totals of a map, or removes one"))
-
-export const find = Command.make(
-  "find",
-  {
-    ...target,
-    name,
-    search: Argument.String("text").pipe(Argument.withDescription("A key or an index key, or its beginning")),
-    index: optional(Flag.String("index"), "Looks only in this index. Default: among the keys, then in each index"),
-    reveal
-  },
-  Effect.fnUntraced(function* ({ index, json, name, search, ...options }) {
-    const by = Option.getOrUndefined(Option.map(index, (index) => ({ index })))
-    const read = Effect.flatMap(open(name, "DMap"), (map) => findEntries(map, { search, by }))
-    const { next, rows, warning } = yield* onStore(options, read)
-    if (warning !== undefined) yield* Console.error(warning)
-    if (rows.length === 0) return yield* new NothingThere({ message: `${name} has no entry for ${search}.` })
-    yield* printRows(
-      json,
-      rows.map(({ cells, fields }) => (json ? { ...cells, fields } : { ...cells, ...fields, ...cells }))
-    )
-    if (next !== undefined) yield* Console.error(`Stopped after ${rows.length}. A longer text finds fewer.`)
-  }, showStoreError)
-).pipe(Command.withDescription("Finds entries of a map by key or index. Long values are cut: `get` prints all of one"))

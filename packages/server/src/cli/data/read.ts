@@ -1,4 +1,5 @@
 /** The commands `weft get` and `range`. They read the collections that have no commands of their own. */
+import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
@@ -127,6 +128,7 @@ export const range = Command.make(
   Effect.fnUntraced(function* ({ bounds, json, name }) {
     const entry = yield* open(name, "DMap", "DSet", "DList", "DCounterByKey")
     const rows = entry.kind === "DList" ? yield* rowsByIndex(entry, bounds) : yield* rowsByKey(entry, bounds)
+    if (rows.length === 0) return yield* Console.error(`${name} has nothing in this range.`)
     yield* printPage(json, rows, bounds.limit)
   }, inStore)
 ).pipe(Command.withDescription("Prints a map, a set or counters in the order of their keys, or a list"))

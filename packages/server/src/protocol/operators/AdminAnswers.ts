@@ -303,7 +303,7 @@ export const Row = Struct({
 })
 export type Row = typeof Row.Type
 
-/** Where a search looks: among the keys of a map, or in one of its indexes. */
+/** An order of a map's entries: that of their keys, or of an index. */
 export const By = Schema.Union([Schema.Literal("key"), Struct({ index: Text })])
 export type By = typeof By.Type
 
@@ -312,12 +312,30 @@ export const Rows = Struct({
   next: optional(Text),
   /** The names of a map's indexes. */
   indexes: optional(List(Text)),
-  /** Where a search has found the rows. Pass it with `next`. */
-  by: optional(By),
+  /** Set if there are no rows because the index may contain secrets, and these are hidden. */
+  needsSecrets: optional(Flag),
   /** Why rows may be missing. */
   warning: optional(Text)
 })
 export type Rows = typeof Rows.Type
+
+/** One step of a search of a whole map. */
+export const SearchStep = Struct({
+  /** The matches. An earlier step may have had some of them. */
+  rows: List(Row),
+  /** How many entries the step has compared with the text. It counts none that an index has found. */
+  compared: Num,
+  /** The entries whose values can't be read, so they may match. `rows` has the first few. */
+  unreadable: Struct({ count: Num, rows: List(Row) }),
+  /** The cursor of the next step, unless this was the last. */
+  next: optional(Text),
+  /** The names of the map's indexes. */
+  indexes: List(Text),
+  /** Whether the values have secrets, into which the step has not looked. */
+  skipsSecrets: Flag,
+  warning: optional(Text)
+})
+export type SearchStep = typeof SearchStep.Type
 
 /** One entry of a map, in full. */
 export const Entry = Struct({

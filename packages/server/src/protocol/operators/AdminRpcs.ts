@@ -127,7 +127,12 @@ export class AdminRpcs extends RpcGroup.make(
 
   /** The sizes and parts of at most `pageRows` collections. Leaves out those that the caller may not read. */
   call("Admin.collections", { names: Schema.Array(collection) }, Schema.Array(Answers.Collection)),
-  /** A page of a part. `search` is the beginning of a map's key, or of an index key. `by` names where to look. */
+  /**
+   * One step of a search in the keys, indexes and values of a map. A step reads at most about 1,000 entries, so a caller
+   * stops a search by asking for no further step.
+   */
+  call("Admin.searchEntries", { collection, text: Schema.NonEmptyString, cursor, reveal }, Answers.SearchStep),
+  /** A page of a part. A map is in the order of `by`, or of its keys. `search` is the beginning of a key of that order. */
   call(
     "Admin.rows",
     {
@@ -136,6 +141,7 @@ export class AdminRpcs extends RpcGroup.make(
       cursor,
       search: Schema.optional(Schema.String),
       by: Schema.optional(Answers.By),
+      reverse: Schema.optional(Schema.Boolean),
       reveal
     },
     Answers.Rows

@@ -1,0 +1,195 @@
+/** Reads a map page by page, in the order of its keys or of an index, both ways. */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Result from "effect/Result"
+import * as Schema from "effect/Schema"
+import * as SchemaAST from "effect/SchemaAST"
+import { hasSecretAt } from "@weft/domain/core/values/Secrets"
+import type * as DMap from "@weft/domain/DMap"
+import { Description, InspectMaps, JsonCodec, toJsonBy } from "@weft/domain/internal"
+import { inAnyOrder } from "@weft/domain/internal/client"
+import { invalidInput } from "@weft/domain/internal/errors"
+import type { Bounds, Part } from "@weft/domain/Key"
+import type { StoreError } from "@weft/domain/StoreError"
+import { type By, pageRows, type Row, type Rows } from "../protocol/operators/AdminAnswers.ts"
+import { cut, fieldsBy, fromId, shapeOf, withDates } from "./columns.ts"
+import { type AnySchema, ownOf } from "./maps.ts"
+import { Reveal } from "./secrets.ts"
+import type { EntryOf, Read } from "./Viewer.ts"
+
+type StoredMap = EntryOf<"DMap">
+
+const parse = (text: string): unknown =>
+  Result.getOrElse(
+    Result.try(() => JSON.parse(text)),
+    () => text
+  )
+
+/** The keys that begin with what somebody has typed, or are equal to it. `undefined` if no key can. */
+const boundsOf = (schema: AnySchema, text: string): Bounds<any> | undefined => {
+  if (text === "") return {}
+  const { ast } = schema
+  if (SchemaAST.isString(ast) && ast.encoding === undefined) return { prefix: text }
+  const decode = (each: Schema.Constraint, json: unknown) =>
+    // `Check` has ensured that a key needs no services.
+    Schema.decodeUnknownOption(JsonCodec.of(each as AnySchema))(json)
+  const typed = (each: Schema.Constraint) => Option.orElse(decode(each, parse(text)), () => decode(each, text))
+  if (SchemaAST.isArrays(ast)) {
+    const partAt = (i: number) => Schema.make<AnySchema>(ast.elements[i] ?? ast.rest[0] ?? ast)
+    const given = parse(text)
+    const parts = Option.all(
+      Array.isArray(given) ? given.map((part, i) => decode(partAt(i), part)) : [typed(partAt(0))]
+    )
+    return Option.getOrUndefined(Option.map(parts, (prefix) => ({ prefix })))
+  }
+  return Option.getOrUndefined(Option.map(typed(schema), (key) => ({ equals: key })))
+}
+
+export interface Found {
+  readonly key: unknown
+  readonly value: Result.Result<unknown, StoreError>
+  /** Its index key, under the title of that column. */
+  readonly cells?: Row["cells"] | undefined
+}
+
+export interface FoundPage {
+  readonly found: ReadonlyArray<Found>
+  readonly next: string | undefined
+  readonly warning?: string | undefined
+}
+
+interface Position {
+  readonly cursor?: string | undefined
+  readonly reverse?: boolean | undefined
+}
+
+export interface Order {
+  readonly by: By
+  readonly key: AnySchema
+  /** Whether its keys may come from secrets that are hidden. Its order, its matches and its cursors would then tell these. */
+  readonly needsSecrets: boolean
+  readonly read: (bounds: Bounds<any>, position: Position) => Read<FoundPage>
+}
+
+/** A person can page through keys that don't sort by value, too. They are then in the order of their stored form. */
+const anyOrder = { [inAnyOrder]: true }
+
+const byKey = ({ handle, key }: StoredMap): Order => ({
+  by: "key",
+  key: key!,
+  needsSecrets: false,
+  // Not `page`, which fails if one value can't be read.
+  read: Effect.fnUntraced(function* (bounds, { cursor, reverse }) {
+    const last = cursor === undefined ? undefined : yield* fromId<any>(key!, cursor)
+    const behind = reverse === true ? { until: last, reverse } : { after: last }
+    const entries = yield* handle.results({ ...(bounds as Bounds<Part>), ...behind, ...anyOrder, limit: pageRows + 1 })
+    const found = entries.slice(0, pageRows).map(([key, value]) => ({ key, value }))
+    return { found, next: entries.length > pageRows ? JSON.stringify(toJsonBy(key)(found.at(-1)!.key)) : undefined }
+  })
+})
+
+const readOwnIndex =
+  (index: DMap.MapIndex<unknown, Part, unknown>): Order["read"] =>
+  (bounds, position) =>
+    Effect.map(index.page({ ...bounds, ...position, ...anyOrder, limit: pageRows }), ({ entries, next }) => ({
+      found: entries.map(([key, value]) => ({ key, value: Result.succeed(value) })),
+      next
+    }))
+
+/** Shows the index key beside each entry, because only the application can tell whether it is stale. */
+const readStoredIndex = ({ handle }: StoredMap, { key, keyShape, name, page }: InspectMaps.Index): Order["read"] =>
+  Effect.fnUntraced(function* (bounds, position) {
+    const { entries, next } = yield* page({ ...bounds, ...position, ...anyOrder, limit: pageRows })
+    const read = entries.map(({ entryKey, indexKey }) => {
+      // The map's own Schema has decoded it.
+      const at = entryKey as Part
+      const cells = { [`by ${name}`]: cut(withDates(keyShape, toJsonBy(key)(indexKey))) }
+      return Effect.map(handle.results({ equals: at }), (found) => found.map(([key, value]) => ({ key, value, cells })))
+    })
+    const warning = entries.some(({ mayBeStale }) => mayBeStale)
+      ? `Some of these entries have changed since they were indexed, and may no longer match. Compare them with "by ${name}".`
+      : undefined
+    return { found: (yield* Effect.all(read, { concurrency: pageRows })).flat(), next, warning }
+  })
+
+export interface OrderedMap {
+  /** The map as its application has made it, if the page knows that. */
+  readonly entry: StoredMap
+  /** The order of the keys is first. */
+  readonly orders: readonly [Order, ...ReadonlyArray<Order>]
+  /** The names of the indexes. */
+  readonly indexes: ReadonlyArray<string>
+  /** Whether the values have secrets that are hidden. */
+  readonly hidesSecrets: boolean
+}
+
+/** Reads one cell for each index, unless the page has the application's handle. */
+export const withOrders = Effect.fnUntraced(function* (stored: StoredMap) {
+  const own = yield* ownOf(stored)
+  const entry = own?.entry ?? stored
+  const isRevealed = yield* Reveal
+  const isHidden = (path: ReadonlyArray<string>) => !isRevealed && hasSecretAt(shapeOf(entry)!, path)
+  const declared =
+    own === undefined
+      ? (yield* InspectMaps.indexesOf(stored.handle)).map((each) => ({ ...each, read: readStoredIndex(stored, each) }))
+      : Object.entries(own.indexes).map(([name, each]) => ({ ...each, name, read: readOwnIndex(own.by[name]!) }))
+  // The newest generation of an index comes first.
+  const indexes = declared
+    .filter(({ name }, i) => declared.findIndex((other) => other.name === name) === i)
+    .toSorted((a, b) => a.name.localeCompare(b.name, "en"))
+  const orders = indexes.map(({ fields, key, name, read }): Order => ({
+    by: { index: name },
+    // `Check` has ensured that a key needs no services.
+    key: key as AnySchema,
+    // Code of the application may compute an index key from any field.
+    needsSecrets: fields?.some((field) => isHidden(field.split("."))) ?? isHidden([]),
+    read
+  }))
+  const names = indexes.map(({ name }) => name)
+  return { entry, orders: [byKey(entry), ...orders], indexes: names, hidesSecrets: isHidden([]) } satisfies OrderedMap
+})
+
+const isSame = (a: By, b: By): boolean => (a === "key" || b === "key" ? a === b : a.index === b.index)
+
+export const orderOf = ({ entry, indexes, orders }: OrderedMap, by: By): Effect.Effect<Order, StoreError> => {
+  const order = orders.find((each) => isSame(each.by, by))
+  if (order !== undefined) return Effect.succeed(order)
+  return Effect.fail(
+    invalidInput(`${JSON.stringify(entry.name)} has no such index. It has: ${indexes.join(", ") || "none"}`)
+  )
+}
+
+/** Returns a page of the entries whose key in this order begins with `text`. An order that `needsSecrets` has none. */
+export const pageIn = (order: Order, text: string, position: Position): Read<FoundPage> => {
+  const bounds = order.needsSecrets ? undefined : boundsOf(order.key, text)
+  return bounds === undefined ? Effect.succeed({ found: [], next: undefined }) : order.read(bounds, position)
+}
+
+/** Returns a function that gives the JSON of a key as people see it. */
+export const shownKeyBy = ({ handle, key }: StoredMap) => {
+  const [shape, toJson] = [Description.of(handle)!.base.registration.description.key, toJsonBy(key)]
+  return (at: unknown): Schema.Json => withDates(shape, toJson(at))
+}
+
+export const rowsOf = (entry: StoredMap, found: ReadonlyArray<Found>): ReadonlyArray<Row> => {
+  const [keyJson, shownKey, fields] = [toJsonBy(entry.key), shownKeyBy(entry), fieldsBy(entry)]
+  return found.map(({ cells, key, value }) => ({
+    id: JSON.stringify(keyJson(key)),
+    cells: { key: cut(shownKey(key)), ...cells },
+    fields: fields(value)
+  }))
+}
+
+interface Query extends Position {
+  readonly by?: By | undefined
+  /** The beginning of a key of that order. */
+  readonly search?: string | undefined
+}
+
+export const listEntries = (stored: StoredMap, { by = "key", cursor, reverse, search = "" }: Query): Read<Rows> =>
+  Effect.gen(function* () {
+    const map = yield* withOrders(stored)
+    const order = yield* orderOf(map, by)
+    const { found, next, warning } = yield* pageIn(order, search, { cursor, reverse })
+    return { rows: rowsOf(map.entry, found), next, indexes: map.indexes, needsSecrets: order.needsSecrets, warning }
+  })

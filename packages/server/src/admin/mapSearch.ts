@@ -1,0 +1,125 @@
+/**
+ * Searches a whole map for a text, in steps. The first steps look the text up among the keys and in each index, which is
+ * fast however large the map is. The others compare every entry with it, by the same test as the search of jobs.
+ *
+ * The server keeps nothing between two steps, and each page is a read of its own. So a search holds up no writer, and its
+ * caller may stop it at any time. The price: it sees no single version of the map, and may find an entry twice.
+ */
+import * as Effect from "effect/Effect"
+import * as Result from "effect/Result"
+import * as Schema from "effect/Schema"
+import type { StoreError } from "@weft/domain/StoreError"
+import { By, pageRows, type SearchStep } from "../protocol/operators/AdminAnswers.ts"
+import { fromId, shapeOf, withDates } from "./columns.ts"
+import {
+  type Found,
+  type FoundPage,
+  type OrderedMap,
+  orderOf,
+  pageIn,
+  rowsOf,
+  shownKeyBy,
+  withOrders
+} from "./mapOrders.ts"
+import { valueTest } from "./valueTest.ts"
+import type { EntryOf, Read } from "./Viewer.ts"
+
+/** A step ends with the page that reaches one of these: entries compared, characters of their JSON, or matches. */
+const maxPerStep = { entries: 1_000, characters: 4_000_000, matches: pageRows }
+
+/** Unreadable entries that a step names. */
+const maxNamed = 10
+
+/** Where a search goes on: in the lookup of a key or an index key, or in the comparison of all `values`. */
+const Position = Schema.Struct({
+  at: Schema.Union([By, Schema.Literal("values")]),
+  cursor: Schema.optional(Schema.String)
+})
+type Position = typeof Position.Type
+
+export interface Step extends FoundPage {
+  readonly compared: number
+  /** The entries that may match, although the step can't tell. */
+  readonly unreadable: ReadonlyArray<Found>
+}
+
+const textOf = (position: Position): string => JSON.stringify(position)
+
+/** An index that lacks changes, or has an unreadable entry, must not end the search. The comparison covers all entries. */
+const isOfIndex = ({ reason }: StoreError) => reason._tag === "SchemaMismatch" || reason._tag === "Undecodable"
+
+const lookUp = Effect.fnUntraced(function* (map: OrderedMap, text: string, by: By, cursor: string | undefined) {
+  const order = yield* orderOf(map, by)
+  const { found, next, warning } = yield* Effect.catchIf(
+    pageIn(order, text, { cursor }),
+    (error) => by !== "key" && isOfIndex(error),
+    (): Effect.Effect<FoundPage> => {
+      const warning = `The search has left out the index ${JSON.stringify(by === "key" ? by : by.index)}, which can't be read now. It still compares all keys and values.`
+      return Effect.succeed({ found: [], next: undefined, warning })
+    }
+  )
+  const following = map.orders[map.orders.indexOf(order) + 1]?.by ?? "values"
+  return {
+    // Only a warning needs the index keys.
+    found: warning === undefined ? found.map(({ key, value }) => ({ key, value })) : found,
+    next: textOf(next === undefined ? { at: following } : { at: by, cursor: next }),
+    warning,
+    compared: 0,
+    unreadable: []
+  } satisfies Step
+})
+
+const compare = Effect.fnUntraced(function* (
+  { entry, orders: [byKey] }: OrderedMap,
+  text: string,
+  from: string | undefined
+) {
+  let [compared, characters, cursor] = [0, 0, from]
+  const shape = shapeOf(entry)
+  const isInKey = valueTest(shownKeyBy(entry), text)
+  const isInValue = valueTest((value: unknown) => {
+    // This has masks in the place of hidden secrets, so no match depends on a secret.
+    const json = entry.toJson(value)
+    characters += JSON.stringify(json).length
+    return withDates(shape, json)
+  }, text)
+  const [found, unreadable]: [Array<Found>, Array<Found>] = [[], []]
+  const isFull = () =>
+    compared >= maxPerStep.entries || characters >= maxPerStep.characters || found.length >= maxPerStep.matches
+  do {
+    const page = yield* pageIn(byKey, "", { cursor })
+    for (const each of page.found) {
+      if (isInKey(each.key)) found.push(each)
+      else if (Result.isFailure(each.value)) unreadable.push(each)
+      else if (isInValue(each.value.success)) found.push(each)
+    }
+    compared += page.found.length
+    cursor = page.next
+    // A store in memory answers at once, and other callers of the server must get to run.
+    yield* Effect.yieldNow
+  } while (cursor !== undefined && !isFull())
+  return { found, compared, unreadable, next: cursor && textOf({ at: "values", cursor }) } satisfies Step
+})
+
+/** Makes the step at `cursor`, which is `next` of the step before. */
+export const searchStep = (map: OrderedMap, text: string, cursor: string | undefined): Read<Step> =>
+  Effect.gen(function* () {
+    const position: Position = cursor === undefined ? { at: "key" } : yield* fromId(Position, cursor)
+    return position.at === "values"
+      ? yield* compare(map, text, position.cursor)
+      : yield* lookUp(map, text, position.at, position.cursor)
+  })
+
+/** `searchStep` for the page. */
+export const searchStepOf = (stored: EntryOf<"DMap">, text: string, cursor: string | undefined): Read<SearchStep> =>
+  Effect.gen(function* () {
+    const map = yield* withOrders(stored)
+    const { found, unreadable, ...step } = yield* searchStep(map, text, cursor)
+    return {
+      ...step,
+      rows: rowsOf(map.entry, found),
+      unreadable: { count: unreadable.length, rows: rowsOf(map.entry, unreadable.slice(0, maxNamed)) },
+      indexes: map.indexes,
+      skipsSecrets: map.hidesSecrets
+    }
+  })

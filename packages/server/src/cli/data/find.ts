@@ -1,0 +1,94 @@
+/** The command `weft find`. It searches a map as the web page does, and prints the entries as `weft range` does. */
+import * as Console from "effect/Console"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Result from "effect/Result"
+import * as Schema from "effect/Schema"
+import * as Argument from "effect/cli/Argument"
+import * as Command from "effect/cli/Command"
+import * as Flag from "effect/cli/Flag"
+import { type Found, type OrderedMap, orderOf, pageIn, withOrders } from "../../admin/mapOrders.ts"
+import { searchStep, type Step } from "../../admin/mapSearch.ts"
+import type { Read } from "../../admin/Viewer.ts"
+import { name, open, toJson } from "../collections.ts"
+import { inStore, NothingThere, refuse, target } from "../common.ts"
+import { limit, optional, printPage, reveal } from "../flags.ts"
+import { progress } from "../progress.ts"
+
+type Steps = (cursor: string | undefined) => Read<Step>
+
+const stepsInIndex = Effect.fnUntraced(function* (map: OrderedMap, text: string, index: string) {
+  const order = yield* orderOf(map, { index })
+  if (order.needsSecrets)
+    return yield* refuse(
+      `The keys of the index ${JSON.stringify(index)} may come from Redacted fields. Nothing was read. Add --reveal, or leave out --index.`
+    )
+  const steps: Steps = (cursor) =>
+    Effect.map(pageIn(order, text, { cursor }), (page) => ({ ...page, compared: 0, unreadable: [] }))
+  return steps
+})
+
+/** Makes steps until it has `most` entries. Of the unreadable ones, it keeps only their number and the first. */
+const collect = Effect.fnUntraced(function* ({ entry }: OrderedMap, steps: Steps, most: number) {
+  const count = yield* progress("entries", yield* entry.handle.size)
+  const matches = new Map<string, Found>()
+  const warnings = new Set<string>()
+  const unreadable: { count: number; first?: Found | undefined } = { count: 0 }
+  let cursor: string | undefined
+  do {
+    const step = yield* steps(cursor)
+    for (const each of step.found) {
+      const id = JSON.stringify(toJson(entry.key, each.key))
+      // Only a warning needs the index keys.
+      if (!matches.has(id)) matches.set(id, step.warning === undefined ? { ...each, cells: undefined } : each)
+    }
+    if (step.warning !== undefined) warnings.add(step.warning)
+    unreadable.count += step.unreadable.length
+    unreadable.first ??= step.unreadable[0]
+    yield* count(step.compared)
+    cursor = step.next
+  } while (cursor !== undefined && matches.size < most)
+  return { matches: [...matches.values()].slice(0, most), warnings, unreadable }
+}, Effect.scoped)
+
+export const find = Command.make(
+  "find",
+  {
+    ...target,
+    name,
+    text: Argument.String("text").pipe(
+      Argument.withSchema(Schema.NonEmptyString),
+      Argument.withDescription(
+        "A part of a key or a value, the beginning of an index key, or exactly a field: address.city=Oslo"
+      )
+    ),
+    index: optional(Flag.String("index"), "Looks only in this index, which is fast. Default: also reads every entry"),
+    limit,
+    reveal
+  },
+  Effect.fnUntraced(function* ({ index, json, limit, name, text }) {
+    if (limit < 1) return yield* refuse("--limit must be at least 1. Nothing was read.")
+    const map = yield* Effect.flatMap(open(name, "DMap"), withOrders)
+    const { entry } = map
+    const steps: Steps = Option.isSome(index)
+      ? yield* stepsInIndex(map, text, index.value)
+      : (cursor) => searchStep(map, text, cursor)
+    const { matches, unreadable, warnings } = yield* collect(map, steps, limit)
+    for (const warning of warnings) yield* Console.error(warning)
+    const rows = matches.map(({ cells, key, value }) => ({
+      key: toJson(entry.key, key),
+      ...cells,
+      ...(Result.isSuccess(value)
+        ? { value: entry.toJson(value.success) }
+        : { unreadable: value.failure.reason.message })
+    }))
+    yield* printPage(json, rows, limit)
+    if (unreadable.first !== undefined)
+      return yield* refuse(
+        `${unreadable.count} of the values can't be read, so their entries may match, too. The first has the key ${JSON.stringify(toJson(entry.key, unreadable.first.key))}. \`weft get\` says what is wrong with it.`
+      )
+    if (rows.length > 0) return
+    const hint = map.hidesSecrets && Option.isNone(index) ? " Only --reveal searches the Redacted fields." : ""
+    return yield* new NothingThere({ message: `${name} has no entry for ${text}. Capitals count.${hint}` })
+  }, inStore)
+).pipe(Command.withDescription("Finds the entries of a map by their keys, index keys and values"))

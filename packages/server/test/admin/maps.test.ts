@@ -1,0 +1,190 @@
+/** The page and the command line search a map by its values, and list it in the order of its keys or of an index. */
+import { Array, Effect, Layer, Redacted, Schema } from "effect"
+import { describe, expect, it } from "vitest"
+import { Backend, DMap, Store } from "@weft/domain"
+import { prefixEnd } from "@weft/domain/core/keys/Key"
+import { encode } from "@weft/domain/core/keys/KeyCodec"
+import { Value } from "@weft/domain/core/values/Value"
+import { withSchemaNumber } from "@weft/domain/core/values/ValueCodec"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import type { By, Row, SearchStep } from "../../src/protocol/operators/AdminAnswers.ts"
+import { runWeft } from "../support/runWeft.ts"
+import { run, serve } from "../support/served.ts"
+import { client, served } from "./servedPage.ts"
+
+const Person = Schema.Struct({
+  name: Schema.String,
+  address: Schema.Struct({ city: Schema.String }),
+  since: Schema.DateFromMillis,
+  token: Schema.Redacted(Schema.String)
+})
+const people = DMap.indexed("people", {
+  key: Schema.Int,
+  value: Person,
+  indexes: {
+    since: { fields: ["since"] },
+    city: { fields: ["address.city"] },
+    token: { key: Schema.String, of: ({ token }) => [Redacted.value(token)] }
+  }
+})
+const day = 86_400_000
+const person = (n: number) =>
+  [
+    n,
+    {
+      name: n % 100 === 0 ? "Ada Lovelace" : "Bob",
+      address: { city: n % 2 === 0 ? "Oslo" : "Rome" },
+      since: new Date((2_000 - n) * day),
+      token: Redacted.make(`SECRET-${n}-`)
+    }
+  ] as const
+const fill = (size: number) => people.setMany(Array.range(1, size).map(person))
+
+/** Its Schema refuses the value `draft`, which an earlier release has stored. */
+const notes = DMap.make("notes", {
+  key: Schema.String,
+  value: Schema.String.check(Schema.makeFilter((text) => text !== "draft"))
+})
+const fillNotes = DMap.make("notes", { key: Schema.String, value: Schema.String }).setMany([
+  ["a", "draft"],
+  ["b", "final draft"],
+  ["c", "other"]
+])
+
+const search = Effect.fnUntraced(function* (collection: string, text: string, reveal = false) {
+  const admin = yield* client
+  const steps: Array<SearchStep> = []
+  do steps.push(yield* admin["Admin.searchEntries"]({ collection, text, reveal, cursor: steps.at(-1)?.next }))
+  while (steps.at(-1)!.next !== undefined)
+  return { steps, ids: [...new Set(steps.flatMap(({ rows }) => rows.map(({ id }) => JSON.parse(id))))] }
+})
+
+const list = Effect.fnUntraced(function* (question: { by?: By; reverse?: boolean; search?: string; reveal?: boolean }) {
+  const admin = yield* client
+  const rows: Array<Row> = []
+  let cursor: string | undefined
+  do {
+    const page = yield* admin["Admin.rows"]({ collection: "people", part: "entries", ...question, cursor })
+    rows.push(...page.rows)
+    cursor = page.next
+  } while (cursor !== undefined)
+  return rows.map(({ id }) => Number(id))
+})
+
+describe.each([
+  ["without", []],
+  ["with", [people]]
+])("%s the application's handle", (_, collections) => {
+  const onPage = <A, E>(self: Effect.Effect<A, E, any>) =>
+    // The cast is right, because the page's layer has all that these tests need.
+    run(self.pipe(Effect.scoped, Effect.provide(served({ collections }))) as Effect.Effect<A, E>)
+
+  it("a search compares each entry once, in bounded steps", () =>
+    onPage(
+      Effect.gen(function* () {
+        yield* fill(1_100)
+        const { ids, steps } = yield* search("people", "Lovelace")
+        expect(ids).toEqual(Array.range(1, 11).map((n) => 100 * n))
+        expect(steps.map(({ compared }) => compared).filter((count) => count > 0)).toEqual([1_000, 100])
+      })
+    ))
+
+  it("a search finds keys, fields, times and index keys, but a secret only if that is revealed", () =>
+    onPage(
+      Effect.gen(function* () {
+        yield* fill(6)
+        const ids = (text: string, reveal?: boolean) => Effect.map(search("people", text, reveal), (found) => found.ids)
+        expect(yield* ids("=4")).toEqual([4])
+        expect(yield* ids("address.city=Oslo")).toEqual([2, 4, 6])
+        expect(yield* ids(person(3)[1].since.toISOString().slice(0, 10))).toEqual([3])
+        for (const text of ["SECRET-2-", "RET-2", "token=SECRET-2-"]) {
+          const hidden = yield* search("people", text)
+          expect(hidden).toEqual(yield* search("people", "nowhere"))
+          expect(hidden.steps[0]!.skipsSecrets).toBe(true)
+          expect(yield* ids(text, true)).toEqual([2])
+        }
+        const by = { index: "token" }
+        const hidden = yield* (yield* client)["Admin.rows"]({ collection: "people", part: "entries", by })
+        expect(hidden).toMatchObject({ rows: [], needsSecrets: true })
+        expect(yield* list({ by, search: "SECRET-2" })).toEqual([])
+        expect(yield* list({ by, search: "SECRET-2", reveal: true })).toEqual([2])
+      })
+    ))
+
+  it("a map is listed by its keys and by each index, both ways, over several pages", () =>
+    onPage(
+      Effect.gen(function* () {
+        yield* fill(120)
+        const keys = Array.range(1, 120)
+        const [odd, even] = [keys.filter((n) => n % 2 === 1), keys.filter((n) => n % 2 === 0)]
+        for (const [question, expected] of [
+          [{ by: "key" }, keys],
+          [{ by: { index: "since" } }, keys.toReversed()],
+          [{ by: { index: "city" } }, [...even, ...odd]],
+          [{ by: { index: "city" }, search: "Ro" }, odd]
+        ] as const) {
+          expect(yield* list(question)).toEqual(expected)
+          expect(yield* list({ ...question, reverse: true })).toEqual(expected.toReversed())
+        }
+      })
+    ))
+})
+
+it("a search names the entries that it can't read", () =>
+  run(
+    Effect.gen(function* () {
+      yield* fillNotes
+      const { ids, steps } = yield* search("notes", "draft")
+      expect(ids).toEqual(["b"])
+      expect(steps.at(-1)!.unreadable).toMatchObject({
+        count: 1,
+        rows: [{ id: '"a"', fields: { unreadable: expect.stringContaining("cannot read") } }]
+      })
+    }).pipe(Effect.scoped, Effect.provide(served({ collections: [notes] })))
+  ))
+
+it("a step ends early after large values", () =>
+  run(
+    Effect.gen(function* () {
+      yield* notes.setMany(Array.range(1, 60).map((n) => [`${n}`, "x".repeat(100_000)]))
+      expect((yield* search("notes", "y")).steps.map(({ compared }) => compared)).toEqual([0, 50, 10])
+    }).pipe(Effect.scoped, Effect.provide(served()))
+  ))
+
+it("`weft find` prints its entries as `weft range` does, and says what it has not searched", () =>
+  run(
+    Effect.gen(function* () {
+      const memory = MemoryBackend.make()
+      const backend = Layer.succeed(Backend, memory)
+      const long = notes.setMany([
+        ["a", "x".repeat(500)],
+        ["b", "x"]
+      ])
+      yield* Effect.provide(Effect.all([fill(120), long]), Store.layer(backend))
+      const command = runWeft({ WEFT_STORE: `weft://127.0.0.1:${yield* serve({}, backend)}` })
+      const weft = (text: string) => Effect.promise(() => command(...text.split(" ")))
+      for (const flags of ["", " --json", " --limit 1", " --reveal --json"]) {
+        expect(yield* weft(`find notes x${flags}`)).toEqual(yield* weft(`range notes${flags}`))
+        expect(yield* weft(`find people name${flags}`)).toMatchObject({ exitCode: 2, printed: "" })
+      }
+      expect(yield* weft("find people o")).toEqual(yield* weft("range people"))
+      expect(yield* weft("find people Rome --index city --limit 1")).toEqual(yield* weft("range people --limit 1"))
+      expect((yield* weft("find people Lovelace")).printed).toMatch(/^key +value\n100 +\{.*<redacted>.*\}$/)
+      expect((yield* weft("find people SECRET")).errors).toContain("Only --reveal searches")
+      expect(yield* weft("find people SECRET --index token")).toMatchObject({ exitCode: 1, printed: "" })
+      expect((yield* weft("find people SECRET-7- --index token --reveal --json")).printed).toMatch(/^\{"key":7,"value"/)
+
+      const all = memory.sync!.range({ start: encode(["notes"]), end: prefixEnd(encode(["notes"])) })
+      const { cell, key } = all.find((each) => each.cell.value.bytes.length > 500)!
+      const writes = [{ _tag: "Set", key, value: new Value(withSchemaNumber(cell.value.bytes, 99)) }] as const
+      const request = { id: { client: "raw", sequence: 1 }, resolvedBelow: 0, atMillis: 0, reads: [], ranges: [] }
+      yield* memory.commit([{ ...request, base: memory.sync!.version, writes }])
+      expect(yield* weft("find notes x")).toMatchObject({
+        exitCode: 1,
+        printed: "key  value\nb    x",
+        errors: expect.stringContaining(
+          `1 of the values can't be read, so their entries may match, too. The first has the key "a"`
+        )
+      })
+    })
+  ))
