@@ -1,7 +1,7 @@
 /** A person searches a map by its values on the web page, and lists it in the order of an index, in Chromium. */
 import { execFileSync } from "node:child_process"
 import { join } from "node:path"
-import { Array, Effect, ManagedRuntime, Redacted, Schema } from "effect"
+import { Array, ManagedRuntime, Redacted, Schema } from "effect"
 import { HttpServer } from "effect/http/HttpServer"
 import { chromium } from "playwright-core"
 import { expect, it, onTestFinished } from "vitest"
@@ -99,22 +99,11 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "a map 
     thirdStep = "fails"
     await press("Continue")
     await see("The server does not answer")
-    await photograph("search-failed")
     thirdStep = "works"
     await press("Continue")
     await see("11 matches in 4,400 entries")
     expect(await keys()).toEqual(Array.range(1, 11).map((n) => 400 * n))
     await photograph("search-result")
-
-    await tab.getByRole("link", { name: "800", exact: true }).click()
-    await tab.locator("[name=name]").fill("Inés Berg")
-    await tab.keyboard.press("Enter")
-    await tab.getByRole("button", { name: "Save", disabled: true }).waitFor()
-    await tab.keyboard.press("Escape")
-    await see("10 matches in 4,400 entries")
-    await see('has left out the index "email"')
-    await photograph("search-after-edit")
-    await service.runPromise(Effect.forEach(Object.values(customers.by), (index) => index.keys({ limit: 1 })))
 
     await find("city=Oslo")
     await see("Stopped: 50 matches so far")
@@ -148,6 +137,16 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "a map 
     expect(await tab.content()).not.toContain("hunter")
     await press("Show secrets")
     await tab.getByRole("link", { name: "1", exact: true }).waitFor()
+
+    // An edit leaves the indexes behind, because the page lacks the code of the application.
+    await find("Okonkwo")
+    await tab.getByRole("link", { name: "800", exact: true }).click()
+    await tab.locator("[name=name]").fill("Inés Berg")
+    await tab.keyboard.press("Enter")
+    await tab.getByRole("button", { name: "Save", disabled: true }).waitFor()
+    await tab.keyboard.press("Escape")
+    await see("10 matches in 4,400 entries")
+    await see('has left out the index "email"')
     expect(errors).toEqual([])
   })
 
@@ -159,10 +158,8 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "a map 
     await find("Okonkwo")
     await see("No readable entry matches")
     await tab.getByText("2 entries can't be read, and may match too").click()
-    await tab
-      .getByRole("listitem")
-      .filter({ hasText: /^7: .*cannot read it/s })
-      .waitFor()
+    await see("Keys: 2, 7")
+    await see("cannot read it")
     await tab.setViewportSize({ width: 390, height: 800 })
     await photograph("unreadable-phone")
   })

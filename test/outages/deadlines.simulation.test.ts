@@ -66,7 +66,7 @@ describe.each(["locally", "over RPC"])("%s", (way) => {
       // The first request has no session yet.
       for (const fault of [silent, silent, unanswered]) {
         const fiber = yield* stage.outage(fault, Effect.tap(process.fork(Effect.flip(request)), Effect.sleep(5_500)))
-        expect(fiber.pollUnsafe()).toMatchObject({ value: { reason: { _tag: "LockTimeout" } } })
+        expect(fiber.pollUnsafe()).toMatchObject({ value: { reason: { _tag: "LockTimeout", wasWaiting: false } } })
         yield* Effect.sleep("4 seconds")
         expect(yield* other.run(Effect.all([shop.locks.status, Coordination.requests]))).toEqual([[], []])
         yield* process.run(request)

@@ -98,14 +98,11 @@ const whyEmpty = ({ state, unreadable }: Progress, text: string): string => {
 const Unreadable = ({ rows, total }: { readonly rows: ReadonlyArray<Row>; readonly total: number }) => (
   <details class="alert warn">
     <summary>{entries(total)} can't be read, and may match too</summary>
-    <ul>
-      {rows.map(({ fields, id }) => (
-        <li key={id}>
-          <b>{id}</b>: {String(fields["unreadable"])}
-        </li>
-      ))}
-      {total > rows.length && <li>and {count(total - rows.length)} more</li>}
-    </ul>
+    <p>
+      Keys: {rows.map(({ id }) => id).join(", ")}
+      {total > rows.length && `, and ${count(total - rows.length)} more`}
+    </p>
+    <p>{String(rows[0]!.fields["unreadable"])}</p>
   </details>
 )
 

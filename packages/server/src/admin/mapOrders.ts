@@ -96,17 +96,22 @@ const readOwnIndex =
       next
     }))
 
-/** Shows the index key beside each entry, because only the application can tell whether it is stale. */
-const readStoredIndex = ({ handle }: StoredMap, { key, keyShape, name, page }: InspectMaps.Index): Order["read"] =>
+/** Shows the index key beside each entry if it is computed, or may be stale, which only the application can tell. */
+const readStoredIndex = (
+  { handle }: StoredMap,
+  { fields, key, keyShape, name, page }: InspectMaps.Index
+): Order["read"] =>
   Effect.fnUntraced(function* (bounds, position) {
     const { entries, next } = yield* page({ ...bounds, ...position, ...anyOrder, limit: pageRows })
+    const hasChanged = entries.some(({ mayBeStale }) => mayBeStale)
     const read = entries.map(({ entryKey, indexKey }) => {
       // The map's own Schema has decoded it.
       const at = entryKey as Part
-      const cells = { [`by ${name}`]: cut(withDates(keyShape, toJsonBy(key)(indexKey))) }
+      const shown = cut(withDates(keyShape, toJsonBy(key)(indexKey)))
+      const cells = hasChanged || fields === undefined ? { [`by ${name}`]: shown } : undefined
       return Effect.map(handle.results({ equals: at }), (found) => found.map(([key, value]) => ({ key, value, cells })))
     })
-    const warning = entries.some(({ mayBeStale }) => mayBeStale)
+    const warning = hasChanged
       ? `Some of these entries have changed since they were indexed, and may no longer match. Compare them with "by ${name}".`
       : undefined
     return { found: (yield* Effect.all(read, { concurrency: pageRows })).flat(), next, warning }

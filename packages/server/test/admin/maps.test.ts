@@ -5,7 +5,6 @@ import { Backend, DMap, Store } from "@weft/domain"
 import { prefixEnd } from "@weft/domain/core/keys/Key"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { Value } from "@weft/domain/core/values/Value"
-import { withSchemaNumber } from "@weft/domain/core/values/ValueCodec"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import type { By, Row, SearchStep } from "../../src/protocol/operators/AdminAnswers.ts"
 import { runWeft } from "../support/runWeft.ts"
@@ -176,7 +175,7 @@ it("`weft find` prints its entries as `weft range` does, and says what it has no
 
       const all = memory.sync!.range({ start: encode(["notes"]), end: prefixEnd(encode(["notes"])) })
       const { cell, key } = all.find((each) => each.cell.value.bytes.length > 500)!
-      const writes = [{ _tag: "Set", key, value: new Value(withSchemaNumber(cell.value.bytes, 99)) }] as const
+      const writes = [{ _tag: "Set", key, value: new Value(Uint8Array.from(cell.value.bytes).fill(0xff, 10)) }] as const
       const request = { id: { client: "raw", sequence: 1 }, resolvedBelow: 0, atMillis: 0, reads: [], ranges: [] }
       yield* memory.commit([{ ...request, base: memory.sync!.version, writes }])
       expect(yield* weft("find notes x")).toMatchObject({

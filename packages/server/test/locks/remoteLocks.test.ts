@@ -176,7 +176,8 @@ it("holders keep their locks and waiters their positions at another server", () 
           yield* moving.failOver
           yield* moving.use(held.guard(writes.add(1)))
           const impatient = desk.request({ write: ["/a"] }, { timeout: 0 }).withLock(Effect.void)
-          expect(yield* staying.use(reasonOf(impatient))).toBe("LockTimeout")
+          const { reason } = yield* staying.use(Effect.flip(impatient))
+          expect(reason).toMatchObject({ _tag: "LockTimeout", wasWaiting: true })
           expect(yield* moving.use(desk.status)).toEqual(before)
           return waiting
         })

@@ -21,7 +21,7 @@ import type { Participant } from "../kernel/Participant.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import { isWithoutResult } from "../kernel/signals.ts"
 import type { Conflict, Policy } from "../kernel/TransactOptions.ts"
-import { LastWait } from "../waiting/LastWait.ts"
+import { LastWait } from "./LastWait.ts"
 import { type RetriesExhausted, TransactionTimeout } from "./TxError.ts"
 
 type AnyEffect = Effect.Effect<any, any, any>

@@ -25,7 +25,7 @@ import { attemptOf, engineOf, inAttempt, inOtherEngine, refuseOtherVersion } fro
 import { guard } from "./guard.ts"
 import { nestedTransaction } from "./nestedTransaction.ts"
 import { runInOneStep } from "./runInOneStep.ts"
-import { LastWait } from "../waiting/LastWait.ts"
+import { LastWait } from "../contention/LastWait.ts"
 import { withTimeout, type Progress } from "./timeLimit.ts"
 
 export { attemptOf, isInTransaction } from "./currentAttempt.ts"

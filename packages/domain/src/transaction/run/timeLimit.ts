@@ -13,7 +13,7 @@ import type { Tally } from "../../observe/Tally.ts"
 import { TransactionTimeout } from "../contention/TxError.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import { withoutYield } from "../kernel/withoutYield.ts"
-import type { LastWait } from "../waiting/LastWait.ts"
+import type { LastWait } from "../contention/LastWait.ts"
 
 type AnyEffect = Effect.Effect<any, any, any>
 
