@@ -18,7 +18,7 @@ import {
 import * as Lock from "@weft/domain/Lock"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { withLongLease } from "@weft/domain/testing/patience"
-import { valueTest } from "../../src/admin/jobSearch.ts"
+import { valueTest } from "../../src/admin/valueTest.ts"
 import type { JobList, JobSearch } from "../../src/protocol/operators/AdminAnswers.ts"
 import { runWeft } from "../support/runWeft.ts"
 import { serve } from "../support/served.ts"
