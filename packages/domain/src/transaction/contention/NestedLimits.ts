@@ -23,6 +23,7 @@ import type { Participant } from "../kernel/Participant.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import { isWithoutResult } from "../kernel/bailouts.ts"
 import type { Conflict, Policy } from "../kernel/TransactOptions.ts"
+import { LastWait } from "./LastWait.ts"
 import { type RetriesExhausted, TransactionTimeout } from "./TxError.ts"
 
 type AnyEffect = Effect.Effect<any, any, any>
@@ -41,6 +42,7 @@ interface Options {
 /** One call of a nested transaction, over all attempts of the outermost one. */
 export interface NestedCall extends PolicyState {
   readonly options: Options
+  readonly timeoutMillis: number
   /** By the monotonic clock. Infinite without a `timeout`. */
   readonly deadlineMillis: number
   /** Whether the call has given its caller a result or an error in the current attempt. */
@@ -54,6 +56,7 @@ export class NestedLimits implements Participant {
   static readonly is = typeId(this, "NestedLimits")
   private readonly transaction: RunningTransaction
   private readonly clock: Clock.Clock
+  private readonly lastWait: LastWait
   private readonly calls = new Map<string, NestedCall>()
   /** The calls of the current attempt, by `kindOf`. */
   private readonly begun = new Map<string, Array<NestedCall>>()
@@ -61,6 +64,7 @@ export class NestedLimits implements Participant {
   constructor(transaction: RunningTransaction) {
     this.transaction = transaction
     this.clock = transaction.clock()
+    this.lastWait = LastWait.of(transaction)
   }
 
   /** The calls of the current attempt that have not reached a limit. */
@@ -81,7 +85,7 @@ export class NestedLimits implements Participant {
   run(body: AnyEffect, options: Options, asBranch: (body: AnyEffect) => AnyEffect): AnyEffect {
     return Effect.flatMap(inMillis("The timeout of a transaction", options.timeout ?? Infinity), (millis) => {
       const call = this.begin(options, millis)
-      if (call.attempts > 0 && this.millisLeft(call) <= 0) timeOut(call)
+      if (call.attempts > 0 && this.millisLeft(call) <= 0) this.timeOut(call)
       call.hasReturned = false
       if (call.failure !== undefined) return Effect.fail(call.failure)
       call.attempts++
@@ -115,6 +119,7 @@ export class NestedLimits implements Participant {
     const deadlineMillis = monotonicMillis(this.clock) + millis
     const call = this.calls.get(id) ?? {
       options,
+      timeoutMillis: millis,
       deadlineMillis,
       hasReturned: false,
       attempts: 0,
@@ -133,7 +138,13 @@ export class NestedLimits implements Participant {
 
   /** Waits until a call has no time left, and returns its error. */
   private expiryOf(call: NestedCall) {
-    return Effect.suspend(() => Effect.map(Effect.sleep(this.millisLeft(call)), () => timeOut(call)))
+    return Effect.suspend(() => Effect.map(Effect.sleep(this.millisLeft(call)), () => this.timeOut(call)))
+  }
+
+  private timeOut(call: NestedCall) {
+    const { attempts, options, timeoutMillis } = call
+    const wasWaiting = this.lastWait.isWaiting(timeoutMillis)
+    return (call.failure ??= new TransactionTimeout({ label: options.label, attempts, wasWaiting }))
   }
 }
 
@@ -143,6 +154,3 @@ export class NestedLimits implements Participant {
  */
 const kindOf = ({ label, retry, timeout }: Options): string =>
   `${retry !== undefined} ${timeout !== undefined} ${label}`
-
-const timeOut = (call: NestedCall) =>
-  (call.failure ??= new TransactionTimeout({ label: call.options.label, attempts: call.attempts }))
