@@ -49,7 +49,10 @@ const fromEnvironment = Effect.gen(function* () {
   return "memory"
 })
 
-/** Unless the application has its own `Move.Places`, a store that moves is looked for among the configured addresses. */
+/**
+ * Provides the function that opens the new place of a store that has moved, by the name of that place. The
+ * application's own `Move.Places` comes first. Otherwise the name is looked for among the configured addresses.
+ */
 const places = Effect.gen(function* () {
   const [registry, provider] = [yield* Registry, yield* ConfigProvider.ConfigProvider]
   const open = Effect.fnUntraced(function* (name: string) {
@@ -68,8 +71,8 @@ const places = Effect.gen(function* () {
  * Each call makes a separate store, so keep the Layer in a constant to share it. After `weft move`, the process goes
  * on at the new place if `WEFT_NEXT_STORE` has its address.
  *
- * - Errors: `InvalidInput` for a bad address or setting. `Unavailable` if the store's module can't be loaded. Also
- *   those of that store's `layer`.
+ * - Errors: `InvalidInput` for a bad address or setting, and if the store's module can't be loaded. Also those of that
+ *   store's `layer`.
  * - Cost: that of the store's `layer`.
  *
  * @example

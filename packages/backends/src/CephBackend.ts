@@ -114,7 +114,10 @@ const identityIn = async (store: CephStore): Promise<string> => {
   return identityOf({ origin: originOf(cells[0]), place: { name: store.localState.head.place } })
 }
 
-/** The cells of another store must not get into this process's copy. So its identity is read through a second one. */
+/**
+ * Makes the store refuse another store that later appears under its name. The cells of that other store must not get
+ * into this process's `LocalState`. So a second, temporary `CephStore` reads its identity.
+ */
 const keepToOwnStore = async (store: CephStore, options: Options): Promise<void> => {
   const identity = await identityIn(store)
   store.logReader.requireOwnStore = async () => {
@@ -136,6 +139,10 @@ const open = (options: Options, mayCreate: boolean) =>
 const asStoreError = (error: unknown): StoreError =>
   StoreError.is(error) ? error : unavailable("The Ceph store failed. Nothing was written.", { cause: error })
 
+/**
+ * Reads the new commits, loads the cells that are not in memory, and answers from memory. Starts again if a cell was
+ * evicted meanwhile, or if a crash of Ceph has undone a commit that the answer rests on.
+ */
 const read = (store: CephStore, request: ReadRequest): Promise<ReadReply> =>
   store.localState.whileReading(async () => {
     const { logReader, localState, shards } = store

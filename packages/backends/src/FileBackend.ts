@@ -345,7 +345,10 @@ class Thrown {
 const openRetryMillis = 10
 const openRetries = 1000
 
-/** In the last epoch, the store skips the versions of lost commits instead. So it can always be restored. */
+/**
+ * Begins the epoch after that of `above`. In the last epoch, the store skips the versions of lost commits instead, so
+ * that it can always be restored.
+ */
 const raiseEpochAbove = (writer: Writer, above: Version.Version): Effect.Effect<void, StoreError.StoreError> =>
   retryWhileBusy(writer.store.database.path, "begin a new epoch", () => writer.raiseEpoch(above))
 
@@ -388,6 +391,9 @@ const changes = (
     return next(from)
   })
 
+/**
+ * Returns what a stream wants of the next commits after `from`, or a `Gap`. Returns nothing if there is no new commit.
+ */
 const nextChanges = (store: FileStore, request: ChangesRequest, from: Version.Version): ReadonlyArray<Change> => {
   // The keys of recent commits are in memory. While a stream waits, the writer reads what other processes commit.
   if (request.values === false && store.recent.remembers(from)) return feed(store.recent, request, from).elements

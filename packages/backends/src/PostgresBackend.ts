@@ -247,6 +247,7 @@ export const make = Effect.fnUntraced(function* (given: Options) {
   return backendLogs.set(backend, yield* makeBackendLog(read({ keys: [], ranges: [] }), logs))
 })
 
+/** Connects a `ChangeReader` to this store: it reads the log by `store`, and hears of new commits from `notifier`. */
 const changeSource = (store: PostgresStore, notifier: Notifier.Notifier): ChangeReader.ChangeSource => ({
   readLog: (from, interests) => store.readLog(from, interests),
   listen: Effect.fnUntraced(function* ({ version, wake }) {
@@ -312,7 +313,10 @@ const withoutFsync = "has fsync off, so a power cut can destroy the store. Turn 
 
 type Resolved = Effect.Success<ReturnType<typeof resolve>>
 
-/** A development server loads this module anew at each reload. With a pool for each, the connections would run out. */
+/**
+ * The open schemas of this process, each with its pool of connections. A development server loads this module anew at
+ * each reload. If each copy of the module had its own pools, the connections would run out.
+ */
 const schemas = /* @__PURE__ */ sharedByCopies(
   "postgresSchemas",
   () => new SharedResources<Effect.Success<ReturnType<typeof openSchema>>, StoreError>()

@@ -137,7 +137,10 @@ export const make = Effect.fnUntraced(function* (
   return Context.make(Backend, backend).pipe(Context.add(Replica, { node }))
 })
 
-/** Calls wait for a leader before they fail. So the log begins to ask as soon as the node has none. */
+/**
+ * Makes the log of outages for a node. A call without a leader waits for a while before it fails, so failed calls would
+ * report an outage late. The log therefore begins to check as soon as the node has no leader.
+ */
 const outageLogOf = Effect.fnUntraced(function* (node: RaftNode.RaftNode) {
   const log = yield* makeBackendLog(Effect.mapError(node.read(), fromRaftError))
   const why = `Node "${node.id}" has no leader. Check that it reaches a majority of its cluster.`
@@ -225,7 +228,8 @@ export const recover: (
   }
   const machine = new StoreMachine()
   const lastCommand = () => encodeRaiseEpoch(Version.nextEpoch(machine.version, Date.now()))
-  // It only asks the others. On a free port, a node that still runs shows by its log, not as a port in use.
+  // The recovery only sends requests to the other nodes, so it listens on any free port. If this node still runs, the
+  // error then says that its log is in use, and not that its port is.
   const listen = (tcp?.listen ?? options.members?.[id])?.replace(/:\d+$/, ":0")
   const advertise = tcp?.advertise ?? tcp?.listen ?? options.members?.[id]
   const asking = listen === undefined || advertise === undefined ? tcp : { ...tcp, listen, advertise }
@@ -246,7 +250,10 @@ const whileOpening = <A>(node: RaftNode.RaftNode, options: Options, request: Eff
       error.reason._tag === "Refused" ? withoutLeader(node, options, error) : Effect.fail(fromRaftError(error))
   )
 
-/** The others do not talk to a node that they have removed. So it can't tell this from an outage. */
+/**
+ * Fails with advice when opening has found no leader. A cluster does not talk to a node that it has removed, so that
+ * node can't tell its removal from an outage. The message names both causes.
+ */
 const withoutLeader = (node: RaftNode.RaftNode, { members, tcp }: Options, cause: RaftError) =>
   Effect.flatMap(node.status, ({ lastIndex, problems }) => {
     const guess =
@@ -257,7 +264,10 @@ const withoutLeader = (node: RaftNode.RaftNode, { members, tcp }: Options, cause
     return Effect.fail(unavailable(message, { cause }))
   })
 
-/** Whoever sees the store open may stop an older node next. A learner could not stand in for that one. */
+/**
+ * Waits until a node that joins has become a voter. Once the store is open, an operator may stop an older node. If the
+ * new node were still a learner, which has no vote, the cluster could lose its majority.
+ */
 const awaitPromotion = (node: RaftNode.RaftNode, { openMillis = defaultOpenMillis }: Options) => {
   const isPromoted = ({ configuration } = node.driver.raft.configuration) =>
     configuration.voters.includes(node.id) && !isJoint(configuration)
@@ -398,7 +408,7 @@ export const makeCluster = (
   const members = Object.fromEntries(ids.map((id) => [id, id]))
   const transport = new LocalNetwork()
   const nodes = Effect.forEach(ids, (id) => make({ transport, members, ...at(id), id }), { concurrency: "unbounded" })
-  // Each node has tried it, but perhaps before the last one had started.
+  // Each node has tried to switch to the latest rules, but perhaps before the last node had started.
   return Effect.tap(nodes, ([first]) =>
     Effect.ignore(
       Effect.retry(useLatestRules(Context.get(first!, Replica).node), {

@@ -169,7 +169,8 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
     outcome: (id) => outcome(commit, id),
     raiseEpoch: (above) =>
       Effect.flatMap(epochAfter(above), () => server.open(above, asStoreError)).pipe(
-        // A move ends with a new epoch. If a crash lost its fence, the old place would take writes again.
+        // A move ends by beginning a new epoch here. If a crash then lost the fence of the move, which refuses writes,
+        // the old place would take writes again. So the server is asked to save now.
         Effect.andThen(Effect.promise(() => connection.health.requestSnapshot()))
       ),
     place: () => server.known.place,
@@ -331,6 +332,9 @@ const toCommitError = (requests: ReadonlyArray<CommitRequest>, error: unknown): 
 const outcomeForgotten = (storeLabel: string): StoreError =>
   unavailable(`${storeLabel} no longer knows the outcome of a commit whose first response was lost.`)
 
-/** Waiting transactions go on without their stream, by reads, so nobody else would tell. */
+/**
+ * Logs that the server denies a stream of changes. Waiting transactions then go on by reading, and report no error. So
+ * without this warning nobody would learn of the missing right.
+ */
 const warnIfDenied = (error: StoreError): Effect.Effect<void> =>
   error.reason._tag === "Denied" ? warnOnce(error.message) : Effect.void

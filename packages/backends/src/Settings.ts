@@ -74,7 +74,7 @@ export const ReadablePath = Schema.NonEmptyString.check(
   Schema.makeFilter((path) => isReadable(path) || "Expected the path of a readable file")
 )
 
-/** Like `Pem`, but a path stays one. */
+/** Like `Pem`, but does not replace a path by the text of its file. */
 export const PemOrPath = Schema.NonEmptyString.check(
   Schema.makeFilter((given) => isPem(given) || isReadable(given) || notPem)
 )

@@ -1,12 +1,15 @@
 /**
- * Says when the changes that are only in the log must be flushed, and when writers must wait for that. No I/O.
+ * Measures the *backlog* of a store in Ceph: the changes that are only in its log. A *flush* copies them to the shards,
+ * which are the objects that have the cells. `Flusher.ts` asks whether a flush is due, and `Committer.ts` whether
+ * writers must wait for one. No I/O.
  *
- * With the default settings, a flush is due at 20,000 cells, and writers wait from 40,000 on. The write before may have
- * added `maxRowCells`. So a flush has less than the 100,000 cells of a full shard, and no shard grows to twice that.
+ * With the default settings, a flush is due at 20,000 cells, and writers wait from 40,000 on. The last write before
+ * that may have added `maxRowCells`. So a flush has fewer cells than the 100,000 of a full shard, and no shard grows to
+ * twice its limit.
  */
 import type { Unflushed } from "./Unflushed.ts"
 
-/** A batch that changes more cells takes several writes. */
+/** Most cells that one row of the log changes. A batch that changes more takes several writes. */
 export const maxRowCells = 60_000
 
 /** Size of the rows at which cells are flushed, in bytes. */
@@ -36,8 +39,9 @@ export class Backlog {
   }
 
   /**
-   * Whether a row may be written now. Small ones have a reserve, so that an import doesn't stop other processes. What they
-   * write during a flush remains after it. If that could be a full backlog, they would starve large rows.
+   * Whether a log row of this size may be written now. Small rows are admitted beyond a full backlog, so that an import
+   * doesn't stop other processes. That reserve is less than a full backlog, because what is written during a flush
+   * remains after it. With a larger reserve, small rows could keep the backlog full, and starve large rows.
    */
   admits(rowBytes: number): boolean {
     return rowBytes <= smallRowBytes ? this.flushes < 3 : !this.isFull

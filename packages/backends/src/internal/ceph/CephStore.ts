@@ -1,6 +1,9 @@
 /**
  * A store on a Ceph cluster, as one process has it open. Creates the parts that read, commit and flush, connects them,
  * and closes them.
+ *
+ * A commit is appended to a log in one object, the *head* (`Head.ts`). A *flush* later copies its cells to the
+ * *shards*, each an object with one range of keys. `CephBackend.ts` turns this class into a `Backend`.
  */
 import * as Version from "@weft/domain/core/commits/Version"
 import type { Limits } from "@weft/domain/core/commits/Limits"
@@ -58,7 +61,7 @@ const defaultReplySeconds = 3
 /** Size of the log at which its oldest rows are deleted, in bytes. Each process keeps them in memory. */
 const maxLogBytes = 32 * 1024 * 1024
 
-/** A process that others have overtaken counts as behind for this long, in milliseconds. */
+/** After a commit of another process was read, the cells in memory count as outdated for this long, in milliseconds. */
 const othersSeenMillis = 250
 
 export class CephStore {
@@ -74,6 +77,7 @@ export class CephStore {
   /** What an acknowledged commit survives, as the pool was set when the store was opened. */
   durability: "disk" | "quorum" = "disk"
   private isClosed = false
+  /** `LocalState.foreignRows` at the last call of `cached`, and when that count was last seen to change. */
   private foreignRows = 0
   private othersSeenAt = -Infinity
 

@@ -4,6 +4,9 @@
  *
  * Calls in flight are counted here and stay below the library's own limits, at which it would block the caller. If the
  * cluster shuts this client out, or does not answer it, the next calls use a new connection.
+ *
+ * An *osd* is a storage server of Ceph. An object's *guard* is an attribute with a short text, which a write can
+ * compare and replace in one atomic step.
  */
 import { Connection, type Options, type StartCall } from "./Connection.ts"
 import { codes } from "./radosError.ts"
@@ -76,6 +79,7 @@ export class Cluster {
   private connection: Connection
   /** Set while a new connection is being made. */
   private reconnecting: Promise<void> | undefined
+  /** Calls that wait because `maxInFlight` are in flight. */
   private queue: Array<() => void> = []
   /** Calls in flight. Notifications don't count, because a dead watcher holds them up. */
   private inFlight = 0
@@ -238,6 +242,7 @@ export class Cluster {
     clearInterval(this.keepAlive)
   }
 
+  /** Runs a call once there is room for it. Begins to reconnect if its result shows that the connection is lost. */
   private async call(start: StartCall): Promise<number> {
     while (this.inFlight >= maxInFlight) await new Promise<void>((go) => this.queue.push(go))
     if (this.inFlight++ === 0) this.keepAlive.ref()
@@ -253,7 +258,7 @@ export class Cluster {
     return code
   }
 
-  /** Connects as a new client. One that was shut out stays out. */
+  /** Replaces the connection. A client that the cluster has shut out stays out, so this connects as a new client. */
   private async reconnect(): Promise<void> {
     const old = this.connection
     this.unanswered = 0

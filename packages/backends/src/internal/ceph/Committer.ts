@@ -43,7 +43,9 @@ const lossesBeforeLease = 2
 const stallBackoffMillis = 50
 
 /**
- * The shards after a flush or split. The next commit records it, unless the local state has another `shardState` by then.
+ * The list of shards after a flush or a split, and the log row up to which they are complete. It takes effect when the
+ * next commit writes it to the head. `shardState` is that of the local state from which it was computed. If the local
+ * state has another one by then, the layout is outdated, and is dropped.
  */
 export interface Layout extends Pick<Head, "flushedTo" | "shards"> {
   readonly shardState: object
@@ -179,7 +181,8 @@ export class Committer {
     } catch (error) {
       if (!(error instanceof TooLarge)) throw error
       if (known === last) {
-        // Nobody can send it again, and later requests of its batch see that it had no effect.
+        // This request alone is too large. A seal takes its place: a request that only records its id as rejected. So a
+        // copy that is sent again has no effect, and later requests of its batch see that it had none.
         const sealed = sealRequest(requests[last]!.id!, requests[last]!.base)
         const { makeVisible, replies } = await this.commit([...requests.slice(0, last), sealed])
         return {
@@ -189,7 +192,8 @@ export class Committer {
       }
       const middle = Math.ceil((known + requests.length) / 2)
       const first = await this.commitInParts(requests.slice(0, middle), known)
-      // The next part is checked against this one. A read that waits for it would hold that up.
+      // The next part is checked against the first, so the first must be visible. A read that still waited for the
+      // hidden row would hold up that check.
       first.makeVisible()
       this.parts.head.revealRow()
       const all = await this.commitInParts(requests, middle).catch((cause: unknown) => {
@@ -200,10 +204,16 @@ export class Committer {
     }
   }
 
+  /**
+   * Validates the requests and writes them as one log row, until a write succeeds. Throws `TooLarge` if the row has too
+   * many bytes, or more cells than `maxCells`. Without requests, it writes only `validLayout`.
+   */
   private async commit(requests: ReadonlyArray<CommitRequest>, maxCells = Infinity): Promise<Committed> {
     const { backlog, cluster, logReader, localState } = this.parts
     const { maxWriteBytes, retries, storeLabel } = this.options
     const catchUp = () => logReader.catchUp()
+    // `isCurrent`: the log was read during this call. `unanswered` counts the writes without a response, and `losses`
+    // those that another process has overtaken.
     let isCurrent = false
     let unanswered = 0
     let losses = 0
@@ -272,6 +282,10 @@ export class Committer {
     }
   }
 
+  /**
+   * Appends one row to the log, if the head is still the one against which the requests were validated. The same write
+   * deletes old rows, and records `validLayout`.
+   */
   private async write({ delta, head, loadCount }: Awaited<ReturnType<Committer["validate"]>>, body: Uint8Array) {
     const { logReader, localState } = this.parts
     const { flushedTo, shards } = this.validLayout ?? head

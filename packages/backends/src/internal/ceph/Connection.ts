@@ -1,5 +1,6 @@
 /**
  * One connection to a Ceph cluster. Starts asynchronous calls of the C library librados and waits for their results.
+ * `Cluster.ts` uses one at a time, and replaces it when it is lost.
  *
  * No call waits on the event loop's thread. The library answers by a callback, and its thread waits until JavaScript
  * has taken the response.
@@ -31,11 +32,13 @@ export class Connection {
   /** librados's handle for calls to the pool and namespace of the store. */
   readonly io: bigint
   private readonly handle: bigint
+  /** The registered callbacks of the library: for a completed call, for a notification, and for a failed watch. */
   private readonly callbacks: ReadonlyArray<bigint>
   private readonly pending = new Map<bigint, (code: number) => void>()
   private readonly replyMillis: number
   private readonly scratch = Buffer.alloc(8)
   private watched = ""
+  /** librados's handle for the watch of the object `watched`, while there is one. */
   private cookie: bigint | undefined
   private onNotified: () => void = () => {}
   private onWatchLost: () => void = () => {}

@@ -5,6 +5,9 @@
  * Any process may do this beside the commits. A lease chooses one, but several at once do no harm. Shards may be newer
  * than the log says, because readers apply the changes of the log to what they find there. A flush takes effect when a
  * commit has recorded it.
+ *
+ * Each shard has a *mark*, an entry that says how new and how large its cells are (`shardCodec.ts`). A *layout* is the
+ * list of shards that a commit records (`Committer.ts`).
  */
 import { randomBytes, randomInt } from "node:crypto"
 import { type Key, successor } from "@weft/domain/core/keys/Key"
@@ -50,7 +53,9 @@ export class Flusher {
   private readonly options: Options
   private readonly lease: FlushLease
   private running: Promise<void> | undefined
-  /** Shards that may be too large or empty. Stay here until that is settled, since they may not be written again. */
+  /**
+   * Shards that may be too large or empty. Each stays here until it is resized, because no later flush may touch it.
+   */
   private readonly toResize = new Set<string>()
   private isClosed = false
 
@@ -67,7 +72,8 @@ export class Flusher {
     const { flushedTo, seq } = localState.head
     const isPeriodic = seq % this.options.flushRows === 0
     if (!isPeriodic && !backlog.isDue) return
-    // Short processes end before they can tell that the holder of the lease is dead.
+    // A holder that has died keeps the lease until another process has watched it for `leaseMillis`. If all processes
+    // are shorter than that, nobody would ever flush. So an overdue flush takes the lease at once.
     const isOverdue = isPeriodic && seq - flushedTo > overduePeriods * this.options.flushRows
     this.running = this.lease
       .run(() => this.run(isPeriodic), isOverdue)
@@ -84,6 +90,7 @@ export class Flusher {
     if (committer.validLayout !== undefined) await committer.commitLayout()
   }
 
+  /** Flushes, and then splits or drops the shards that need it. Runs under the lease. */
   private async run(isPeriodic: boolean): Promise<void> {
     const { backlog, committer, logReader } = this.parts
     // The last holder of the lease may have flushed just now.
@@ -118,8 +125,9 @@ export class Flusher {
       if (writer.mark.since > seq || writer.mark.writes === 0) await logReader.catchUp()
       // Another flush or a split was recorded meanwhile. These cells may have been moved and deleted since.
       if (localState.shardState !== shardState) return false
-      // Splits are put off while writers wait, and short processes end before them. So this one comes first. It gets
-      // only one try, because it fails for as long as the backlog deletes the upper half.
+      // A process puts off splits while writers wait, and a short process may end before it gets to them. So a shard
+      // that would overflow is split before it is written. The split gets only one try, because it keeps failing while
+      // the backlog deletes the upper half of the shard.
       if (this.wouldOverflow(writer, part) && !resized.includes(object)) {
         await this.resize(object)
         return !this.isClosed && this.flush([...resized, object])
@@ -166,10 +174,11 @@ export class Flusher {
     if (typeof found === "number") return outcomeOf(found) === "refused"
     const next = found[0]!.entries[0]
     if (next !== undefined && keyOf(next[0]) < end) return true
-    // Cells that a split has left behind in the shard before it would come back.
+    // The previous shard gets the keys of this one. If a split has left old cells of these keys there, they would come
+    // back. So they are removed first.
     const before = await this.trim(head.shards[index - 1]!.object)
     if (before === undefined || localState.shardState !== shardState) return false
-    // So would those of a flush that began before that split, and is paused.
+    // A paused flush that began before that split could still write such cells. The fence makes its writes fail.
     if (!(await before.fence(head.seq))) return false
     committer.nextLayout = { flushedTo: head.flushedTo, shards: head.shards.toSpliced(index, 1), shardState }
     await committer.commitLayout()
@@ -230,6 +239,7 @@ export class Flusher {
     }
   }
 
+  /** Returns the key that divides the cells of a shard into two halves, or `undefined` if it can't be found now. */
   private async middleOf({ mark, object }: ShardWriter, start: Key, end: Key): Promise<Key | undefined> {
     let after = beforeCell(start)
     for (let left = Math.floor(mark.cells / 2); !this.isClosed;) {

@@ -2,6 +2,9 @@
  * Reads and writes the head object of a store in Ceph. It contains the log of recent commits, an entry with the state
  * after the last one, and a guard: the tag of the last row. A commit is one atomic write that checks the guard, so all
  * processes see one order of commits.
+ *
+ * A *row* has the commits of one write, and its *tag* is a random text that identifies it (`headCodec.ts`).
+ * `Committer.ts` appends rows, and `LogReader.ts` reads them.
  */
 import { setTimeout as sleep } from "node:timers/promises"
 import type { AtomicWrite, Cluster, Locking } from "./Cluster.ts"

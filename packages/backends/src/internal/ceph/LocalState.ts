@@ -5,6 +5,9 @@
  * Commits are checked against this copy before they are written. The write takes effect only if the copy was current. A
  * crash of Ceph can undo a write that was seen before it was complete, so `safeSeq` is the last log row that can't be
  * undone.
+ *
+ * The log has one numbered *row* for each write, and the *head* describes the last row (`headCodec.ts`). A *flush*
+ * copies the cells of rows to the *shards*, the objects that keep them permanently.
  */
 import type * as Apply from "@weft/domain/core/commits/Apply"
 import type { Cell, CommitRecord, Entry, Range, ReadReply, ReadRequest } from "@weft/domain/core/commits/Commit"
@@ -38,7 +41,10 @@ export interface Options {
   readonly recentBytes: number
 }
 
-/** Between two reads of the head, one shard may be dropped and another one split. So their number says too little. */
+/**
+ * Whether two lists name the same shards. Their lengths can't tell: between two reads of the head, one shard may be
+ * dropped and another one split.
+ */
 const isSameShards = (a: ReadonlyArray<Shard>, b: ReadonlyArray<Shard>): boolean =>
   a === b || (a.length === b.length && a.every(({ object }, i) => object === b[i]!.object))
 
@@ -52,11 +58,14 @@ export class LocalState implements Apply.View {
   safeSeq = 0
   /** How often the whole log was loaded. Row numbers from before and after a load don't compare. */
   loadCount = 0
-  /** Another object whenever shards have received cells or were split. What was read before may be too old then. */
+  /**
+   * An empty object that is only compared by identity. It is replaced whenever a flush, a split or a drop changes the
+   * shards. A caller that finds another object after a read of a shard must drop what it has read.
+   */
   shardState: object = {}
-  /** Changes after this row stay in `unflushed` even if they are flushed. */
+  /** Changes after this row stay in `unflushed` even if they are flushed. `Flusher.ts` sets it during a split. */
   keepUnflushedAfter = Infinity
-  /** Rows of other processes that were read. */
+  /** Counts the rows of other processes that were read. */
   foreignRows = 0
   /** Set if commits that this process has seen were lost. Their highest version. */
   lostVersion: Version.Version | undefined
@@ -65,8 +74,12 @@ export class LocalState implements Apply.View {
   readonly unflushed: Unflushed = new Unflushed()
   readonly index: LogIndex = new LogIndex()
   private readonly options: Options
+  /** The cache of cells and ranges that were read from the shards. Each later commit updates it. */
   private readonly known: KnownRows
-  /** The readers in progress, the oldest first. `since` is what `known.overflows` was when one began. */
+  /**
+   * The readers in progress, the oldest first. `since` is the count of the cache's overflows when a reader began. If
+   * the cache overflows twice during one read, it grows, so that the read can end (`KnownRows.addRead`).
+   */
   private readonly readers = new Set<{ readonly since: number }>()
   recent: RecentCommits
   private outcomes: Outcomes
@@ -147,7 +160,7 @@ export class LocalState implements Apply.View {
     return { ...reply, changed: this.recent.changedKeys(at) }
   }
 
-  /** Runs a reader. Whatever it needs at once can stay in memory. */
+  /** Runs a reader. The cache may grow meanwhile, until all cells that the reader needs fit into it at once. */
   async whileReading<A>(read: () => Promise<A>): Promise<A> {
     const reader = { since: this.known.overflows }
     this.readers.add(reader)
@@ -215,7 +228,7 @@ export class LocalState implements Apply.View {
     this.unflushed.removeFlushed(Infinity)
     this.index.clear()
     this.outcomes = new Outcomes(this.limits, first.version)
-    // The commits of the first row are not told, because those before it are unknown.
+    // `recent` begins after the first row. The version before that row is unknown, so streams don't get its commits.
     this.recent = this.recentAfter(first.version)
     this.version = first.version
     this.head = { ...noHead, flushedTo: head.flushedTo }

@@ -1,6 +1,6 @@
 /**
- * Remembers the version and size of each row in a store's log, oldest first. Finds the rows that can be deleted. No
- * I/O.
+ * Remembers the version and size of each row in the log of a store in Ceph, oldest first. Finds the rows that
+ * `Committer.ts` can delete. No I/O.
  */
 import * as Version from "@weft/domain/core/commits/Version"
 import { withEpoch } from "@weft/domain/core/StoreIdentity"
@@ -12,8 +12,8 @@ interface LogEntry {
 }
 
 /**
- * `firstToKeep` looks for rows to delete once in this many calls. Also in the first one, because there may be only
- * processes that commit less.
+ * `firstToKeep` looks for rows to delete once in this many calls. It also looks in its first call, because each process
+ * of a store may end before it has made so many commits.
  */
 const trimPeriodBatches = 256
 
@@ -25,7 +25,9 @@ export class LogIndex {
   private entries: Array<LogEntry> = []
   private bytes = 0
   private callsSinceTrim = trimPeriodBatches
-  /** As in `Place`, as far as the rows show them. */
+  /**
+   * The versions at which epochs have begun and ended, as `Place.epochBounds` lists them, as far as the rows show them.
+   */
   epochBounds: ReadonlyArray<Version.Version> = []
 
   /** The oldest row. */

@@ -1,8 +1,10 @@
 /**
  * Writes cells (keys with their values) to a shard, which is a Ceph object with the cells of one key range.
+ * `Flusher.ts` opens one for each shard that it flushes or splits.
  *
- * Each write checks a mark that the previous write has set. So if two processes flush to the same shard, one of them
- * stops, and a write that was delayed does nothing. The mark also counts the cells, so that a split comes in time.
+ * Each write checks the shard's *mark*, an entry that the previous write has set (`shardCodec.ts`). So if two processes
+ * flush to the same shard, one of them stops, and a write that was delayed does nothing. The mark also counts the
+ * cells, so that a split comes in time.
  */
 import type { Key } from "@weft/domain/core/keys/Key"
 import { type Cluster, locking, type Query, type QueryResult } from "./Cluster.ts"
@@ -21,6 +23,7 @@ export class ShardWriter {
   readonly object: string
   mark: Mark
   private readonly cluster: Cluster
+  /** The encoded mark, as this writer has read or written it last. The next write expects to find these bytes. */
   private guard: Uint8Array
 
   private constructor(cluster: Cluster, object: string, guard: Uint8Array) {

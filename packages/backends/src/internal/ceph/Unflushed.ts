@@ -1,6 +1,6 @@
 /**
- * Cells (keys with their values) that changed since the last flush. They are in the log, but their shards may have
- * older ones. No I/O.
+ * Keeps the cells of a store in Ceph that have changed since the last flush, for `LocalState.ts`. They are in the log,
+ * but the shards, the objects to which a flush copies them, may have older ones. No I/O.
  *
  * Deleted cells are kept as well, because they hide those of the shards.
  */
@@ -26,6 +26,7 @@ export class Unflushed {
   bytes = 0
   /** The sum of the cells that each of these rows has changed. */
   writes = 0
+  /** The cells that `apply` has counted for the current row. `addRow` ends that row. */
   private writesOfRow = 0
 
   get cells(): number {

@@ -28,13 +28,16 @@ const none = new Uint8Array()
 export class WriterLease {
   private readonly cluster: Cluster
   private readonly object: string
-  /** While this process has the lease, the object's guard, so that the writes of others do nothing. */
+  /**
+   * The random name of this process. While it has the lease, the guard of the head object is this name. Each write
+   * compares the guard, so the writes of other processes do nothing.
+   */
   readonly name: string
   /** `name`, as the object's entry has it. */
   private readonly own: Uint8Array
   /** The head as it was read last. */
   private head: Head | undefined
-  /** Who had the lease then, and since when. */
+  /** The name of the process that had the lease at that read, and when this process first saw it there. */
   private holder: Uint8Array = none
   private since = 0
   private timer: NodeJS.Timeout | undefined
@@ -78,6 +81,7 @@ export class WriterLease {
       })
       this.isOurs = code >= 0
       await readHead()
+      // The write has failed, though the holder is the same. The commit goes on without the lease.
       if (code < 0 && this.holder === holder) return
     }
   }

@@ -1,9 +1,11 @@
 /**
- * A block: all cells (keys with their values) of one range of keys, as one row of the table `blocks`. Pure.
+ * A block: all cells (keys with their values) of one range of keys, as one row of the table `blocks` in a file store.
+ * This module encodes blocks, and finds or replaces a cell without decoding the others. Pure.
  *
- * Layout, from the parts of `shared/bytes.ts`: format byte 1, start (key), whether there is an end (u8), end (key), and the
- * cells in key order. The first key follows `start`. A cell is its key, twice its value's length (varint), its version (varint) and its value.
- * If the version is that of the cell before, it is left out, and 1 is added to the doubled length.
+ * Layout, from the parts of `shared/bytes.ts`: format byte 1, start (key), whether there is an end (u8), end (key), and
+ * the cells in key order. The first key follows `start`. A cell is its key, twice its value's length (varint), its
+ * version (varint) and its value. If the version is that of the cell before, it is left out, and 1 is added to the
+ * doubled length. The code calls that number the *head* of the cell.
  */
 import type { Cell, Entry, Range } from "@weft/domain/core/commits/Commit"
 import { makeCell, makeEntry } from "@weft/domain/core/commits/shortLived"
@@ -40,7 +42,10 @@ export class Block {
   readonly end: Key
   readonly body: Buffer
   private readonly cellsAt: number
-  /** No cell has this key or a later one. So an ordered load searches a block only once. */
+  /**
+   * No cell has this key or a later one, as an earlier `find` has learned. So a load of ascending new keys searches a
+   * block only once.
+   */
   private emptyFrom: Key = afterAllKeys
 
   /** Takes a body whose checksum was verified. Throws `RangeError` if the format is unknown. */
@@ -102,6 +107,10 @@ export class Block {
     return writer.written
   }
 
+  /**
+   * Scans the cells up to a key. Each stored key has only the bytes in which it differs from the one before. So the
+   * scan tracks how many bytes of `key` have matched, and builds no key.
+   */
   private placeOf(key: Key): Place {
     const { body } = this
     const from = new ByteReader(body, this.cellsAt)

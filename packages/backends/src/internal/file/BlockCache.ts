@@ -1,8 +1,12 @@
 /**
- * Caches blocks in a limited amount of memory, and finds them by any key in their range. No I/O.
+ * Caches the blocks of a file store for `CellTable.ts`, in a limited amount of memory. A *block* has all cells of one
+ * range of keys (`Block.ts`), and is found by any key in that range. No I/O.
  *
  * A cached block says which cells its range has. That stays true until a key in the range changes, even if the table
- * splits or joins its blocks. Like `CellCache`, this has two generations.
+ * splits or joins its blocks.
+ *
+ * The cache has two generations. A block that is used goes to the young one. When that is full, it becomes the old one,
+ * and the earlier old one is dropped.
  */
 import type { Entry, Range } from "@weft/domain/core/commits/Commit"
 import type { Key } from "@weft/domain/core/keys/Key"
@@ -18,7 +22,10 @@ const partialScan = 1 / 8
 
 interface Cached {
   readonly block: Block
-  /** Kept once `scans` has reached 1. So a scan leaves no objects behind, and a hot range is decoded once. */
+  /**
+   * The decoded cells, kept once `scans` has reached 1. So a single scan leaves no objects behind, and a hot range is
+   * decoded once.
+   */
   entries: ReadonlyArray<Entry> | undefined
   /** How often ranges have read the block. */
   scans: number

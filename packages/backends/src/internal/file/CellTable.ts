@@ -1,7 +1,7 @@
 /**
- * Reads and writes the cells (keys with their values) in a store's table of blocks, with two caches. Cached blocks
- * answer ranges, and know which keys are absent. Cells that were read by their key are also cached on their own, with
- * their decoded value.
+ * Reads and writes the cells of a file store in its table of blocks, for `FileStore.ts`. A *block* is a row with all
+ * cells of one range of keys (`Block.ts`). There are two caches. Cached blocks answer ranges, and know which keys are
+ * absent. Cells that were read by their key are also cached on their own, with their decoded value.
  *
  * Newer cells may still be only in the log (`UnflushedCells.ts`).
  */
@@ -33,7 +33,7 @@ export class CellTable {
     this.blocks = new BlockCache(blockShare * cacheBytes)
   }
 
-  /** The cell of a key, if it is in memory whether there is one. */
+  /** The cell of a key, `undefined` if it is absent, or `"unknown"` if the caches can't tell. */
   cachedCell(key: Key): Cell | "unknown" | undefined {
     const cell = this.cells.get(key)
     if (cell !== undefined) return cell
@@ -41,7 +41,7 @@ export class CellTable {
     return block === undefined ? "unknown" : this.cellIn(block, key)
   }
 
-  /** Call it within a transaction. */
+  /** The cell of a key, from a cache or from the file. Call it within a transaction. */
   cell(key: Key): Cell | undefined {
     const cached = this.cachedCell(key)
     return cached === "unknown" ? this.cellInLoaded(this.database.blockAt(key), key) : cached
@@ -71,7 +71,7 @@ export class CellTable {
     return this.collect(range, false)
   }
 
-  /** Call it within a transaction. */
+  /** The cells of a range, from the cache or from the file. Call it within a transaction. */
   range(range: Range): ReadonlyArray<Entry> {
     return this.collect(range, true)!
   }

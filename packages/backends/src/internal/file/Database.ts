@@ -73,6 +73,7 @@ export class Database {
   private readonly statements = new Map<string, StatementSync>()
   /** Whether the file records that it may contain unsynced commits. */
   private isUnsyncedAllowed = false
+  /** Whether the connection is set to commit without a sync now. */
   private isUnsynced = false
   /** Whether a sync failed in this process. */
   private hasFailed = false
@@ -198,8 +199,10 @@ export class Database {
   }
 
   /**
-   * Log rows after `seq`, in order. The oldest of them may have been deleted. `limit` is part of the statement, so use few different ones. SQLite would compile a
-   * statement with `LIMIT ?` again for each call.
+   * Returns at most `limit` log rows after `seq`, in order. The oldest of them may have been deleted.
+   *
+   * SQLite would compile a statement with `LIMIT ?` again for each call. So `limit` is part of the statement's text,
+   * and callers should use few different ones.
    */
   logAfter(seq: number, limit: number): ReadonlyArray<LogRow> {
     const sql = `${selectLogRows} LIMIT ${limit}`
@@ -208,7 +211,7 @@ export class Database {
 
   /** All log rows after `seq`. Each is read only when it is needed. */
   *logFrom(seq: number): Generator<LogRow> {
-    // As in `rows`.
+    // The rows are arrays, as in the method `rows`.
     for (const row of this.prepare(selectLogRows).iterate(seq) as Iterable<unknown>)
       yield this.verifiedLogRow(row as Row, ++seq)
   }
@@ -268,14 +271,14 @@ export class Database {
     return this.blockIfSound(key) ?? this.refuseBlock(key)
   }
 
-  /** The same, or `undefined` if it is corrupted or missing. */
+  /** Like `blockAt`, but returns `undefined` if the block is corrupted or missing. */
   blockIfSound(key: Key): Block | undefined {
     return blockWith(key, this.firstRow(selectBlockAt, keyBytes(key)))
   }
 
   /**
-   * The same with one statement that needs no transaction. `undefined` if `seq` is not the last batch, or if the file
-   * cannot be read now.
+   * Like `blockIfSound`, with one statement that needs no transaction. `undefined` also if `seq` is not the last batch,
+   * or if the file cannot be read now.
    */
   blockIfLast(seq: number, key: Key): Block | undefined {
     try {
@@ -292,7 +295,9 @@ export class Database {
     return blockUpTo(end, this.firstRow(selectBlockBefore, keyBytes(end))) ?? this.refuseBlock(end)
   }
 
-  /** The same, unless it is corrupted, or larger than a page without its bounds. */
+  /**
+   * Like `blockBefore`, but returns `undefined` if the block is corrupted, or larger than a page without its bounds.
+   */
   smallBlockBefore(end: Key): Block | undefined {
     const sql = `SELECT sum, CASE WHEN length(body) <= ? + length(start) THEN body END ${fromBlockBefore}`
     return blockUpTo(end, this.firstRow(sql, this.pageBytes + end.length, keyBytes(end)))
@@ -320,8 +325,9 @@ export class Database {
   }
 
   /**
-   * Makes sure that the block of a key stays corrupted if it is now. Otherwise, if only this read of it was faulty, it
-   * would later return cells that were overwritten beside it. Its body stays.
+   * Marks the block of a key as corrupted permanently, by a wrong checksum. The caller has found it corrupted, and
+   * writes the key to a new block beside it. If only that one read was faulty, the old block would later look sound,
+   * and return outdated cells. Its body stays.
    */
   condemnBlockAt(key: Key): void {
     const row = this.firstRow(`SELECT sum, body, rowid ${fromBlockAt}`, keyBytes(key))
@@ -337,7 +343,7 @@ export class Database {
 
   /** The first row of a query, as an array of its columns. */
   firstRow(sql: string, ...params: Array<number | Uint8Array>): Row | undefined {
-    // As in `rows`.
+    // The row is an array, as in the method `rows`.
     return this.prepare(sql).get(...params) as unknown as Row | undefined
   }
 

@@ -1,11 +1,14 @@
 /**
- * Reads and commits on one SQLite file, with a copy of its recent state in memory, the read cache. Synchronous. The caller
- * decides when this process may write.
+ * Reads and commits on one SQLite file, with a copy of its recent state in memory, the read cache. Synchronous.
+ * `Writer.ts` decides when this process may write.
  *
  * The read cache is as of one batch of the file's log. It has the cells (keys with their values) that are only in the log,
  * cached rows of the table of cells, the last commits, and the outcomes of requests. Before each read and each commit,
  * the store applies new log rows of other processes to the read cache. So no call uses data older than the call itself. A
  * commit is checked after BEGIN IMMEDIATE, and it is acknowledged after COMMIT returned.
+ *
+ * A commit goes to the log first. A *flush* later writes its cells to the table, in steps (`UnflushedCells.ts`). A
+ * *bulk load* writes to the table at once, and its log row omits the new values.
  */
 import type { ReadCache } from "@weft/domain/Backend"
 import * as Apply from "@weft/domain/core/commits/Apply"
@@ -67,11 +70,16 @@ export class FileStore implements Apply.View {
   private readonly writer = new LogWriter()
   recent: RecentCommits
   private outcomes: Outcomes
-  /** `outcomes` lacks those of this row and of earlier ones, until a request needs them. */
+  /**
+   * Opening reads only the end of the log. This is the last row that it has skipped. `outcomes` lacks the outcomes of
+   * this row and of earlier ones, until a request needs them (`readOlderOutcomes`).
+   */
   private lastUnread: Pick<LogPosition, "seq" | "version"> | undefined = undefined
   readonly log: LogEnds
   private hasWritten = false
-  /** Whether the read cache may be ahead of the file. */
+  /**
+   * Whether the read cache may differ from the file, as after a failed flush. The next `refresh` then builds it anew.
+   */
   private isStale = false
 
   constructor(database: Database, options: Options) {
@@ -98,7 +106,7 @@ export class FileStore implements Apply.View {
     return Math.max(this.log.first.version, this.log.epochBounds.at(-1)!)
   }
 
-  /** The cell of a key, if it is in memory whether there is one. */
+  /** The cell of a key, `undefined` if it is absent, or `"unknown"` if only the file can tell. */
   private cachedCell(key: Key): Commit.Cell | "unknown" | undefined {
     return this.unflushed.get(key) ?? this.table.cachedCell(key)
   }
@@ -201,6 +209,7 @@ export class FileStore implements Apply.View {
         this.recordOwnCommits(delta)
         return replies
       })
+      // A seal is a request that fixes the outcome of an id as rejected. That outcome must last, so it needs a log row.
       const hasSeal = batches.some((batch) => batch.some(({ seal }) => seal === true))
       // Rejections are kept in memory only. If a request is sent again, it comes through this process.
       if (!hasSeal && deltas.every(({ commits }) => commits.length === 0)) database.rollback()
@@ -234,7 +243,10 @@ export class FileStore implements Apply.View {
     this.lastUnread = undefined
   }
 
-  /** Adds a row to the log. The read cache already has its changes. Call the result after the commit. */
+  /**
+   * Adds a row to the log. Takes a step of a flush if one is due, or with `flushAll` the whole flush, and deletes old
+   * rows. The read cache already has the changes of the row. Call the result after the commit.
+   */
   private appendLogRow(deltas: ReadonlyArray<LoggedDelta>, flushAll = false): () => void {
     const { unflushed } = this
     const body = this.writer.encode(deltas)
@@ -326,6 +338,7 @@ export class FileStore implements Apply.View {
     }
   }
 
+  /** Builds the read cache from the end of the log: all unflushed rows, and about `recentLogBytes` in any case. */
   private readLog(): void {
     const { database, log } = this
     this.isStale = true
@@ -346,7 +359,7 @@ export class FileStore implements Apply.View {
     this.isStale = false
   }
 
-  /** As in `Progress`. Use it within a transaction. */
+  /** The version up to which the log will soon forget commits (`Progress.expiring`). Use it within a transaction. */
   get expiring(): Version.Version | undefined {
     const { log } = this
     const isExpiring = (row: typeof log.first) => log.bytesFrom(row) > expiringShare * this.options.maxLogBytes

@@ -1,6 +1,7 @@
 /**
- * Copies the write-ahead log of a store into its file, as far as readers allow, so that its space can be reused. SQLite
- * would do this within a commit and hide a failed sync. Here it runs between commits, and a failed sync throws.
+ * Runs the checkpoints of a file store for `Database.ts`. A checkpoint copies SQLite's write-ahead log into the file,
+ * as far as readers allow, so that its space can be reused. SQLite would do this within a commit and hide a failed
+ * sync. Here a checkpoint runs between commits, and a failed sync throws.
  *
  * SQLite begins the log anew only at a moment without readers. If the reads of several processes always overlap, there
  * is none, and the log would grow until the disk is full. So a checkpoint of a long log waits for them.
@@ -30,7 +31,8 @@ export class LogCheckpoint {
     if (pages < this.pagesToWait) return
     this.db.exec(`PRAGMA busy_timeout = ${readersMillis}`)
     try {
-      // One read may last for minutes, such as that of a backup. So it is rarely waited for.
+      // One read may last for minutes, such as that of a backup. If the wait has failed, the next one therefore comes
+      // only when the log has doubled.
       this.pagesToWait = shrinkLog(this.db) ? this.longLogPages : 2 * pages
     } finally {
       this.db.exec("PRAGMA busy_timeout = 0")

@@ -10,8 +10,8 @@ import type { Database } from "./Database.ts"
 import type { LogPosition, LogRow } from "./LogRow.ts"
 
 /**
- * `firstToKeep` looks for rows to delete once in this many calls. Also in the first one, because there may be only
- * processes that commit less.
+ * `firstToKeep` looks for rows to delete once in this many calls. It also looks in its first call, because each process
+ * of a store may end before it has made so many commits.
  */
 const trimPeriodBatches = 256
 
@@ -26,7 +26,9 @@ export class LogEnds {
   /** The `bytesBefore` of the next row. */
   private end = 0
   private callsSinceTrim = trimPeriodBatches
-  /** As in `Place`, as far as the rows show them. */
+  /**
+   * The versions at which epochs have begun and ended, as `Place.epochBounds` lists them, as far as the rows show them.
+   */
   epochBounds: ReadonlyArray<Version.Version> = []
 
   constructor(database: Database) {
@@ -109,6 +111,7 @@ export class LogEnds {
     this.end = bytesBefore + body.length
   }
 
+  /** Searches the log for the last row of each past epoch, from the newest epoch back. */
   private findEpochBounds(): ReadonlyArray<Version.Version> {
     const bounds: Array<Version.Version> = []
     while (bounds.length <= 2 * maxPastEpochs) {

@@ -1,9 +1,15 @@
-/** A row of a file store's log, and its CRC-32 checksum. Pure. */
+/**
+ * Describes a row of a file store's log, the table `batches`, and computes its CRC-32 checksum. A row has the commits
+ * of one write transaction. `Database.ts` stores and verifies the rows. Pure.
+ */
 import { crc32 } from "node:zlib"
 import type { Version } from "@weft/domain/core/commits/Version"
 import type { Key } from "@weft/domain/core/keys/Key"
 
-/** Where a row is in the log. Only the differences between the sums of two rows have a meaning. */
+/**
+ * Where a row is in the log. `commits` and `bytesBefore` are running totals. Only their difference between two rows has
+ * a meaning.
+ */
 export interface LogPosition {
   readonly seq: number
   readonly version: Version
@@ -16,7 +22,10 @@ export interface LogPosition {
 export interface LogRow extends LogPosition {
   /** The batch up to which `blocks` has all changes once this row is written: this one, or an earlier one. */
   readonly flushedTo: number
-  /** If this batch takes one of several steps of a flush: the key before which it ends. UTF-8 in the file. */
+  /**
+   * A flush writes cells to `blocks` in steps, in the order of their keys. If this batch takes such a step: the key
+   * before which the step ends. UTF-8 in the file.
+   */
   readonly endOfStep?: Key | undefined
   readonly body: Uint8Array
 }

@@ -47,6 +47,7 @@ const startTimeOf = (pid: number | string): string | undefined => {
 /** Identifies the boot of the machine, and the processes that can see each other. */
 const bootId = orUndefined(() => fs.readFileSync("/proc/sys/kernel/random/boot_id", "latin1").slice(0, 8)) ?? "none"
 const pidNamespace = orUndefined(() => fs.readlinkSync("/proc/self/ns/pid").replace(/\D/g, "")) ?? "none"
+/** Identifies this process. The start time tells it from a later process with the same pid. */
 export const processName = `${bootId}-${pidNamespace}-${process.pid}-${startTimeOf(process.pid) ?? "none"}`
 
 /** Linux's number of this thread. A worker thread can be ended from outside, and then closes nothing. */

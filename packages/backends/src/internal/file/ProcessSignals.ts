@@ -48,7 +48,10 @@ export class ProcessSignals implements SharedList {
   private idleSignals = 0
   private readonly timer: NodeJS.Timeout
   private readonly byte = Buffer.alloc(1)
-  /** What `-wake` had from `failureOffset` on when it was last read. */
+  /**
+   * What `-wake` had from `failureOffset` on when it was last read: the flag of a failed sync, and then the writer
+   * queue.
+   */
   private readonly words = new Uint32Array((listOffset - SyncFailure.failureOffset) / 4 + 2 * queueEntries)
 
   constructor(path: string, pollMillis: number, listeners: Listeners) {

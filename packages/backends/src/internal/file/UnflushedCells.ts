@@ -1,6 +1,6 @@
 /**
- * Cells (keys with their values) of a file store that are in its log but not yet in its table of cells. They take
- * precedence over the table's rows. No I/O.
+ * Keeps the cells of a file store that are in its log but not yet in its table of cells, for `FileStore.ts`. A *flush*
+ * writes them to the table. They take precedence over the table's rows. No I/O.
  *
  * Deleted cells are not kept here. Their rows are deleted from the table in the same transaction, so a range that was
  * emptied is cheap to read.
@@ -26,7 +26,7 @@ const flushSteps = 16
 /** A flush begins after so many bytes of log rows: 8 MiB. A process reads the unflushed rows when it opens the file. */
 export const maxUnflushedBytes = 8 * 1024 * 1024
 
-/** `shortLived.ts` says why this is a class. */
+/** A class, because V8 may allocate all objects of one literal in its old generation (`shortLived.ts`). */
 class UnflushedCell implements Entry {
   readonly key: Key
   readonly isInTable: boolean
@@ -119,7 +119,7 @@ export class UnflushedCells {
 
   /**
    * Applies a change. Returns true if it changes the table: the key must be deleted there now, or the log omits its new
-   * value because it is there. `isView`: the change was decoded as `"views"`.
+   * value because it is there. `isView`: the value still shares the memory of its log row.
    */
   apply({ after, before, key, omittedBytes }: LoggedChange, isView = false): boolean {
     const unflushed = this.cells.get(key)

@@ -64,6 +64,7 @@ export class Writer {
   private wokenAt: Version = -1
   private readonly writers: WriterQueue
   private isWatchingForIdle = false
+  /** When another process was last noticed, by its commit or its lock, and `FileStore.foreignBatches` at that time. */
   private othersSeenAt = -Infinity
   private foreignNoticed = 0
 
@@ -178,6 +179,10 @@ export class Writer {
     }, millis)
   }
 
+  /**
+   * Does the next piece of work: a checkpoint if one is due, or else one transaction with the queued batches. If
+   * another process has the writer lease, it sets a timer instead.
+   */
   private writeNext(): void {
     if (this.stopReason !== undefined) return
     if (this.queue.length > 0 || this.store.database.isCheckpointDue) this.startPause()
@@ -274,6 +279,10 @@ export class Writer {
     return this.queue.splice(0, count)
   }
 
+  /**
+   * Deals with a transaction that has thrown. A busy file is tried again. A refusal fails the batches. Any other error
+   * stops the store.
+   */
   private handleFailure(batches: ReadonlyArray<QueuedBatch>, error: unknown): void {
     const { database } = this.store
     const severity = SqliteError.severityOf(error)
@@ -291,7 +300,8 @@ export class Writer {
     }
     if (severity === "fatal") return this.stopWithUnknownOutcome(batches, error)
     const refusal = SqliteError.toStoreError(database.path, "commit", error)
-    // One of them is the reason, such as a corrupted cell that it reads. The others must not fail because of it.
+    // The store itself has refused, because of one batch, such as one that reads a corrupted cell. The other batches
+    // must not fail with it, so each is tried again alone.
     if (refusal === error && batches.length > 1)
       this.queue.unshift(...batches.map((batch) => ({ ...batch, isAlone: true })))
     else for (const { respond } of batches) respond(Effect.fail(refusal))

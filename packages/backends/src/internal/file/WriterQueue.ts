@@ -1,6 +1,6 @@
 /**
  * Shares a store's file fairly between the processes that write to it. A process commits for one time slice. Then the
- * process that has waited longest goes next.
+ * process that has waited longest goes next. `Writer.ts` asks this class before each transaction.
  *
  * The processes share a small list in a file. Entry 0 names the process that has the *writer lease*, and counts
  * the time slices. Each other entry names a waiting process and the time slice in which it began to wait.
@@ -64,6 +64,7 @@ export class WriterQueue {
   private written = 0
   /** The entry in which this process waits, or 0. */
   private entry = 0
+  /** The count of time slices at which this process began to wait. A lower arrival goes first. */
   private arrival = 0
   /** Entry 0 after its last change, and when this process saw that change. */
   private seenHolder = 0
@@ -111,6 +112,8 @@ export class WriterQueue {
     if (waits < -1) this.arrival = count
     else if (waits > forgottenSlices) this.arrival = (count - forgottenSlices) >>> 0
     this.queueUp()
+    // This process takes the lease once entry 0 has been unchanged for this long. The holder and those ahead have then
+    // had their chance, and may be dead.
     const patience = (holder === 0 ? 0 : holderTimeoutMillis) + this.countAhead(this.entry) * waiterTimeoutMillis
     const left = patience - (now - this.seenAt)
     if (left > 0) return left
@@ -181,6 +184,7 @@ export class WriterQueue {
     if (this.countAhead(Infinity) > 0) this.list.wakeWaiting()
   }
 
+  /** Writes this process into a free entry of the list, unless it is still there. Does nothing if the list is full. */
   private queueUp(): void {
     const at = 2 * this.entry
     if (this.entry !== 0 && this.words[at] === this.id && this.words[at + 1] === this.arrival) return
@@ -204,6 +208,9 @@ export class WriterQueue {
     this.list.writeEntry(this.words, this.entry)
   }
 
+  /**
+   * Whether an entry counts as free, because its process has waited implausibly long or has an arrival in the future.
+   */
   private isForgotten(entry: number): boolean {
     const waits = slicesBetween(this.words[2 * entry + 1]!, this.words[1]!)
     return waits > forgottenSlices || waits < -1

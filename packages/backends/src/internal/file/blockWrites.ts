@@ -1,6 +1,7 @@
 /**
- * Writes cells (keys with their values) to the table of blocks. Splits blocks that grow too large, and joins those that
- * shrink. Synchronous. Call it within a write transaction.
+ * Writes cells (keys with their values) to a file store's table of blocks, each of which has all cells of one range of
+ * keys (`Block.ts`). Splits blocks that grow too large, and joins those that shrink. Synchronous. Call it within a
+ * write transaction.
  *
  * Invariant: each key is in the range of exactly one block, unless that is corrupted. So a block may be empty, such
  * as one between large cells.
@@ -12,7 +13,10 @@ import { sharedLength } from "../shared/bytes.ts"
 import { afterAllKeys, Block, cellSizes, encodeBlock, type Span } from "./Block.ts"
 import type { Database } from "./Database.ts"
 
-/** The new cell of a key. `undefined` deletes it. `shortLived.ts` says why this is a class. */
+/**
+ * The new cell of a key. `undefined` deletes it. It is a class, because V8 may allocate all objects of one literal in
+ * its old generation (`shortLived.ts`).
+ */
 export class CellWrite {
   readonly key: Key
   readonly cell: Cell | undefined
@@ -96,11 +100,13 @@ const splice = (block: Block, writes: ReadonlyArray<CellWrite>, pageBytes: numbe
   return body.length < Math.min(block.body.length, pageBytes / 4) ? undefined : body
 }
 
+/** Decodes a block, applies the writes, and stores the result as one or more blocks. */
 const rewrite = (database: Database, block: Block, writes: ReadonlyArray<CellWrite>): void => {
   const { pageBytes } = database
   const old = block.entries()
   let span: Span = { start: block.start, end: block.end, entries: withWrites(old, writes) }
-  // Only when it becomes small, not while it is. Otherwise a queue would read the neighbours for each item.
+  // A block is joined only at the write that makes it small. Otherwise the small block of a queue would read its
+  // neighbours for each item.
   const hasShrunk = isSmall(span.entries, pageBytes) && !isSmall(old, pageBytes)
   if (span.entries.length === 0 || hasShrunk) span = joinNeighbours(database, span)
   const isAppend = old.length === 0 || writes[0]!.key > old.at(-1)!.key

@@ -11,7 +11,7 @@ import { isInUse } from "./Presence.ts"
 import * as SqliteError from "./sqliteError.ts"
 import * as UnsyncedCommits from "./unsyncedCommits.ts"
 
-/** A view needs no page of its own. */
+/** Records the last row of the log in the view `closed`. Unlike a table, a view needs no page of its own. */
 export const recordClosedAt = (db: DatabaseSync, seq: number): void =>
   db.exec(`DROP VIEW IF EXISTS closed; CREATE VIEW closed AS SELECT ${seq} AS seq`)
 
@@ -38,7 +38,10 @@ export const finishIfLast = (db: DatabaseSync, file: string): void => {
   }
 }
 
-/** Locks the file exclusively, and removes its log mark. Returns false and keeps the log if another process has it open. */
+/**
+ * Returns whether this process is the last one. It then has the file locked exclusively, and has removed the mark that
+ * says that the file needs its write-ahead log (`logMark.ts`). Otherwise the mark and the log stay.
+ */
 const isAlone = (db: DatabaseSync, file: string): boolean => {
   const wasMarked = LogMark.markOf(db) !== undefined
   try {

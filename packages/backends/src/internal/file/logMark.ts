@@ -25,7 +25,7 @@ import * as UnsyncedCommits from "./unsyncedCommits.ts"
 const uriOf = (file: string): string =>
   `file:${file.replace(/[%?#']/g, (sign) => `%${sign.charCodeAt(0).toString(16)}`)}`
 
-/** Each mark has another text. */
+/** Returns the text of the log mark, or `undefined` if the file has none. Each new mark has another text. */
 export const markOf = (db: DatabaseSync): string | undefined =>
   db.prepare("SELECT sql FROM sqlite_schema WHERE name = 'needs_log'").get()?.["sql"]?.toString()
 
@@ -59,7 +59,10 @@ export const isLogMissing = (file: string): boolean => {
   return mark !== undefined && !hasLog(file) && readFileAlone(file)?.mark === mark
 }
 
-/** An operator creates this file. An option would stay in the settings, and accept each later loss, too. */
+/**
+ * The file by which an operator accepts a store without its log. An option instead would stay in the settings, and
+ * accept each later loss, too.
+ */
 const acceptanceOf = (file: string): string => `${file}-accept`
 
 /** Throws if the log is missing, unless an operator has accepted that. Changes nothing. */

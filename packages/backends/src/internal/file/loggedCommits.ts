@@ -1,8 +1,9 @@
 /**
  * Reads commits from the log of a file store, for change streams. Synchronous.
  *
- * The row of a bulk load omits its new values. Each of them is still the value of its cell, or else the next change of
- * its key has it as the value before. The log loses only its oldest rows, so that change is still there.
+ * A commit that inserts many bytes, a *bulk load*, writes its cells straight to the table, and its log row omits the
+ * new values. Each of them is still the value of its cell, or else the next change of its key has it as the value
+ * before. The log loses only its oldest rows, so that change is still there.
  */
 import type { Cell, ChangesRequest, CommitRecord, KeyChange } from "@weft/domain/core/commits/Commit"
 import type { Version } from "@weft/domain/core/commits/Version"
@@ -80,6 +81,7 @@ interface Completed extends KeyChange {
 /** Changes whose new value was overwritten since, by their key and version. */
 type Overwritten = Map<Key, Map<Version, Completed>>
 
+/** Fills in the new values that the rows of bulk loads omit: from the current cells, or else from later rows. */
 const withNewValues = (source: Source, seq: number, records: Step["records"]): Step["records"] => {
   const overwritten: Overwritten = new Map()
   const complete = ({ before, key }: KeyChange, version: Version): KeyChange => {
@@ -97,6 +99,7 @@ const withNewValues = (source: Source, seq: number, records: Step["records"]): S
   return completed
 }
 
+/** Searches the log for the change that has replaced each of these values, and takes the value from there. */
 const findOverwritten = (database: Database, seq: number, overwritten: Overwritten): void => {
   const isWanted = ({ changes }: CommitRecord): boolean => changes.some(({ key }) => overwritten.has(key))
   for (const { body } of database.logFrom(seq)) {

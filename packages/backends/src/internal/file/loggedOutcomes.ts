@@ -1,4 +1,7 @@
-/** Reads the outcomes of requests from the log of a file store. Synchronous. */
+/**
+ * Reads the outcomes of requests from the log of a file store, so that `FileStore.ts` recognizes a request that is sent
+ * again. Synchronous.
+ */
 import type { Limits } from "@weft/domain/core/commits/Limits"
 import { Outcomes } from "@weft/domain/core/machine/Outcomes"
 import { type Batch, decodeBatch } from "../shared/logCodec.ts"

@@ -5,7 +5,10 @@
 import * as fs from "node:fs"
 import { invalidInput } from "@weft/domain/internal/errors"
 
-/** Asks Linux (proc_pid_mountinfo(5)). Device numbers can't tell: on an overlay, a file and its folder differ in them, too. */
+/**
+ * Asks Linux for all mount points (proc_pid_mountinfo(5)). Comparing device numbers would not do: on an overlay file
+ * system, an ordinary file and its folder have different ones, too.
+ */
 const mountPoints = (): ReadonlyArray<string> => {
   try {
     return fs

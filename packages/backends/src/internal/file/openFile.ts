@@ -185,6 +185,7 @@ const openingError = (file: string, error: unknown): unknown => {
 export const pragma = (db: DatabaseSync, name: string): unknown =>
   Object.values(db.prepare(`PRAGMA ${name}`).get() ?? {})[0]
 
+/** Sets the journal and the pragmas of a new connection, and creates the tables if the file is new. */
 const prepareFile = (db: DatabaseSync, options: OpenOptions): void => {
   if (pragma(db, "page_count") !== 0) checkFormat(db, options.path)
   if (options.journal === "rollback" && LogMark.markOf(db) !== undefined) {
@@ -251,6 +252,7 @@ const recoverLog = (file: string): void => {
       if (hasFailed) throw stillOpen(error)
       return
     }
+    // A full disk is no reason to fail if all commits were synced. The store then opens with the log as it is.
     if (!SqliteError.isFull(error) || hasFailed || UnsyncedCommits.stateOf(db) !== undefined) throw error
   } finally {
     LogMark.disconnect(db, file)
@@ -300,13 +302,16 @@ const checkFormat = (db: DatabaseSync, file: string): void => {
   }
 }
 
-/** The name of the place is a view, which needs no page of its own. */
+/** Stores the random name of this place in a view, which unlike a table needs no page of its own. */
 export const namePlace = (db: DatabaseSync, name: string): void =>
   db.exec(`DROP VIEW IF EXISTS place; CREATE VIEW place AS SELECT '${name.replaceAll("'", "''")}' AS name`)
 
 export const placeNameOf = (db: DatabaseSync): string => String(db.prepare("SELECT name FROM place").get()!["name"])
 
-/** `body` is the last column, so that SQLite finds the others without reading all pages of a large row. */
+/**
+ * Creates the tables of a new store, with one empty block and one log row without commits. `body` is the last column,
+ * so that SQLite finds the others without reading all pages of a large row.
+ */
 const create = (db: DatabaseSync, version: Version): void => {
   db.exec(`
     CREATE TABLE blocks (start BLOB NOT NULL UNIQUE, sum INTEGER NOT NULL, body BLOB NOT NULL);

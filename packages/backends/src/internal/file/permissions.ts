@@ -25,7 +25,9 @@ export const likeOriginal = (file: string, original: string): void => {
   if (process.getuid?.() === 0) fs.chownSync(file, uid, gid)
 }
 
-/** The same for a file that may belong to another user, who has done this. */
+/**
+ * Like `likeOriginal`, but never throws. The file may belong to another user, whose process has set its permissions.
+ */
 export const likeStore = (file: string, store: string): void => {
   try {
     likeOriginal(file, store)

@@ -42,8 +42,8 @@ export const markLost = (db: DatabaseSync): void => {
 export const markSynced = (db: DatabaseSync): void => db.exec("DROP TABLE IF EXISTS relaxed")
 
 /**
- * Whether a request can be acknowledged without a sync: it is relaxed, or writes nothing. A `seal` needs one, because the
- * outcome that it fixes must last.
+ * Whether a request can be acknowledged without a sync: it is relaxed, or writes nothing. A seal, which fixes the
+ * outcome of an id as rejected, needs a sync, because that outcome must last.
  */
 export const needsNoSync = ({ durability, seal, writes }: CommitRequest): boolean =>
   durability === "relaxed" || (writes.length === 0 && seal !== true)

@@ -1,5 +1,6 @@
 /**
- * Sends the notifications of a process. Each has only a tag of its store and a version, because any role may listen.
+ * Tells other processes of this process's commits, by PostgreSQL's `NOTIFY`. `Notifier.ts` receives these
+ * notifications. Any role may listen, so each has only a version and the *tag* of its store, a hash of the namespace.
  *
  * `NOTIFY` within a commit would make all such commits of the server sync one by one. So it is a statement of its own. A
  * process that has been quiet sends that statement *behind* its commit on the same connection, without waiting for the
@@ -59,6 +60,7 @@ interface Announcement {
 const idOf = (namespace: string, channel: Channel | undefined): string =>
   `${namespace.length}:${namespace}${channel === undefined ? "" : `:${channel}`}`
 
+/** Collects what is to be announced, and sends it in at most one statement per `announceMillis`. */
 class Outbox implements Announcer {
   /** The last version of each store and channel, by `idOf`. */
   private readonly pending = new Map<string, Announcement>()
@@ -106,6 +108,7 @@ class Outbox implements Announcer {
     }
   }
 
+  /** Sends up to `maxAnnounced` of the pending announcements in one statement. A failure is left to the poll. */
   readonly sendPending: Effect.Effect<void> = Effect.suspend(() => {
     const { hasPending, pending, schema } = this
     const announced = [...pending].slice(0, maxAnnounced)
@@ -129,7 +132,10 @@ class Outbox implements Announcer {
     })
   })
 
-  /** The response to a statement behind a commit comes just after that of the commit, and mostly leaves nothing to send. */
+  /**
+   * Waits for pending announcements, and sends them. It first waits briefly for a statement that was sent behind a
+   * commit. That response comes just after the commit's, and mostly leaves nothing to send.
+   */
   readonly sendSoon: Effect.Effect<void> = this.hasPending.await.pipe(
     Effect.flatMap(() =>
       this.isAnswered.isOpen() ? Effect.void : Effect.timeoutOption(this.isAnswered.await, announceMillis)
@@ -140,7 +146,7 @@ class Outbox implements Announcer {
   )
 }
 
-/** What is not sent when the scope closes is sent then, unless the server is slow. */
+/** Starts the fiber that sends notifications. When the scope closes, it sends the rest, but waits at most a second. */
 export const makeAnnouncer = Effect.fnUntraced(function* (server: Server, schema: string) {
   const outbox = new Outbox(server, schema)
   yield* Effect.addFinalizer(() => withRealClock(Effect.timeoutOption(Effect.interruptible(outbox.sendPending), 1000)))

@@ -4,8 +4,9 @@
  * An index keeps deleted keys until a vacuum. So without this, each take from a queue would pass all items that were taken
  * in the last minute, or since the oldest open transaction began.
  *
- * The *front* of a range is a key before which the range was empty at some version. Each later change of a key moves the
- * front back to it. This class does that as far as the read cache knows the keys, and `firstPossibleKey` for the rest.
+ * The *front* of a range is a key before which the range was empty at some version. Each later change of a key moves
+ * the front back to it. This class does that as far as the read cache knows the keys, and the server does the rest
+ * (`firstPossibleKey` in `sql/readSql.ts`).
  */
 import type { ReadCache } from "@weft/domain/BackendKit"
 import type { CommitRequest, Committed, Range, ReadReply } from "@weft/domain/core/commits/Commit"
@@ -15,7 +16,10 @@ import * as InboxCells from "@weft/domain/core/InboxCells"
 import { channelOf } from "@weft/domain/core/keys/Channels"
 import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
 
-/** The server compares each front of a call with the keys of all commits since its version. */
+/**
+ * Most fronts that are remembered. The server compares each front of a call with the keys of all commits since its
+ * version, so many would slow it.
+ */
 const maxFronts = 64
 
 /** The store had no key from the start of the range up to `key` at `version`. */
@@ -73,7 +77,8 @@ export class Fronts {
     const { fronts } = this
     const before = fronts.get(start)
     fronts.delete(start)
-    // No commit would move the front back to a new row of the inbox.
+    // SQL adds rows to the inbox without a commit of the store. Nothing would move a front back to such a row, so a
+    // range of the inbox gets none.
     if (key <= start || InboxCells.overlaps({ start, end: key })) return
     if (fronts.size >= maxFronts) fronts.delete(fronts.keys().next().value!)
     fronts.set(start, { key, version, hasMoved: before !== undefined && (before.hasMoved || key > before.key) })

@@ -96,6 +96,7 @@ const addTo = <A>(sets: Map<string, Set<A>>, key: string, value: A): (() => void
 const isOfInbox = (watcher: Watcher | InboxWatcher): watcher is InboxWatcher => "queue" in watcher
 
 class Watchers {
+  /** By the tags of their stores, which are the hashes that notifications carry (`tags.ts`). */
   readonly byTag = new Map<string, Set<Watcher>>()
   /** By the names of their channels. */
   readonly byName = new Map<string, Set<Watcher | InboxWatcher>>()
@@ -160,6 +161,7 @@ const listenToChannels = Effect.fnUntraced(function* (connection: Connection, wa
   return yield* Effect.raceFirst(Effect.forever(update), FiberMap.join(fibers))
 })
 
+/** Keeps one connection listening, and passes its notifications to the watchers. Connects again after a failure. */
 const listen = ({ schema }: Options, endpoint: Endpoint, watchers: Watchers) => {
   let hasWarned = false
   const receive = Effect.gen(function* () {
@@ -195,6 +197,9 @@ interface Polled {
   readonly has_rows: ReadonlyArray<boolean>
 }
 
+/**
+ * Waits for the next poll. Then asks for the versions of all watched stores, and wakes the watchers that are behind.
+ */
 const poll = Effect.fnUntraced(function* ({ pollMillis, schema, server }: Options, watchers: Watchers) {
   const waitMillis = Math.max(
     pollMillis,
@@ -226,7 +231,7 @@ const poll = Effect.fnUntraced(function* ({ pollMillis, schema, server }: Option
   inboxes.forEach((watcher, i) => hasRows[i] !== false && watcher.wake())
 })
 
-/** Sends nothing while nobody commits or watches. */
+/** Makes the notifier of a schema. It sends nothing while nobody commits or watches. */
 export const make = Effect.fnUntraced(function* (options: Options): Effect.fn.Return<Notifier, never, Scope.Scope> {
   const { listenAt } = options
   const watchers = new Watchers()

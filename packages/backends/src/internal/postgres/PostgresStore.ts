@@ -1,4 +1,16 @@
-/** The calls of one store to the SQL functions of its schema, and what the process learns from their responses. */
+/**
+ * Reads and commits for one store in PostgreSQL, by calling the SQL routines of its schema. From each response it
+ * updates the read cache, and what the process knows of the store. `PostgresBackend.ts` turns this class into a
+ * `Backend`.
+ *
+ * A batch takes one of two paths. The *fast path* (`commit_changes`) stores a batch whose requests don't depend on each
+ * other, and gives up if one of them would fail. `commit_batch` takes any batch.
+ *
+ * A routine returns no version if the store is not as this process knows it, as after a restore. The process then
+ * *opens* the store again (`KnownStore.ts`), and repeats the call.
+ *
+ * Readers see a commit only once it is proven durable, usually by a row called its *receipt* (`sql/receiptsSql.ts`).
+ */
 import * as Effect from "effect/Effect"
 import * as FiberHandle from "effect/FiberHandle"
 import { memoize } from "effect/Function"
@@ -82,14 +94,17 @@ type Routine = keyof typeof routines
 
 type Column<A> = ReadonlyArray<A> | null
 
-/** What each response has. */
+/** The columns that each response has. */
 interface Stamp {
   readonly store_version: Version
   /** The server's time after the call, in seconds since 1970. */
   readonly seconds: number
 }
 
-/** What each function returns for the read cache. */
+/**
+ * What each function returns for the read cache: the keys that other processes have changed since the cache's version,
+ * and the new values of some of them.
+ */
 interface Update extends Stamp {
   readonly missed_keys: Column<Uint8Array>
   readonly missed_versions: Column<Version>
@@ -150,7 +165,9 @@ export class PostgresStore {
   private readonly fastPath: CircuitBreaker
   /** The last client of each kind of commit. The fast path would fail for one that the server does not know. */
   private readonly knownClient: { ofBatches?: string | undefined; withSql?: string | undefined } = {}
-  /** The clients that may have a turn, as far as this process knows. */
+  /**
+   * The turns that this process may have in the store, by client and slot. A slot tells the turns of one client apart.
+   */
   private readonly holders = new Set<string>()
   /** Whether the last commit has found a process that listens. */
   private hasListeners = false
@@ -203,6 +220,7 @@ export class PostgresStore {
     return this.whileOpen(this.openLock.withPermit(Effect.suspend(() => this.openStep(this.known.opening(above)))))
   }
 
+  /** Calls `open_store`, and again for as long as `KnownStore` asks for another step. Announces a new epoch. */
   private openStep(asked: Opening): Effect.Effect<void, StoreError> {
     const { namespace, options, seen } = this
     const params = [namespace, String(seen), asked.place, String(asked.above), String(options.restartEpochs)]
@@ -218,8 +236,8 @@ export class PostgresStore {
   }
 
   /**
-   * The steps of `commit` before and after a call of `commit_with_sql`. No second call can follow that one, so it gets the
-   * request for both paths.
+   * Encodes the request of a transaction with the user's SQL, for `commit_with_sql`. That call ends the transaction, so
+   * no second call can follow if the fast path gives up. It therefore gets the arguments for both paths.
    */
   encodeWithSql(request: Commit.CommitRequest): EncodedBatch {
     const large = new LargeValues()
@@ -247,8 +265,9 @@ export class PostgresStore {
   }
 
   /**
-   * The first two parameters of each routine are the namespace and the version that was seen. That version counts only on
-   * the server that has reported it, so the store must be opened on any other.
+   * Returns the statement that calls a routine. The first two parameters of each routine are the namespace and the
+   * highest version that this process has seen. That version counts only on the server that has reported it. On any
+   * other server, the statement passes -1 instead, so the routine asks for the store to be opened.
    */
   statement(name: Routine, params: ReadonlyArray<unknown>): Statement {
     let sql = this.statements.get(name)
@@ -315,7 +334,7 @@ export class PostgresStore {
     }
   }
 
-  /** The fast path. */
+  /** Commits a batch on the fast path. If that gives up, the batch goes to `sendRequests`. */
   private sendChanges(
     requests: ReadonlyArray<Commit.CommitRequest>,
     changes: ReadonlyArray<unknown>,
@@ -332,6 +351,7 @@ export class PostgresStore {
     })
   }
 
+  /** Commits a batch by `commit_batch`. Opens the store and sends the batch again if the server asks for that. */
   private sendRequests(requests: ReadonlyArray<Commit.CommitRequest>, mayBeCommitted = false): Replies {
     const { accept, params } = this.encode(requests, new LargeValues())
     return this.send(requests, this.statement("commit_batch", params), mayBeCommitted, ({ isResent, rows }) => {
@@ -399,7 +419,7 @@ export class PostgresStore {
     this.see(row, own)
   }
 
-  /** For `ReadBatcher`. */
+  /** Reads keys and ranges in one call, for `ReadBatcher`. `asked` says what the read cache wants of the response. */
   readonly read = (
     { keys, ranges, turn }: Commit.ReadRequest,
     asked: CacheRequest
@@ -426,7 +446,10 @@ export class PostgresStore {
     return turn === undefined ? this.call("read_cells", params, decode) : this.readInTurn(turn, params, decode)
   }
 
-  /** Reads without the turn if too many calls wait already. An ordinary read also follows if the store must be opened. */
+  /**
+   * Ends the earlier turn of this slot, waits for a turn on `keys`, and reads. Without keys, it only ends the turn and
+   * reads. An ordinary read follows if too many calls wait for turns already, or if the store must be opened.
+   */
   private readInTurn<A extends Commit.ReadReply>(
     { client, keys, slot = 0 }: Commit.TurnRequest,
     params: ReadonlyArray<unknown>,
@@ -500,8 +523,9 @@ export class PostgresStore {
   }
 
   /**
-   * A writer may die between its commit and its receipt. That commit would then appear only with the next one, perhaps days
-   * later. The reader does not wait for the receipt, because the cause may also be a standby that is away.
+   * Commits an empty batch in the background, which writes the missing receipt. A writer may die between its commit and
+   * its receipt. That commit would then appear only with the next one, perhaps days later. The reader does not wait for
+   * the receipt, because the cause may also be a standby that is away.
    */
   private startReceipt(): Effect.Effect<unknown> {
     const write = Effect.andThen(Effect.ignore(this.commit([])), withRealClock(Effect.sleep(receiptRetryMillis)))
@@ -512,6 +536,7 @@ export class PostgresStore {
     this.known.note(version, seconds * 1000)
   }
 
+  /** Notes the version of a response, and tells the streams if it is new, or if the call has made the commits `own`. */
   private see(stamp: Stamp, own: ReadonlyArray<Commit.CommitKeys>): void {
     const { seen } = this
     const { store_version: version } = stamp
@@ -535,7 +560,7 @@ const openedOf = (row: OpenedRow): Opened => ({
   hasMadeSeen: row.has_made_seen
 })
 
-/** The cache names the same list until its channels change. */
+/** The ranges of keys of some channels. It is memoized, because the cache passes the same list until they change. */
 const boundsOf = /* @__PURE__ */ memoize((channels: ReadonlyArray<Channel>) => channelParams(channels)[0])
 
 const cacheParams = ({ channels, since, valueChannels }: CacheRequest) => [
@@ -549,7 +574,7 @@ const noTurn = [null, null]
 /** Neither the driver nor the server spends time on a null, as both do on an empty array. */
 const noRanges = [null, null, null, null, null]
 
-/** A commit needs these only if a process listens, and then up to twice. */
+/** The channels of some commits. It is memoized, because a commit may need them twice. */
 const channelsIn = /* @__PURE__ */ memoize(
   (commits: ReadonlyArray<Commit.CommitKeys>): ReadonlySet<Channel> =>
     new Set(commits.flatMap(({ keys }) => keys.flatMap(channelsOf)))

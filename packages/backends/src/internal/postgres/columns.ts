@@ -1,4 +1,7 @@
-/** Converts keys, values and lists to what the driver sends, and back from what it returns. Pure. */
+/**
+ * Converts keys, values and lists to the parameters that PostgreSQL's driver sends, and back from the columns that it
+ * returns. Pure.
+ */
 import type { Cell, CommitKeys } from "@weft/domain/core/commits/Commit"
 import { makeCell } from "@weft/domain/core/commits/shortLived"
 import { type Channel, everything } from "@weft/domain/core/keys/Channels"
@@ -7,7 +10,10 @@ import { wakeKeyOf } from "@weft/domain/core/keys/WakeKeys"
 import { Value } from "@weft/domain/core/values/Value"
 import { asBuffer } from "../shared/bytes.ts"
 
-/** The driver knows bytes by `instanceof`. Under jsdom, the global `Uint8Array` is of another realm than `Buffer`. */
+/**
+ * Returns bytes that the driver recognizes. It tests them by `instanceof Uint8Array`. Under jsdom, a `Buffer` fails
+ * that test, because the global `Uint8Array` is of another realm.
+ */
 export const asParam = (bytes: Uint8Array): Uint8Array =>
   isBufferKnown ? bytes : new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length)
 
@@ -60,5 +66,5 @@ export const commitKeysOf = (
   return commits
 }
 
-/** An index of PostgreSQL takes no much longer keys. */
+/** The longest key, in bytes. An entry of a PostgreSQL index can't be much longer. */
 export const maxKeyBytes = 2048

@@ -3,6 +3,10 @@
  *
  * The *program* is a list of numbers: for each request its `requestFields`, then its reads, ranges and writes. Indexes
  * count from 1, as in SQL, and 0 means none.
+ *
+ * The program has no bytes. It names the key of a cell by its *slot*, which is its index in the argument `keys`. It
+ * names values and the bounds of ranges by their index in `blobs`. `sql/commitSql.ts` reads the program by the same
+ * lists of fields.
  */
 import { tooOld } from "@weft/domain/core/commits/Apply"
 import type {
@@ -78,6 +82,7 @@ export const isUsersParameter = ["is_users", "boolean"] as const
 export const declared = (parameters: Columns, results: Columns): string =>
   [...parameters.map((each) => each.join(" ")), ...results.map((each) => `out ${each.join(" ")}`)].join(",\n  ")
 
+/** The limits in the argument `settings`, in their order. */
 export const settingFields = [
   "outcomesPerClient",
   "clients",
@@ -87,7 +92,10 @@ export const settingFields = [
   "keyBytes"
 ] as const
 
-/** A request that the process has refused has only the `length` 1. The last three are counts. */
+/**
+ * The first numbers of a request. The last three count its reads, ranges and writes. A request that the process has
+ * refused has only the `length` 1. A *seal* is a request that only fixes the outcome of its id as rejected.
+ */
 export const requestFields = [
   "length",
   "client",
@@ -101,16 +109,22 @@ export const requestFields = [
   "writes"
 ] as const
 
-/** With `after`, the `version` is the result of `existsAfter`. */
+/**
+ * The numbers of a read. `after` is the earlier request of the batch whose write was read, or 0. If there is one,
+ * `version` is the result of `existsAfter`.
+ */
 export const readFields = ["slot", "version", "after"] as const
 
-/** Then come so many `writers`: the requests up to `after` that may write in the range. */
+/**
+ * The numbers of a checked range. A list of `writers` numbers follows: the requests up to `after` that may write in the
+ * range.
+ */
 export const rangeFields = ["start", "end", "version", "after", "entries", "entryCount", "writers"] as const
 
-/** `writeOperands` says what they mean for each kind. */
+/** The numbers of a write. `writeOperands` says what they mean for each kind. */
 export const writeFields = ["kind", "key", "value", "amount", "end", "suffix", "front", "frontVersion"] as const
 
-/** A `Set` or a `Delete` has only so many of them. */
+/** A `Set` or a `Delete` has only so many of `writeFields`. */
 export const shortWriteLength = 3
 
 export const writeKinds = { Set: 0, Delete: 1, Add: 2, Count: 3, Append: 4, DeleteRange: 5, Take: 6 } as const
@@ -333,6 +347,7 @@ const readConflict = (next: () => number, request: CommitRequest): Conflict => {
   return dependsOn < 0 ? conflict : { ...conflict, dependsOn }
 }
 
+/** A value that is no counter. Adding to it makes `Writes.add` build the refusal that the other stores give. */
 const noCounter = new Value(new Uint8Array(3))
 
 const readRefusal = (kind: number, write: Write, next: () => number, row: RepliesRow, limits: Limits.Limits): Reply => {

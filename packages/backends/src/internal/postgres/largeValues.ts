@@ -1,6 +1,7 @@
 /**
- * Writes a large value only once. The value gets a row of its own, and its cell and the log have a *reference* to that row.
- * So a take, a deletion and the log copy only references.
+ * Lets the PostgreSQL store write a large value only once. `LargeValues` picks such values in the process, and the rest
+ * of this file is the SQL that stores, reads and deletes them. The value gets a row of its own, and its cell and the
+ * log have a *reference* to that row. So a take, a deletion and the log copy only references.
  *
  * These rows are in the table `cells`, under the number before that of their store. So no dump, `TRUNCATE` or subscription
  * can separate a cell from its value. At most one cell has each reference. The batch that removes the reference from the
@@ -12,14 +13,16 @@ import { codecBytes } from "@weft/domain/core/values/ValueCodec"
 import { asParam } from "./columns.ts"
 
 /**
- * A second row takes about 250 bytes for as long as its cell stays, and each read must look it up. So most values are in
- * their cell. PostgreSQL would compress a row of more than 2 kB, or move its value to another table.
+ * The largest value that stays in its cell, in bytes. A second row takes about 250 bytes for as long as its cell stays,
+ * and each read must look it up. So most values are in their cell. PostgreSQL would compress a row of more than 2 kB,
+ * or move its value to another table.
  */
 const maxInlineBytes = 1800
 
 /**
- * Jobs and appended items soon go again, so only their WAL counts. A row of its own costs about 330 bytes of that. An item
- * without one is written three times, and a job six times.
+ * The limit in a cell for values that are soon deleted again: jobs and appended items. Only the WAL that they cause
+ * counts. A row of its own costs about 330 bytes of WAL. Without such a row, an item is written three times, and a job
+ * six times.
  */
 const maxPassingBytes = 256
 

@@ -69,8 +69,8 @@ const kindsByState: ReadonlyArray<readonly [RegExp, Kind]> = [
 ]
 
 /**
- * A batch may be committed before its call ends (`syncSql.ts`). The procedure turns each later error into `noReceipt`. But a
- * cancellation or a lack of memory can come at any moment.
+ * The SQLSTATEs that don't prove a rollback. A batch may be committed before its call ends (`syncSql.ts`). The
+ * procedure turns each later error into `noReceipt`. But a cancellation or a lack of memory can come at any moment.
  */
 const statesAfterCommit = [sqlStates.noReceipt, "57014", "53200"]
 
@@ -80,7 +80,10 @@ const statesAfterCommit = [sqlStates.noReceipt, "57014", "53200"]
  */
 const statesOfLastCommit = ["55P03", "54000"]
 
-/** What a pooler or Node's TLS says if a user or a certificate is not accepted. They have no SQLSTATE of their own. */
+/**
+ * What a pooler or Node's TLS says if a user or a certificate is not accepted. These errors have no SQLSTATE of their
+ * own.
+ */
 const refusal =
   /authentication failed|no such (user|database)|certificate|does not support (SSL|TLS)|refused (SSL|TLS)/i
 
@@ -145,6 +148,7 @@ export const toStoreError = (subject: string, { cause, kind, message: said }: Ca
   }
 }
 
+/** The kinds that become `Denied`, each with the beginning of its message and the advice. */
 const refusals = {
   denied: ["PostgreSQL denies access to", "Check the address, password and certificates."],
   noDatabase: ["PostgreSQL has no database for", "Check the address."],
@@ -155,6 +159,7 @@ const refusals = {
   ]
 } as const
 
+/** The same for the kinds that become `Unavailable`. */
 const outages = {
   unreachable: ["There is no connection to", "Check the address, and that the server runs."],
   lost: ["No response came from", "Check the server and the network."],

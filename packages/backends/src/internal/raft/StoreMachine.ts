@@ -57,15 +57,20 @@ export interface PendingBatch {
 }
 
 export class StoreMachine implements StateMachine, Recent {
-  /** As in `Place`, for the epochs whose beginning this replica has applied. */
+  /**
+   * The versions at which epochs have begun and ended, as `Place.epochBounds` lists them. It has only the epochs whose
+   * beginning this replica has applied.
+   */
   epochBounds: ReadonlyArray<Version.Version> = [Version.none]
   /** Empty until this replica has applied the creation of the store. A restored snapshot replaces it. */
   machine: Machine = new Machine()
   private log = new StreamLog(this.machine)
   private settings: Settings | undefined
+  /** Ends the last snapshot, so that the machine no longer keeps old values for it. */
   private closeSnapshot = (): void => {}
   /** Identifies this run of this node in the log. */
   private readonly runId = randomBytes(12).toString("latin1")
+  /** The batches of this node whose callers wait, by their numbers. */
   private readonly pending = new Map<number, PendingBatch>()
   private lastNumber = 0
   private readonly listeners = new Set<() => void>()
@@ -74,7 +79,7 @@ export class StoreMachine implements StateMachine, Recent {
     return this.settings !== undefined
   }
 
-  /** Another one if the cluster has lost all of its logs, and began anew. */
+  /** The random name of the store. It changes if the cluster has lost all of its logs, and began anew. */
   get identity(): string | undefined {
     return this.settings?.identity
   }

@@ -1,4 +1,7 @@
-/** Commits a batch of requests through the replicated log of a Raft cluster, and waits for its replies. */
+/**
+ * Commits a batch of requests through the replicated log of a Raft cluster, and waits for its replies. This is the
+ * `commit` of `RaftBackend.ts`. The batch becomes one command, which `StoreMachine.ts` applies on each node.
+ */
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
 import { apply } from "@weft/domain/core/commits/Apply"
@@ -82,8 +85,9 @@ const withoutEntries = ({ machine }: StoreMachine, request: CommitRequest): Comm
 const noValue = new Value(new Uint8Array(0))
 
 /**
- * A request that every replica refuses, because it has no id. Others of the batch may depend on the original, so it
- * still shows what that would write. The values may be too long to be sent.
+ * Replaces a request that this node has refused for a limit. Every replica refuses the replacement, because it has no
+ * id. Other requests of the batch may depend on the original, so the replacement still shows which keys that would
+ * write. It has no values, which may be too long to be sent.
  */
 const withoutEffect = (request: CommitRequest): CommitRequest => ({
   ...request,
@@ -92,7 +96,7 @@ const withoutEffect = (request: CommitRequest): CommitRequest => ({
   writes: request.writes.filter(isKnown).map((write) => ("value" in write ? { ...write, value: noValue } : write))
 })
 
-/** The caller of several commits sends each alone then. */
+/** The error for a batch that does not fit into one command. A caller with several commits then sends each alone. */
 const tooLong = (bytes: number, maxCommandBytes: number): StoreError.StoreError =>
   limitExceeded(
     `The commits of this batch have ${bytes} bytes together, more than maxCommandBytes (${maxCommandBytes}). Nothing was written. Commit less at once, or raise the limit on all nodes`,
@@ -128,7 +132,7 @@ const propose = (
 
 const isUnknown = ({ reason }: RaftError): boolean => reason._tag === "OutcomeUnknown"
 
-/** Nothing was written. */
+/** Turns an error of Raft into a `StoreError`. Use it only if nothing was written. */
 export const fromRaftError = (error: Error): StoreError.StoreError => {
   const hasStopped = RaftError.is(error) && error.reason._tag === "Stopped"
   return (hasStopped ? closed : unavailable)(`${error.message}.`, { cause: error })

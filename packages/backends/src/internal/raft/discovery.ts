@@ -1,4 +1,7 @@
-/** Finds the network address of a Raft node, and completes those of the nodes that it joins. */
+/**
+ * Finds the network address of a Raft node, and completes those of the nodes that it joins. `settings.ts` uses this for
+ * an address `raft://` that leaves them out.
+ */
 import { networkInterfaces } from "node:os"
 import { formatAddress, isUnspecified, parseAddress } from "@weft/raft/internal"
 

@@ -1,4 +1,7 @@
-/** Encodes a batch of commit requests for the log of a Raft cluster, and decodes it again. Pure. */
+/**
+ * Encodes a batch of commit requests for the log of a Raft cluster, and decodes it again, for `StoreMachine.ts`. The
+ * format is MessagePack without field names, so each reader must mirror its writer. Pure.
+ */
 import type { CommitRequest, RangeCheck, ReadCheck, Write } from "@weft/domain/core/commits/Commit"
 import { Value } from "@weft/domain/core/values/Value"
 import type { Reader, Writer } from "../shared/msgpack.ts"

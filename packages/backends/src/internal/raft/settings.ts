@@ -71,7 +71,8 @@ export const RaftSettings = Schema.Struct({
 export const raftFromText = (text: string): unknown => {
   const { credentials, place, query } = splitAddress(text)
   const nodes = place.split(",").map((node) => node.split("=", 2))
-  // Without `=`, it may be a password that lacks its `@`. An error would show it as the name of a node.
+  // Text without `=` may be a password that lacks its `@`. An error would show it as the name of a node. So a fixed
+  // string takes its place, which the Schema refuses.
   const members = nodes.every(({ length }) => length === 2) ? Object.fromEntries(nodes) : "name=host:port"
   return {
     ...Settings.fromQuery(query),
@@ -107,6 +108,7 @@ const secretsOf = ({ certificates, password, passwordFile }: GivenSecrets) => {
   return { ...withFiles(first), ...(followed.size > 0 && { updates: Stream.map(followFiles(followed), withFiles) }) }
 }
 
+/** Turns checked settings into the options of `RaftBackend`. Reads the files that have secrets. */
 export const raftOptions = (given: typeof RaftSettings.Type): RaftBackend.Options => {
   const { join, listen, multicast, ...rest } = given
   const joins = join !== undefined || (multicast !== undefined && rest.members === undefined)

@@ -36,7 +36,10 @@ const cellsPerStep = 64
 /** Above every key. */
 const endOfKeys = "\uffff"
 
-/** `memory` must be of the version of `cells`. */
+/**
+ * Yields the chunks of a snapshot. `memory` has the clients and the recent commits, and must be of the same version as
+ * `cells`.
+ */
 export function* encode(settings: Settings, memory: Memory, cells: MachineSnapshot): Generator<Uint8Array> {
   let to = new Writer()
   for (const write of parts(settings, memory, cells)) {
@@ -79,7 +82,10 @@ const writeClient = (to: Writer, { sequenceWatermark, versionWatermark, marks, n
   for (const mark of marks) to.number(mark)
 }
 
-/** The log's format wants an outcome for each commit. Here the clients have them. */
+/**
+ * The log's format needs an outcome for each commit. This one is a placeholder: the real outcomes are in the parts of
+ * the clients.
+ */
 const outcomeOf = ({ id, version }: CommitRecord) => ({
   id,
   version,

@@ -1,6 +1,10 @@
 /**
  * Tells a `ChangeReader` of the commits in Redis. The server pushes them on the channels that the process has subscribed to
  * (`luaChanges.ts`), so following costs no call. For a user without these channels, one blocking call follows the whole log.
+ *
+ * The *follower* is the part of the `ChangeReader` that serves all streams of this process, and `listener` is its
+ * interface. An *interest* is a channel of the store with a level of detail. Each has a channel in Redis, so one batch
+ * may arrive in several messages, which this class joins.
  */
 import { createHash } from "node:crypto"
 import { setTimeout as sleep } from "node:timers/promises"
@@ -55,16 +59,21 @@ export class Pushes {
   private readonly server: Pick<Server, "history">
   private readonly listener: Listener
   /**
-   * The ends of the names of the channels whose subscription the server has confirmed, and how many subscriptions each has.
-   * One that was given up before its confirmation ends only then, when the next one may have begun.
+   * The ends of the names of the channels whose subscription the server has confirmed, and how many subscriptions each
+   * has. A name can have two: a subscription that was given up before its confirmation ends only then, when the next
+   * one may have begun.
    */
   private readonly names = new Map<string, number>()
   private leaveCommon: Promise<() => void> | undefined
   /** The batch of which further messages will come. */
   private open: { readonly version: Version; readonly parts: Array<ReadonlyArray<CommitRecord>> } | undefined
   private readonly quiet: NodeJS.Timeout
-  /** Whether a subscription is missing. A push would then claim that nothing else has changed. */
+  /**
+   * Whether a subscription is missing. Pushes are ignored then, because the follower would take each for all that has
+   * changed.
+   */
   private isDeaf = false
+  /** Whether `followByBlocking` has started. */
   private isBlocking = false
   private isClosed = false
   /** Called if the server denies blocking reads, too. */
@@ -121,6 +130,9 @@ export class Pushes {
     return () => {}
   }
 
+  /**
+   * Takes one message, whose layout `luaChanges.ts` describes. Passes the batch on once no further part is expected.
+   */
   private readonly onMessage = (message: Buffer): void => {
     if (this.isDeaf) return
     // A message was unreadable, so nothing tells what is missing.
@@ -150,6 +162,7 @@ export class Pushes {
     if (version !== undefined) this.listener.push(version, version, [])
   }
 
+  /** Follows the whole log by blocking reads until the store closes, for a user who may not use channels. */
   private async followByBlocking(): Promise<void> {
     if (this.isBlocking) return
     this.isBlocking = this.isDeaf = true

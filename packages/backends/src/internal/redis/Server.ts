@@ -5,6 +5,10 @@
  * If a primary is paused and replaced, it may resume and run all waiting calls before it learns of its replacement. So
  * each call names its server, and has a deadline by that server's clock. After a silence as long as a failover, the
  * next call waits for `settleMillis`, because the old primary may still answer for a moment.
+ *
+ * A *history* is the random name of one epoch of the store. A script does nothing in another history than its call
+ * names. This class then *opens* the store (`KnownStore.ts`), and sends the call again. Each transmission of a call is
+ * a *copy*.
  */
 import { performance } from "node:perf_hooks"
 import { setTimeout as sleep } from "node:timers/promises"
@@ -36,7 +40,7 @@ export interface Options {
   readonly failoverMillis: number
   /** How long a call is retried before it fails, in milliseconds. */
   readonly patienceMillis: number
-  /** A new history clears it. */
+  /** The read cache. It is cleared when the store has a new history. */
   readonly cache: ReadCache
   /** Gets the time of each response. */
   readonly clock: StoreClock
@@ -140,6 +144,7 @@ export class Server {
   private opened: Promise<number> | undefined
   /** Learns of each failed attempt, once the store is open. */
   log: OutageLog | undefined
+  /** The last result of `encodeUsual`. */
   private usual = encodeUsual("", "", noCache)
 
   constructor(connection: Connection, options: Options, openCall: Call, statusCall: Call) {
@@ -178,6 +183,9 @@ export class Server {
     })
   }
 
+  /**
+   * Sends a copy. Its deadline comes from the server's time in the last response, so an old time is refreshed first.
+   */
   private attempt(pending: PendingCall, nowMillis: number): void {
     if (nowMillis - this.lastAnswerMillis < this.options.failoverMillis / 4) return this.sendCopy(pending)
     this.refreshClock(pending).then(
@@ -186,6 +194,10 @@ export class Server {
     )
   }
 
+  /**
+   * Sends a call once. If the script has done nothing, because the call was late or the store must be opened, it
+   * prepares the next copy.
+   */
   private sendCopy(pending: PendingCall): void {
     const { clock } = this.options
     const server = this.id
@@ -209,6 +221,7 @@ export class Server {
     this.send(pending.call, this.deadline(), onReply, onFailure)
   }
 
+  /** Fails the call after a lasting error. After a transient one, it retries after a backoff. */
   private onFailure(pending: PendingCall, error: unknown): void {
     if (pending.isInterrupted) return
     if (StoreError.is(error)) return pending.fail(new CallFailed(pending.mayHaveRun, error))
@@ -229,7 +242,10 @@ export class Server {
     pending.backoffMillis = Math.min(pending.backoffMillis * 2, maxRetryMillis)
   }
 
-  /** An opening is no failure, so the call that follows it needs no patience. */
+  /**
+   * Makes the next attempt, unless `patienceMillis` are over. Opening the store is no failure, so with `isOpened` the
+   * attempt is made in any case.
+   */
   private retry(pending: PendingCall, isOpened = false): void {
     if (pending.isInterrupted) return
     const { patienceMillis, storeLabel } = this.options
@@ -244,6 +260,7 @@ export class Server {
     return this.call({ ...this.statusCall, above }, ignore, toError)
   }
 
+  /** The time by the server's clock after which a call must do nothing. */
   private deadline(): number {
     return this.clockMillis + Math.floor(this.options.failoverMillis / 2)
   }
@@ -312,6 +329,7 @@ export class Server {
     }
   }
 
+  /** Encodes the one argument of a script, as `lua/luaOpen.ts` describes it. */
   private encode(call: Call, deadline: number, isFull: boolean): Buffer {
     const { asked = noCache } = call
     const { history, id, usual } = this

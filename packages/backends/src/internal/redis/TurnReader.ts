@@ -1,8 +1,8 @@
 /**
  * Sends the reads that wait for a turn (`lua/luaTurns.ts`). Their responses come as pushes, on a channel of this opened store.
  *
- * Only a script can notice that a holder's lease has ended, and a push may be lost. So a read that waits looks at its ticket now
- * and then.
+ * Only a script can notice that a holder's lease has ended, and a push may be lost. So a read that waits runs the
+ * script now and then, to look at its *ticket*, which is its entry in the queue for turns.
  */
 import { randomBytes } from "node:crypto"
 import * as Clock from "effect/Clock"
@@ -24,7 +24,7 @@ const script = /* @__PURE__ */ scriptOf(turnScriptText)
 /** Time between two looks at a ticket, in milliseconds. */
 const lookMillis = turnLeaseMillis / 4
 
-/** A server does not wait for the clock of a test. */
+/** Under a `TestClock`, the pause between two looks would never end. */
 const withRealClock = Effect.provideService(Clock.Clock, Clock.Clock.defaultValue())
 
 type Response = Effect.Effect<ReadReply & CacheUpdate, StoreError>

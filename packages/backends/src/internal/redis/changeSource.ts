@@ -1,4 +1,7 @@
-/** Connects a `ChangeReader` to a store in Redis. */
+/**
+ * Connects a `ChangeReader`, which serves the streams of changes, to a store in Redis. A script reads the log, and
+ * `Pushes.ts` tells of new commits.
+ */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -12,7 +15,7 @@ import { CallFailed, type Server } from "./Server.ts"
 
 const logScript = scriptOf(logScriptText)
 
-/** Backoff after a call has failed, in milliseconds. A server does not wait for the clock of a test. */
+/** The backoff of 100 ms after a call has failed. It uses the real clock, because a test's clock may stand still. */
 const backOff = Effect.provideService(Effect.sleep(100), Clock.Clock, Clock.Clock.defaultValue())
 
 export const changeSource = (connection: Connection, server: Server, storeLabel: string): ChangeSource => {

@@ -1,4 +1,7 @@
-/** The options that say where a Redis store is, and their check. */
+/**
+ * Declares the options that say where a Redis store is, and checks them. `RedisBackend.ts` gets from `locate` where to
+ * connect, and the Redis keys of the store.
+ */
 import * as Effect from "effect/Effect"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"

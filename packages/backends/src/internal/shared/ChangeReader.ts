@@ -5,6 +5,8 @@
  * A stream first subscribes to its channels, and then reads the log by itself until it has caught up. So no commit falls
  * between the two. From there on, one `Follower` serves all streams from memory. If the follower may have missed something
  * that it can't read again, it ends. Each stream then begins anew at its own position, and reports a gap if there is one.
+ *
+ * `PostgresBackend.ts` and `RedisBackend.ts` each give it a `ChangeSource`, which reads their log and hears of commits.
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
@@ -46,7 +48,10 @@ export interface LogPage {
   readonly version: Version
   /** The log has every commit after this version. */
   readonly logStart: Version
-  /** As in `Progress`. May be left out unless an interest has the detail `before`. */
+  /**
+   * The version up to which the log will soon forget commits (`Progress.expiring`). May be left out unless an interest
+   * has the detail `before`.
+   */
   readonly expiring?: Version | undefined
   readonly upTo: Version
   readonly records: ReadonlyArray<CommitRecord>
@@ -117,13 +122,20 @@ const changesOf = (page: LogPage, { from, request }: Cursor): ReadonlyArray<Chan
   return withProgress(found, { from, values: request.values }, upTo, page)
 }
 
+/**
+ * Follows the store's log for all subscribed channels, and keeps the latest commits in memory. It gets them by `push`,
+ * or reads them after `wake`.
+ */
 class Follower implements Listener {
   readonly subscriptions = new Set<Subscription>()
   private readonly source: ChangeSource
   private readonly onLost: () => void
   /** `undefined` until a stream has read the log. */
   private log: SparseLog | undefined
-  /** The highest version that a page has named. A stream above it may come from another history. */
+  /**
+   * The highest version that a page has named. A stream above it may have seen commits that the store has lost, so it
+   * reads the log by itself.
+   */
   private storeVersion: Version = -1
   /** The end of the last push that could not be used. No later one is complete until the log has reached it. */
   private missedUpTo: Version = -1
@@ -184,7 +196,10 @@ class Follower implements Listener {
     })
   }
 
-  /** Called with a page that was read after these subscriptions were made. */
+  /**
+   * Starts the log in memory if there is none, and records from which version on it serves the subscriptions `own`.
+   * Call it with a page that was read after they were made.
+   */
   private begin(own: ReadonlyArray<Subscription>, page: LogPage): void {
     const log = (this.log ??= new SparseLog(page.version))
     this.storeVersion = Math.max(this.storeVersion, page.version)
@@ -240,6 +255,7 @@ class Follower implements Listener {
   }
 }
 
+/** Starts a follower, with a map that subscribes to an interest while any stream needs it. */
 const start = Effect.fnUntraced(function* (source: ChangeSource, onLost: () => void) {
   const follower = new Follower(source, onLost)
   yield* Effect.addFinalizer(() => Effect.sync(() => follower.lose()))

@@ -1,9 +1,12 @@
 /**
  * What a process knows of its store on PostgreSQL or Redis, and what it does when its address leads to something else.
  *
- * Each call names the history that the process knows, and does nothing in any other. The process then *opens* the store:
- * the server describes what it has, and this class decides. So a call never changes another store, and a call that was
- * sent long ago never begins an epoch.
+ * Each call names the store and the epoch that the process knows, and does nothing if the server has others. The
+ * process then *opens* the store: the server describes what it has, and this class decides. So a call never changes
+ * another store, and a call that was sent long ago never begins an epoch.
+ *
+ * Opening takes one or more *steps*. Each sends an `Opening`, and gets an `Opened`. `postgres/PostgresStore.ts` and
+ * `redis/Server.ts` send them.
  */
 import { epochOf, maxEpoch, type Version } from "@weft/domain/core/commits/Version"
 import * as StoreIdentity from "@weft/domain/core/StoreIdentity"
@@ -51,8 +54,9 @@ export class KnownStore {
   atMillis = 0
   server = ""
   private identity = ""
-  /** Each store that this process has used. Each further one costs an epoch, so there are at most as many as these. */
+  /** The identity of each store that this process has used. Each further one costs an epoch, so the set stays small. */
   private readonly identities = new Set<string>()
+  /** How often this process has left each server for another one. */
   private readonly departures = new Map<string, number>()
   private reconnectedMillis = -Infinity
   private readonly label: string
@@ -88,6 +92,8 @@ export class KnownStore {
     const seen = isSameHistory ? asked.seen : this.seen
     if (seen === undefined) return this.accept(found, undefined)
     const isAsked = name === asked.place
+    // A store that was created since the process last saw its own may have replaced that one, as after a reset. An
+    // older store is another one.
     const isSuccessor = isAsked || found.isNew || found.createdMillis >= seen.atMillis
     const verdict = this.hasReturned(found) ? "wentBack" : StoreIdentity.compare(seen, found, isSuccessor)
     if (verdict === "other") return this.refuse(found)

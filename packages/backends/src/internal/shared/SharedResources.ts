@@ -1,4 +1,7 @@
-/** Shares what the stores of one server have in common, such as connections, among all stores of this process. */
+/**
+ * Shares what the stores of one server have in common, such as connections, among all stores of this process. It counts
+ * the users of each resource. `PostgresBackend.ts` and `RedisBackend.ts` each have one instance.
+ */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
@@ -11,11 +14,15 @@ interface Entry<A, E> {
   users: number
 }
 
+/** A number for each object that has been part of a key. */
 const objects = /* @__PURE__ */ sharedByCopies("resourceKeys", () => ({ ids: new WeakMap<object, number>(), count: 0 }))
 
 const isData = (value: object): boolean => Array.isArray(value) || Object.getPrototypeOf(value) === Object.prototype
 
-/** Replaces what JSON can't tell apart by its identity. `toJSON` may hide a password, so this looks at the original. */
+/**
+ * A replacer for `JSON.stringify`. It puts a number in place of each function and each instance of a class, which JSON
+ * could not tell apart. It looks at the original value, because `toJSON` may hide a password.
+ */
 function byIdentity(this: Readonly<Record<string, unknown>>, name: string): unknown {
   const value = this[name]
   if (typeof value === "function" || (typeof value === "object" && value !== null && !isData(value))) {

@@ -1,5 +1,6 @@
 /**
- * The rule for each connection of a store: a silent one is replaced, and a slow one is kept. The times are the defaults.
+ * Watches the connections to a PostgreSQL or Redis server, for the `Endpoint.ts` of each. A silent connection is
+ * replaced, and a slow one is kept, by this rule. The times are the defaults.
  *
  * 1. A connection is *suspect* if it waits for a response or a handshake, and no byte has arrived for 1 second.
  * 2. A probe then asks the server on a newer connection (`Prober.ts`). If the server does not answer there either, or is
@@ -8,8 +9,9 @@
  * 4. If the probe has overtaken the call by half a second, the connection is replaced.
  * 5. After `replyMillis` without any progress, it is replaced in any case.
  *
- * So a silent connection delays a heartbeat by about 2 seconds, of the 7.5 that a lease allows. The code counts checks
- * instead of measuring time, because the event loop of this process may have been blocked.
+ * So a silent connection delays a heartbeat by about 2 seconds, of the 7.5 that a lease allows. A timer *checks* each
+ * waiting connection several times a second. The code counts these checks instead of measuring time, because the event
+ * loop of this process may have been blocked.
  */
 import * as Effect from "effect/Effect"
 import { checksPerSilence, type Timeouts, timeoutsOf, timeoutsOfLease } from "@weft/domain/core/sessions/Timeouts"
@@ -75,6 +77,9 @@ export class Watchdog {
     return checksPerSilence + this.extraChecks
   }
 
+  /**
+   * Remembers a response that came after so many checks, if it was slow, and about as slow as the slowest recent one.
+   */
   noteResponse(afterChecks: number): void {
     const checks = Math.min(afterChecks, maxExtraChecks)
     // The same delay spans one check more or less, depending on when the call began.
@@ -155,6 +160,7 @@ export class Watch {
     this.timer = setTimeout(next, millis).unref()
   }
 
+  /** Runs every `checkMillis` while a call waits. Counts the silence, and starts a probe or replaces the connection. */
   private readonly check = (): void => {
     const { options, timeouts } = this.watchdog
     const { checkMillis } = timeouts
@@ -170,6 +176,7 @@ export class Watch {
     else if (silence.checks >= silence.probeAt) void this.probe(silence)
   }
 
+  /** Stops the checks while no call waits, and schedules a ping if the connection has one. */
   private rest(): void {
     this.state = "idle"
     const { ping } = this.connection
@@ -202,6 +209,10 @@ export class Watch {
     else silence.probeAt = nextAt
   }
 
+  /**
+   * Whether the server has answered the probe, has received as many bytes from it as the call has, and still does not
+   * work on the call. The call is then probably lost.
+   */
   private async overtakes(silence: Silence): Promise<boolean> {
     const { prober } = this.watchdog
     const { tag } = this.connection

@@ -114,7 +114,10 @@ export class ByteWriter {
   }
 }
 
-/** The last key that any reader has read. So two readers must not interleave their reads of keys. */
+/**
+ * The last key that any reader has read. The next key is stored as its difference from this one. All readers share the
+ * buffer, so two of them must not interleave their reads of keys.
+ */
 let lastKey = Buffer.allocUnsafeSlow(256)
 
 /** Reads bytes whose checksum was verified. */

@@ -1,4 +1,7 @@
-/** Notices when files with secrets change. It polls, because watching misses files that are replaced through links. */
+/**
+ * Notices when files with secrets change, such as the certificates of a Raft node, so that a process takes them over
+ * without a restart. It polls, because watching misses files that are replaced through links.
+ */
 import { readFile } from "node:fs/promises"
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"

@@ -33,7 +33,7 @@ export interface LoggedDelta extends Pick<Delta, "commits" | "outcomes"> {
 
 export interface Batch {
   readonly commits: ReadonlyArray<LoggedCommit>
-  /** Requests that took no version number: rejected, sealed, or without effect. */
+  /** The outcomes of requests that took no version number: those that were rejected or changed nothing. */
   readonly outcomes: ReadonlyArray<OutcomeRecord>
 }
 

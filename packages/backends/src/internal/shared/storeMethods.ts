@@ -7,7 +7,10 @@ import * as Version from "@weft/domain/core/commits/Version"
 import { outcomeOf, sealRequest } from "@weft/domain/core/machine/Machine"
 import type { StoreError } from "@weft/domain/StoreError"
 
-/** Returns the outcome of a commit. If the store has never seen the id, it rejects it from then on. */
+/**
+ * Returns the outcome of a commit. It sends a *seal*: a request with the same id and no effect. If the store has never
+ * seen the id, the seal makes it reject that id from then on.
+ */
 export const outcome = (commit: Backend["Service"]["commit"], id: CommitId): Effect.Effect<Outcome, StoreError> =>
   Effect.map(commit([sealRequest(id, Version.none)]), ([reply]) => outcomeOf(reply))
 

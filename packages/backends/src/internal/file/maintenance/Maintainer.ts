@@ -1,6 +1,6 @@
 /**
- * Checks or salvages a file store in a worker thread, so that this does not block the event
- * loop.
+ * Checks or salvages a file store in a worker thread, so that this does not block the event loop.
+ * `FileBackend.integrity` and `FileBackend.salvage` call it. `maintenanceTask.ts` does the work.
  */
 import { Worker } from "node:worker_threads"
 import * as Effect from "effect/Effect"
@@ -22,6 +22,7 @@ export const runTask = (task: Task): Effect.Effect<Integrity, StoreError.StoreEr
     const order: Order = { task, partEnd: newPartEnd() }
     const finish = (outcome: Outcome) =>
       resume(outcome._tag === "Done" ? Effect.succeed(outcome.integrity) : Effect.fail(rebuildError(outcome.reason)))
+    // This bundle lacks the code of the thread, so the task runs here.
     if (workerCode === undefined) return finish(outcomeOf(order))
     const options = { eval: typeof workerCode === "string", workerData: order, name: `weft-file-${task._tag}` }
     const worker = new Worker(workerCode, options)

@@ -1,4 +1,8 @@
-/** Replaces the file of a store by a new one in one step. The old one may be corrupt, or missing. Synchronous. */
+/**
+ * Replaces the file of a store by a new one in one step, for `FileBackend.replace`. The old one may be corrupt, or
+ * missing. The caller fills a new store at `part`, raises its epoch above `lostVersion`, and calls `finish`.
+ * Synchronous.
+ */
 import * as fs from "node:fs"
 import type { DatabaseSync } from "node:sqlite"
 import type { Version } from "@weft/domain/core/commits/Version"

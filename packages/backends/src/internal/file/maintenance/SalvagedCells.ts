@@ -1,4 +1,8 @@
-/** Reads and writes the cells in the blocks of a new file that has none in its log. Use it within a write transaction. */
+/**
+ * Lets `salvage.ts` read and write the cells of the copy that it makes, to correct the sizes and indexes of
+ * collections. It works on the blocks directly, because the copy has no cells in its log. Use it within a write
+ * transaction.
+ */
 import type { Version } from "@weft/domain/core/commits/Version"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { fromCounter, toCounter, type Value } from "@weft/domain/core/values/Value"

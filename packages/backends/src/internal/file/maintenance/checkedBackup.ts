@@ -1,4 +1,7 @@
-/** Backs up a file store after a check of the whole file. Reads would not notice a key that a corrupt page hides. */
+/**
+ * Backs up a file store for `FileBackend.backup`, unless the check of the whole file has found corruption. The check is
+ * needed because the reads of a backup would not notice a key that a corrupt page hides.
+ */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import type { PlatformError } from "effect/PlatformError"

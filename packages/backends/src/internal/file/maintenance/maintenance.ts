@@ -1,5 +1,6 @@
 /**
- * Checks and copies the file of a store. Synchronous.
+ * The integrity check of a store's file, and the operations on files that `salvage.ts` and `Replacement.ts` share:
+ * making a copy, syncing it, and moving it to its final name. Synchronous.
  */
 import * as fs from "node:fs"
 import { dirname } from "node:path"

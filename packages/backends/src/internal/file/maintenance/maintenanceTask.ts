@@ -1,4 +1,7 @@
-/** Checks or salvages the file of a store, on the thread of the caller. */
+/**
+ * Runs one maintenance task on the thread of the caller: it checks or salvages the file of a store. The caller is
+ * usually the worker thread that `Maintainer.ts` starts, so a task and its outcome are plain data.
+ */
 import { Database } from "../Database.ts"
 import * as Maintenance from "./maintenance.ts"
 import type { Journal } from "../Presence.ts"

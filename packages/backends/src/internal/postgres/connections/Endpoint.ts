@@ -1,4 +1,8 @@
-/** The address of one PostgreSQL server or pooler. Opens connections to it, under the rule of `Watchdog.ts`. */
+/**
+ * Opens connections to one PostgreSQL server or pooler, for the pool (`Server.ts`) and for the listener
+ * (`Notifier.ts`). A `Watchdog` watches each socket, and closes one that has gone silent. It first asks the server over
+ * a second connection, the *probe*, which finds the session by the connection's *tag* (`probe.ts`).
+ */
 import type * as PgConnection from "@effect/sql-pg/PgConnection"
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
@@ -61,7 +65,10 @@ const importDriver = async () => {
 // The cast is right, because `importDriver` throws only `StoreError`.
 const loadDriver = Effect.tryPromise({ try: importDriver, catch: (error) => error as StoreError })
 
-/** Connects in the first of `ways`, or in the second if the server wants that. The one that has worked is then the first. */
+/**
+ * Connects in the first of `ways`, or in the second if the server refuses the first for its TLS. The way that has
+ * worked is tried first from then on.
+ */
 const inEitherWay = <A, R>(
   ways: Array<PgConnection.Config>,
   use: (way: PgConnection.Config) => Effect.Effect<A, SqlError, R>
@@ -101,7 +108,8 @@ class WatchedSocket {
       ping,
       drop: (why) => {
         for (const listener of onSilence) listener()
-        // After `abandon`, this question ends the session. If it fails, the next probe does that.
+        // The listener below abandons the tag first. Each question of a probe ends the sessions of abandoned tags, so
+        // this one frees the session at once. If it fails, the next probe does that.
         socket.once("close", () => void watchdog.prober.isWorkingFor(tag).catch(() => {}))
         socket.destroy(new Silence(why))
       }
@@ -137,7 +145,7 @@ class WatchedSocket {
   }
 }
 
-/** `label` names the server in the log. */
+/** Makes the endpoint for these settings of the driver. `label` names the server in the log. */
 export const make = Effect.fnUntraced(function* (configs: Configs, label: string, replyMillis: number) {
   const pg = yield* loadDriver
   const run = Effect.runPromiseWith(yield* Effect.context<never>())

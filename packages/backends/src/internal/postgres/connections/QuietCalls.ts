@@ -1,6 +1,7 @@
 /**
- * Lets the calls of a quiet process run one at a time, so that they need few connections. A heartbeat that happens to
- * meet a poll would otherwise open a second one, and a server admits only about a hundred.
+ * Lets the calls of a quiet process run one at a time, so that its pool (`Server.ts`) needs few connections. Two calls
+ * *meet* if one begins while the other runs. A heartbeat that happens to meet a poll would otherwise open a second one,
+ * and a server admits only about a hundred.
  *
  * Two calls run at once only while calls often meet another one, and three while they often meet two. A process whose calls
  * often meet three is under load, and only its pool limits them.
@@ -36,12 +37,15 @@ interface Call {
 }
 
 export class QuietCalls {
-  /** Of calls that meet at least one, two and three others. */
+  /** How often a new call meets at least one, two and three others. */
   private readonly meetings = [new Frequency(), new Frequency(), new Frequency()]
   /** The last calls that may still run or wait, the newest first. */
   private newest: ReadonlyArray<Call> = []
 
-  /** Counts a call. The caller must run the result at once. */
+  /**
+   * Returns a call that first waits for an earlier one, unless calls meet often. The call counts from now on, so the
+   * caller must run the result at once.
+   */
   afterOthers<A, E>(self: Effect.Effect<A, E>): Effect.Effect<A, E> {
     const now = performance.now()
     const own: Call = { sinceMillis: now, hasEnded: false, end: undefined }
@@ -61,7 +65,10 @@ export class QuietCalls {
   }
 }
 
-/** A server does not wait for the clock of a test. */
+/**
+ * Waits until a call has ended, at most `maxWaitMillis`. It uses the real clock, because a test's clock may stand
+ * still.
+ */
 const waitFor = (call: Call): Effect.Effect<void> => {
   call.end ??= Latch.makeUnsafe()
   return Effect.raceFirst(call.end.await, Clock.Clock.defaultValue().sleep(Duration.millis(maxWaitMillis)))

@@ -77,7 +77,7 @@ export interface Server {
 export const maxWaitsOf = (options: { readonly maxConnections: number }): number =>
   Math.floor(options.maxConnections / 2)
 
-/** A server does not wait for the clock of a test. */
+/** Runs an effect on the real clock. Under a `TestClock`, backoffs and timeouts for a real server would never end. */
 export const withRealClock = Effect.provideService(Clock.Clock, Clock.Clock.defaultValue())
 
 /** Backoff between attempts, in milliseconds. */
@@ -102,7 +102,10 @@ const drainMillis = 10
 const sessionSql = `select pg_backend_pid() as pid, current_setting('transaction_isolation') as isolation,
   pg_is_in_recovery() as is_standby, current_setting('fsync') as fsync, ${serverNameSql} as server`
 
-/** A standby may lack commits, so it must not even answer reads. A primary that is set to read-only has them all. */
+/**
+ * Asks a new connection about its server. Fails on a standby, which may lack commits, and so must not even answer
+ * reads. A primary that is set to read-only has all commits, and passes.
+ */
 const inspect = ({ driver, tag, watched }: Connection): Effect.Effect<Session, CallFailed> =>
   watched(driver.query(tag + sessionSql, [], false)).pipe(
     Effect.mapError((error) => callFailed(error, false)),
@@ -120,8 +123,9 @@ const inspect = ({ driver, tag, watched }: Connection): Effect.Effect<Session, C
   )
 
 /**
- * A statement must see what was committed while it waited for a lock. A database can have a default that hides that.
- * A procedure can't commit within `BEGIN`, so it sets the level itself.
+ * Sends one statement at the isolation level READ COMMITTED, so that it sees what was committed while it waited for a
+ * lock. If the database has another default, the statement gets a transaction of that level. A procedure can't commit
+ * within `BEGIN`, so it sets the level itself.
  */
 const send = ({ driver, tag, watched }: Connection, session: Session, sql: string, params: ReadonlyArray<unknown>) => {
   if (session.isReadCommitted || sql.startsWith("call "))
@@ -134,7 +138,10 @@ const send = ({ driver, tag, watched }: Connection, session: Session, sql: strin
   return Effect.map(watched(driver.batch(statements)), (results) => results[1]!)
 }
 
-/** The fiber starts after its parent has sent the call. It ends with the connection at the latest. */
+/**
+ * Sends the statement of `behind` in a fiber. That fiber starts after its parent has sent the call, and ends with the
+ * connection at the latest.
+ */
 const forkBehind = ({ driver, tag }: Connection, behind: Behind) =>
   Effect.forkDetach(Effect.suspend(() => behind((sql, params) => driver.query(tag + sql, params))))
 
@@ -143,7 +150,7 @@ type Attempt = Effect.Effect<PgConnection.Result, CallFailed>
 const makePool = Effect.fnUntraced(function* ({ endpoint, maxConnections }: Options) {
   const runFork = Effect.runForkWith(yield* Effect.context<never>())
   const open = new Set<Connection>()
-  /** Those on which a call has begun since the last look for spares. */
+  /** The connections on which a call has begun since the last run of `closeSpares`. */
   const used = new Set<Connection>()
   /** The pool closes the connection once no call uses it. */
   const retire = (connection: Connection): void => {
@@ -172,8 +179,8 @@ const makePool = Effect.fnUntraced(function* ({ endpoint, maxConnections }: Opti
   const retireAll = (except?: Connection): void => {
     for (const connection of open) if (connection !== except) retire(connection)
   }
-  // The server still works on an interrupted call, perhaps for ever, and the next call would wait behind it. A pin waits
-  // until the connection is idle.
+  // The server still works on an interrupted call, perhaps for ever, and the next call would wait behind it. So the
+  // connection is closed unless it becomes idle soon. The driver's `pin` waits until it is idle.
   const drain = (connection: Connection) =>
     Effect.timeoutOrElse(Effect.interruptible(Effect.asVoid(Effect.scoped(connection.driver.pin))), {
       duration: drainMillis,
@@ -197,8 +204,9 @@ const makePool = Effect.fnUntraced(function* ({ endpoint, maxConnections }: Opti
 const readOnlyGapMillis = 30_000
 
 /**
- * A read waits for the pending commits that write its keys. If each commit were retried anew on a read-only server, one
- * would always be pending. So they share their patience.
+ * Measures for how long the server has refused writes. A read waits for the pending commits that write its keys. If
+ * each commit were retried for its own full time on a read-only server, one would always be pending, and the read would
+ * never run. So all commits count their time from the start of the period.
  */
 class ReadOnlyPeriod {
   private firstMillis = 0
@@ -219,6 +227,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   const sessions = new WeakMap<Connection, Session>()
   let newest: Session | undefined
   const readOnly = new ReadOnlyPeriod()
+  /** Makes one attempt on a connection. Before its first call, the connection is inspected. */
   const sendOn = (connection: Connection, sql: string, params: ReadonlyArray<unknown>, behind?: Behind): Attempt => {
     const known = sessions.get(connection)
     if (known !== undefined) {
@@ -276,6 +285,9 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   return server
 })
 
+/**
+ * Repeats an attempt with a backoff, until it has failed for longer than `patienceMillis` allows for its last failure.
+ */
 const retried = <Row>(
   attempt: () => Attempt,
   patienceMillis: (failure: CallFailed) => number,
@@ -293,7 +305,8 @@ const retried = <Row>(
         sinceMillis ??= performance.now()
         if (performance.now() - sinceMillis >= patienceMillis(failure))
           return Effect.fail(new CallFailed({ kind, message, cause, mayHaveRun }))
-        // Each log probes the server, and a process may have a thousand tenants there. So one speaks for all.
+        // A log of outages that learns of a failure probes the server, and a process may have a thousand stores there.
+        // So only the first log is told.
         const [log] = logs
         log?.attemptFailed(`The last attempt on PostgreSQL has failed: ${message}`)
         const backoff = withRealClock(Effect.sleep(backoffMillis))

@@ -13,7 +13,10 @@ import { encodeCredentials, splitAddress } from "../../shared/addressSecrets.ts"
 const foreignName =
   /^(\w+[_-][\w-]+|host|port|user|password|dbname|options|ssl|sslmode|sslaccept|sslnegotiation|sslsni|sslcompression|gssencmode|keepalives|uselibpqcompat|schema|currentSchema|pgbouncer|pool|supa|workaround|charset|serverVersion|timezone|TimeZone|prepare|prepareThreshold)=/
 
-/** Among these, what must not be ignored: protection that the driver lacks, and attempts to set something of Weft. */
+/**
+ * The names of `foreignName` that must not be ignored: protection that the driver lacks, and attempts to set something
+ * of Weft.
+ */
 const refusedParameter = /^(gssencmode=require|require_auth=|ssl_m(in|ax)_protocol_version=|weft[_-])/
 
 const isForeign = (parameter: string): boolean =>
@@ -85,7 +88,8 @@ const modeOf = (parameters: URLSearchParams, hasCertificates: boolean): string =
 export const waysOf = (url: URL, certificates: Certificates | undefined): ReadonlyArray<Way> | undefined => {
   const { hostname, searchParams } = url
   const full = { ...certificates }
-  // Anybody can get a certificate of a public authority for some name. So without an own one, the name counts.
+  // Anybody can get a certificate of a public authority for some name. So the host name is checked unless the user has
+  // given an authority.
   const byAuthority = full.ca === undefined ? full : { ...full, checkServerIdentity: () => undefined }
   const unchecked = { ...full, rejectUnauthorized: false }
   const encrypted = full.ca === undefined ? unchecked : byAuthority

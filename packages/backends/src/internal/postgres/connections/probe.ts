@@ -1,6 +1,7 @@
 /**
- * Asks PostgreSQL what has become of a suspect connection (`Watchdog.ts`). Behind a pooler, a connection has no session
- * of its own. So each statement begins with a comment, the *tag* of its connection, which `pg_stat_activity` shows.
+ * Asks PostgreSQL over a second connection, the *probe*, whether it still works on a call that has had no response
+ * (`Watchdog.ts`). Behind a pooler, a connection has no session of its own. So each statement begins with a comment,
+ * the *tag* of its connection, which `pg_stat_activity` shows.
  */
 import type * as PgConnection from "@effect/sql-pg/PgConnection"
 import * as Effect from "effect/Effect"
@@ -13,20 +14,26 @@ import { asParam } from "../columns.ts"
 
 export const newTag = (): string => `/* weft ${crypto.randomUUID().slice(-12)} */ `
 
-/** A role that the session has switched to may not see the sessions of its user. */
+/**
+ * Returns to the role that has logged in. A role that the session has switched to may not see the sessions of that
+ * user.
+ */
 const asLoginRoleSql = "select set_config('role', 'none', true)"
 
 /**
- * The server may never learn that this process has closed a connection. Its session would keep the lock of the store, if
- * it has only a part of the call, or can't send its response. A commit that waits for its standby is not ended, because
- * it would become visible. Nor is one that waits for a lock, which may wait for its standby a moment later. Nor is an
- * idle session of a pooler, which serves others.
+ * Ends the sessions of connections that this process has closed. The server may never learn of the close. Such a
+ * session would keep the lock of the store, if it has only a part of the call, or can't send its response. A commit
+ * that waits for its standby is not ended, because it would become visible. Nor is one that waits for a lock, which may
+ * wait for its standby a moment later. Nor is an idle session of a pooler, which serves others.
  */
 const endAbandonedSql = `select pg_terminate_backend(pid)::text from pg_stat_activity
 where usename = session_user and query ^@ any ($1::text[]) and wait_event_type = 'Client'
   and (xact_start is not null or pg_backend_pid()::text = $2)`
 
-/** A server that tracks no statements can't tell, so the connection stays until `replyMillis`. */
+/**
+ * Whether the server works on a call with this tag. A server that tracks no statements can't tell. The answer is then
+ * yes, so the connection stays until `replyMillis`.
+ */
 const isWorkingSql = `select not current_setting('track_activities')::bool or exists (
   select from pg_stat_activity where query ^@ $1::text and state = 'active' and wait_event_type is distinct from 'Client'
 ) as is_working`

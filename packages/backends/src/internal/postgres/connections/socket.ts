@@ -1,4 +1,7 @@
-/** Opens the socket of a connection. The driver would keep its own to itself, but the store must watch and close it. */
+/**
+ * Opens the socket of a connection to PostgreSQL, for `Endpoint.ts`. The driver does not expose a socket that it has
+ * opened itself, but the store must watch and close it.
+ */
 import * as net from "node:net"
 import type { Duplex } from "node:stream"
 import type * as PgConnection from "@effect/sql-pg/PgConnection"

@@ -1,5 +1,6 @@
 /**
- * Lists the changes of a simple batch, as the arguments of `commit_changes`. Pure.
+ * Lists the changes of a simple batch, as the arguments of the procedure `commit_changes`. That procedure is the *fast
+ * path* of a commit, which `PostgresStore.ts` tries before the general `commit_batch`. Pure.
  *
  * In a simple batch, no request depends on another, so the server can check and store all of them at once.
  * `test/postgres/fastPath.laws.test.ts` compares the result with that of `core/commits/Apply.ts`.
@@ -78,7 +79,10 @@ export const changesOf = (
   ]
 }
 
-/** Also false if the store may forget one of their outcomes at once. */
+/**
+ * Whether the requests have consecutive ids of one client. Also false if the store may forget one of their outcomes at
+ * once.
+ */
 const hasConsecutiveIds = (batch: ReadonlyArray<CommitRequest>, limits: Limits.Limits): boolean => {
   const first = batch[0]?.id
   if (first === undefined) return false
@@ -99,7 +103,7 @@ const isVersion = (version: number): boolean => Number.isSafeInteger(version) &&
 /** Collects the changes of a batch. Each method that adds to it returns whether the batch is still simple. */
 class ChangeList {
   private readonly knowledge: Knowledge
-  /** That of the current request. Numbers and indexes count from 1, as in SQL. */
+  /** The number of the current request. Numbers and indexes count from 1, as in SQL. */
   private number = 0
   // By change. The server fills in the values of counters.
   private readonly keys: Array<Key | undefined> = []
@@ -125,7 +129,10 @@ class ChangeList {
     return isSimple && this.requests.at(-1) === this.number
   }
 
-  /** A take that would overwrite a cell fails the call. So a key that is assumed to be present can't be a target. */
+  /**
+   * Whether takes may touch each other's keys, or a key that the batch names. The server gives up if a take would
+   * overwrite a cell. So a key that is assumed to be present need not count as a target.
+   */
   meetsTakes(): boolean {
     const { assumed, takes } = this
     if (takes === undefined) return false
@@ -179,7 +186,10 @@ class ChangeList {
     }
   }
 
-  /** A key that the cache has never seen is usually new, unless it is counted for its deletion. */
+  /**
+   * Guesses whether a key that a `Count` counts is absent, and lets the server check the guess. A key that the cache
+   * has never seen is usually new, unless it is counted for its deletion.
+   */
   private assumeAbsent(key: Key, { delta }: Count): boolean {
     if (!this.assumed.has(key)) {
       const cell = this.knowledge.cache.cell(key)

@@ -1,12 +1,13 @@
 /**
- * Decides when to try the fast path.
+ * Decides when `PostgresStore.ts` tries the *fast path*: a cheaper procedure for commits, which gives up at any
+ * conflict (`Changes.ts`). The batch must then be sent again.
  *
  * A failed try costs a round trip, and a successful one saves only a part of one. So each failure closes the path for
  * twice as many batches, and each success takes one batch off that. The path stays open while under 5 % of the tries fail.
  */
 import * as Context from "effect/Context"
 
-/** How many batches a failure skips. */
+/** The least and the most batches that skip the fast path after a failure. */
 const minSkipped = 16
 const maxSkipped = 1024
 
@@ -14,7 +15,7 @@ export class CircuitBreaker {
   private toSkip = 0
   private nextSkipped = minSkipped
 
-  /** Call it once for each batch. */
+  /** Whether the next batch may try the fast path. Call it once for each batch. */
   isOpen(): boolean {
     if (this.toSkip === 0) return true
     this.toSkip--

@@ -1,6 +1,10 @@
 /**
  * The procedure that stores a simple batch (`Changes.ts`) with a few statements, however many cells it has. If a request
  * would not be committed at a version of its own, the procedure writes nothing and returns no version.
+ *
+ * This is the *fast path* of a commit. The constants below are the steps of its body, and `changesSql` at the end joins
+ * them. They share the variables that it declares. `head` is the store's row of the view `heads`, as it was before the
+ * batch.
  */
 import { maxTakenBytes } from "@weft/domain/core/commits/Limits"
 import { commitParameters, commitResults, declared, field, isUsersParameter, settingFields } from "../commitCodec.ts"
@@ -25,6 +29,7 @@ const take = field("takes", `(c.take - 1) * ${takeFields.length} + 1`, takeField
 /** In `cell_rows`: a later change of the batch replaces this one. No row has this address. */
 const replaced = "'(0,0)'::tid"
 
+/** Gives up if the store must be opened first, or if a request has a base in the future or in another epoch. */
 const checkBases = `
   if not ${isIntact}
     or max_base > head.version or min_base >> ${epochShift} <> head.version >> ${epochShift} then
@@ -49,6 +54,7 @@ const loadCells = (schema: string): string => `
   end if;
   change_keys := named_keys[: cardinality(change_requests)];`
 
+/** Gives up if the batch obeys turns, and another client has the turn on one of its keys. */
 const checkTurns = (schema: string): string => `
   if turn_client is not null then
     if exists (select from ${othersTurns(schema)} and t.keys && change_keys) then
@@ -56,7 +62,10 @@ const checkTurns = (schema: string): string => `
     end if;
   end if;`
 
-/** Fills in the changes of counters. `commit_batch` refuses a sum that is none, or too large. */
+/**
+ * Fills in the changes of counters. Gives up if a cell is no counter, or a sum is too large. `commit_batch` then
+ * refuses that request.
+ */
 const addToCounters = `
   for addition_at in 1 .. cardinality(additions) by ${additionFields.length} loop
     change := ${addition.change};
@@ -98,7 +107,11 @@ const takenCells = (schema: string): string => `
         ) f
       ) c order by c.take, c.key`
 
-/** Each `add` of a job takes from the idle workers, and in a backlog finds none. This statement starts much sooner than that of the takes. */
+/**
+ * Checks in the log that the only range of the takes is still empty, which saves the statement of the takes. That
+ * statement takes much longer to start. The case is common: each `add` of a job takes from the idle workers, and in a
+ * backlog finds none.
+ */
 const confirmEmpty = (schema: string): string => `
   if empty_at between 0 and head.version - 1 and cardinality(range_keys) = ${rangeKeyFields.length} then
     if ${isUnchangedSince(schema, "empty_at", onlyRange.start, onlyRange.end)} then
@@ -131,7 +144,10 @@ const takeCells = (schema: string): string => `${confirmEmpty(schema)}
     end if;
   end if;`
 
-/** The log has the changes in the order of their commits, and no deletion of an absent key. */
+/**
+ * Sorts the changes and drops the empty ones. The log must have them in the order of their commits, and no deletion of
+ * an absent key.
+ */
 const sortChanges = `
   if empty_changes > 0 or (taken_keys is not null and cardinality(commit_sequences) > 1) then
     select array_agg(c.key), array_agg(c.version), array_agg(c.old_version), array_agg(c.old_value), array_agg(c.new_value),
@@ -148,8 +164,9 @@ const sortChanges = `
   end if;`
 
 /**
- * The last check, and the first write. A client that is unknown, or may have sent these ids before, fails it. The ids of
- * `PostgresTx` arrive in any order.
+ * Records the outcomes in the row of the client. This is the last check, and the first write. It gives up if the client
+ * is unknown, or may have sent these ids before. The ids of `PostgresTx` arrive in any order, so a lower id may still
+ * be new.
  */
 const saveClient = (schema: string): string => `
   current_version := head.version + cardinality(commit_sequences);

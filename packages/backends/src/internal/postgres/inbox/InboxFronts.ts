@@ -1,9 +1,14 @@
 /**
- * Lets the reads of an inbox skip the rows that were relayed. The index keeps those while any old snapshot is open.
+ * Lets the reads of an inbox skip the rows that were relayed, and so deleted. PostgreSQL's index keeps deleted rows
+ * while any old snapshot is open, and each read would walk over them.
  *
- * `Fronts.ts` can't do that, because a row appears without a commit, and may appear late. But no row appears below the
- * *low watermark*, the lowest position that an open transaction may have drawn (`inboxSql.ts`). So what a later read has found
- * empty below it stays empty. That *gap* begins with the epoch, because imports and restores write rows before that.
+ * `Fronts.ts` does this for other ranges, but relies on the log. A row of the inbox appears without a commit of the
+ * store, and may appear late: its transaction draws a *position* for its key from a sequence, and commits any time
+ * later. But no row appears below the *low watermark*, the lowest position that an open transaction may have drawn
+ * (`inboxSql.ts`).
+ *
+ * So if a read finds a range below a known watermark empty, that range stays empty. Later reads skip this *gap*. It
+ * begins at the first position of the epoch, because imports and restores write rows with earlier positions.
  */
 import * as Effect from "effect/Effect"
 import type { Entry, Range, ReadReply, ReadRequest } from "@weft/domain/core/commits/Commit"
@@ -39,6 +44,7 @@ const isInbox = ({ end, start }: Range): boolean =>
   start.startsWith(InboxCells.all.start) && start.endsWith(waitingPart) && end === prefixEnd(start)
 
 export class InboxFronts {
+  /** Asks the server for the watermark. */
   readonly #ask: Effect.Effect<void>
   /** By the start of the range. */
   readonly #gaps = new Map<Key, Gap>()
@@ -113,7 +119,7 @@ export class InboxFronts {
     )
   }
 
-  /** `watermark` was known before the read was sent. */
+  /** Sets the gap of an inbox from the rows that a read has found. `watermark` was known before the read was sent. */
   #learn({ limit, reverse, start }: Range, found: ReadonlyArray<Entry>, watermark: Watermark | undefined): void {
     this.#renewed ??= { version: this.#version, millis: performance.now(), rows: 0 }
     this.#renewed.rows += found.length

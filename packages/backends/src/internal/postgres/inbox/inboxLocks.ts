@@ -1,5 +1,8 @@
 /**
- * Lets `add_job` notify only a relay that sleeps. PostgreSQL syncs the commits of notifying transactions one by one.
+ * Lets the SQL function `add_job` notify a relay only while that sleeps, because PostgreSQL syncs the commits of
+ * notifying transactions one by one. A *relay* moves the jobs of an inbox to their queue. It *sleeps* while it waits
+ * for a notification instead of polling. A *caller* is a transaction that calls `add_job`, and a *listener* is the
+ * connection on which a process listens (`Notifier.ts`).
  *
  * | advisory lock | is held | by |
  * | --- | --- | --- |
@@ -56,6 +59,7 @@ export const wakeRelaySql = (name: string, key: string): string => {
   end if;`
 }
 
+/** Polls for a relay while callers contend, and returns when the relay should sleep again. */
 const stayAwake = Effect.fnUntraced(function* (relay: Relay) {
   for (let [polls, quiet] = [0, 0]; polls < maxAwakePolls && quiet < quietPolls; polls++) {
     yield* Effect.sleep(awakePollMillis)
@@ -80,6 +84,8 @@ export const listenToInbox = Effect.fnUntraced(function* ({ driver, tag }: Conne
       if (payload === contended && performance.now() - lastMillis < recentMillis) return
     }
   })
+  // A caller that saw no sleeper sends no notification, and may commit later. So the relay polls until all such callers
+  // have ended.
   const outwaitSilentCallers = Effect.gen(function* () {
     for (let millis = awakePollMillis; ; millis = Math.min(1.25 * millis, maxSilentPollMillis)) {
       const haveEnded = yield* call("pg_try_advisory_xact_lock", locks.silent)

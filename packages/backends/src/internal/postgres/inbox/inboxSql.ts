@@ -1,4 +1,10 @@
-/** The SQL by which any transaction adds a job: it inserts a row of the inbox (`core/InboxCells.ts`) into `cells`. */
+/**
+ * The SQL by which any transaction adds a job: the function `add_job` inserts a row of the inbox (`core/InboxCells.ts`)
+ * into `cells`. Also has the view that shows the inbox, and the functions by which a process finds new rows.
+ *
+ * The key of a row ends with its *position*, which orders the jobs of a queue. The functions here return SQL text,
+ * which `schemaSql.ts` installs.
+ */
 import type { Inbox } from "@weft/domain/Backend"
 import * as InboxCells from "@weft/domain/core/InboxCells"
 import type { Key } from "@weft/domain/core/keys/Key"
@@ -51,6 +57,7 @@ const lockPrefixOf = (schema: string): number => 0x7000 + Number.parseInt(tagOf(
 /** A setting that is on while a transaction has that lock. A rollback to a savepoint undoes both. */
 const hasLockSetting = (schema: string): string => `'weft.adds_${tagOf(schema)}'`
 
+/** Whether a store has the *fence* of a move: the cell that stops `add_job` while the store moves away. */
 export const hasFenceSql = (schema: string, store: string): string =>
   `exists (select from ${schema}.cells c where c.store = ${store} and c.key = ${literal(sqlFence)})`
 
@@ -174,7 +181,10 @@ end $$;
 
 export const inboxSql = (schema: string): string => addJobSql(schema) + readInboxSql(schema)
 
-/** Drivers differ in what they send for a parameter of the type `jsonb`, and some would quote the JSON again. So all are text. */
+/**
+ * Returns the call of `add_job` for the user's own SQL client. Drivers differ in what they send for a parameter of the
+ * type `jsonb`, and some would quote the JSON again. So all parameters are text.
+ */
 export const callOf =
   (schema: string, namespace: string): Inbox["call"] =>
   (queue, value, options) => ({

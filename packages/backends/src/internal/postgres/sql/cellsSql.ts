@@ -1,5 +1,6 @@
 /**
- * Finds the row of a key, however often the key has changed.
+ * The SQL that finds and updates the row of a key in the table `cells`, at a cost that does not grow with the number of
+ * its changes.
  *
  * While another application keeps a snapshot open, PostgreSQL keeps each replaced row. A lookup would pass all rows that a
  * counter has had since, and so would the check of the primary key. So the primary key ends with a *generation*: the version
@@ -12,6 +13,7 @@
 export const findCell = (schema: string, columns: string, key: string): string =>
   `(select ${columns} from ${schema}.cells where store = head.id and key = ${key} order by generation desc limit 1)`
 
+/** The number of the page that has the row `t`. */
 const currentPage = "substr(tidsend(t.ctid), 1, 4)"
 
 /**

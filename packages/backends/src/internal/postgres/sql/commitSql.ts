@@ -7,6 +7,9 @@
  *
  * `commitCodec.ts` writes the requests as a list of numbers, the *program*. It refers to keys by their slots, and to all
  * other bytes by their index in `blobs`.
+ *
+ * A *slot* is the index of a key in the arrays. "Rule" with a number refers to docs/internals/CONTRACT.md. `head` is
+ * the store's row of the view `heads`, as it was before the batch. `commitSql` at the end joins the parts.
  */
 import {
   batchParameters,
@@ -268,6 +271,7 @@ const commitWrites = `
         replies := array_append(replies, ${replyKinds.committed}::float8);
         replies := array_append(replies, current_version::float8);`
 
+/** Adds the outcome of the request to those of its client, and raises the client's watermarks. */
 const recordOutcome = `
     if request_client > 0 then
       is_client_used := true;
@@ -283,7 +287,10 @@ const recordOutcome = `
       end if;
     end if;`
 
-/** The version watermark must not exceed the version, or new clients could not commit at all. */
+/**
+ * Deletes the clients beyond the limit that were used longest ago, and raises the store's version watermark above their
+ * requests. That watermark must not exceed the version, or new clients could not commit at all.
+ */
 const forgetClients = (schema: string): string => `
   if must_forget then
     with forgotten as (

@@ -8,8 +8,9 @@
 import { setLockTimeout } from "./planSql.ts"
 
 /**
- * A commit keeps `committing` while its standby is away. A session that waits for a lock does not notice that its client has
- * left, so each further try to listen would keep one. The listener gives up instead, and its process polls meanwhile.
+ * How long a new listener waits for the lock `committing`. A commit keeps that lock while its standby is away. A
+ * session that waits for a lock does not notice that its client has left, so each further try to listen would use up a
+ * session. The listener gives up instead, and its process polls meanwhile.
  */
 const registerTimeout = "'2s'"
 
@@ -18,7 +19,10 @@ const locksOf = (schema: string) => ({
   committing: `hashtext('weft committing'), hashtext('${schema}')`
 })
 
-/** An expression for the transaction that makes a commit visible. `schema` is quoted. */
+/**
+ * An expression that says whether a process may listen. Evaluate it in the transaction that makes a commit visible.
+ * `schema` is quoted.
+ */
 export const mayHaveListeners = (schema: string): string => {
   const { committing, listening } = locksOf(schema)
   return `case

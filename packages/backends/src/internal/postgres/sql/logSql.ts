@@ -1,4 +1,10 @@
-/** The SQL that appends the row of a batch to the log, and trims the log. Both procedures that commit end with it. */
+/**
+ * The SQL that appends the row of a batch to the log of a PostgreSQL store, and trims the log. Both procedures that
+ * commit end with it (`commitSql.ts`, `changesSql.ts`). `head` is the store before the batch.
+ *
+ * A batch either keeps the lock of the store during its sync (`keeps_lock`), or frees it early and then writes a
+ * *receipt*, a row that proves it durable (`syncSql.ts`).
+ */
 import { field, settingFields } from "../commitCodec.ts"
 import { deleteLargeValues, saveLargeValues } from "../largeValues.ts"
 import { tagSql } from "../tags.ts"
@@ -9,7 +15,10 @@ const setting = field("settings", "1", settingFields)
 /** Estimated bytes of a change in the log, besides its key and values. */
 const changeBytes = 36
 
-/** Whether the batch crosses the end of one of so many parts of a limit of the log. */
+/**
+ * Divides the limits of the log, in commits and in bytes, into so many parts. The condition holds if the batch crosses
+ * from one part into the next.
+ */
 const crosses = (parts: number): string => {
   const [commits, bytes] = [setting.recentCommits, setting.recentBytes].map((limit) => `(${limit} / ${parts} + 1)`)
   return `current_version / ${commits} > head.version / ${commits}
@@ -23,11 +32,13 @@ const crosses = (parts: number): string => {
 const isAlone = `head.durable = head.version
       and (head.writer = pg_backend_pid() or head.written < statement_timestamp() - interval '200 milliseconds')`
 
+/** The column `durable` of the new row: the version on which a reader who sees that row can rely. */
 const durableOnceVisible = "case when keeps_lock then current_version else head.durable end"
 
 /**
- * Runs once in a sixteenth of each limit, so that few batches pay for it. The last row stays, and those that readers undo. A
- * large batch pushes out only commits that were expiring before it (`Progress.expiring`).
+ * Deletes the oldest rows of the log. It runs once in a sixteenth of each limit, so that few batches pay for it. The
+ * last row stays. So do the rows that are not durable yet, because readers need their old values. A large batch pushes
+ * out only commits that were already reported as about to be forgotten (`Progress.expiring`).
  */
 const trimLog = (schema: string): string => `
     if ${crosses(16)} then${trimReceipts(schema)}

@@ -1,4 +1,11 @@
-/** The SQL that takes the lock of a store, creates or drops the store, and begins an epoch if commits may be lost. */
+/**
+ * The SQL that takes the lock of a store, creates or drops the store, and begins an epoch if commits may be lost.
+ *
+ * A process calls `open_store` at its start, and whenever another routine finds the store not as the process knows it.
+ * Three things show a loss. The *mark* of a store is a row in an unlogged table, which PostgreSQL empties after a
+ * crash, a promotion or a physical restore. Its *witness* is a row in `cells`, which is gone if that table was emptied.
+ * And its log always has a row. `head` is the store's row of the view `heads` (`schemaSql.ts`).
+ */
 import { cycleMillis, maxEpoch, maxLostCommits, maxNumber, numbersPerMilli } from "@weft/domain/core/commits/Version"
 import { maxPastEpochs, originKey } from "@weft/domain/core/StoreIdentity"
 import { deleteLargeValues, largeStoreOf, unusedReferences } from "../largeValues.ts"
@@ -37,6 +44,7 @@ export const requireReadCommitted = `if current_setting('transaction_isolation')
 export const requireSync = `case when current_setting('synchronous_commit') in ('off', 'local')
     then set_config('synchronous_commit', 'on', true) end`
 
+/** Takes the lock of the store `namespace` until the transaction ends. It orders all commits of that store. */
 export const takeLock = (schema: string): string =>
   `pg_advisory_xact_lock('${schema}.stores'::regclass::int, hashtext(namespace))`
 
@@ -85,9 +93,13 @@ const startEpoch = (schema: string): string => `if head.has_log then
       restarts_until = case when is_restart then greatest(restarts_until, now()) + interval '1 week' else restarts_until end
     where id = head.id;`
 
+/** Whether the store is in a later epoch than the version `above`. */
 const isAbove = `head.version >> ${epochShift} > above >> ${epochShift}`
 
-/** A store in another place than the caller expects is left alone. */
+/**
+ * Whether opening has nothing to change: the store is whole and in a late enough epoch. A store in another place than
+ * the caller expects is left alone, too.
+ */
 const needsNoEpoch = `(seen_place not in ('', head.place) or (${isWhole} and ${isAbove})) is true`
 
 /** The result of `open_store`. */

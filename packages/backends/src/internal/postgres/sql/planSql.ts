@@ -1,8 +1,11 @@
-/** The settings of the server under which the functions and procedures of the store run. */
+/**
+ * The settings of PostgreSQL under which the routines of the store run: how it plans their queries, and how long they
+ * wait for locks.
+ */
 
 /**
- * A session keeps its plans, and one that was made while the tables were nearly empty would scan them for ever. So would any
- * plan on a server that has turned off the methods that they need.
+ * Forces plans that use the indexes. A session keeps its plans, and a plan that was made while the tables were nearly
+ * empty would scan them for ever. So would any plan on a server that has turned off index scans.
  */
 const planSettings = Object.entries({
   enable_seqscan: "off",

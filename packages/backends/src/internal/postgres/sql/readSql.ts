@@ -4,6 +4,9 @@
  * (`receiptsSql.ts`).
  *
  * Versions leave the server as float8, which holds each safe integer, and which the driver reads as a number.
+ *
+ * `head` is the store's row of the view `heads`. The tables may already have commits that are not durable. A read then
+ * *undoes* these: it takes the cells that they have replaced from the log.
  */
 import { wakeKeyBytes } from "@weft/domain/core/keys/WakeKeys"
 import { maxRecentCommits } from "@weft/domain/core/machine/KeyLog"
@@ -30,7 +33,7 @@ const maxBatchValueBytes = 256 * 1024 * 1024
 /** Whether a key is in one of the ranges that `channelParams` makes. That takes a fifth of the time of cutting the key. */
 const isOn = (key: string, bounds: string): string => `(width_bucket(${key}, ${bounds}) % 2 = 1)`
 
-/** The same, or it is one of these wake keys. */
+/** Like `isOn`, but also true if the key ends with one of these wake keys. */
 const isFollowed = (key: string, bounds: string, wakeKeys: string): string => `(${isOn(key, bounds)}
         or cardinality(${wakeKeys}) > 0 and substring(${key} from length(${key}) - ${wakeKeyBytes - 1}) = any (${wakeKeys}))`
 
@@ -76,7 +79,10 @@ export const loadMissedKeys = (schema: string): string => `
     end if;${loadMissedValues(schema)}
   end if;`
 
-/** Where to begin the scan of a range whose `front` at a `version` the process has sent (`Fronts.ts`). */
+/**
+ * Where to begin the scan of a range. The process has sent the range's `front`: a key before which the range was empty
+ * at `version` (`Fronts.ts`). If a later commit has changed a key before the front, the scan begins there.
+ */
 export const firstPossibleKey = (schema: string, start: string, front: string, version: string): string => `case
         when ${version} = head.version then ${front}
         when ${front} > ${start} and ${isRecent(version)} then (
@@ -114,7 +120,7 @@ const storedInRange = (schema: string): string => `
         where r.most < 0 and store = head.id and version <= head.version and key >= r.start_key and key < r.end_key
         order by key desc limit abs(r.most))`
 
-/** The same, with those that only the log still has. */
+/** Like `storedInRange`, with the durable cells that only the log still has. */
 const undoneInRange = (schema: string): string => `
       select * from (${storedInRange(schema)}
         union all

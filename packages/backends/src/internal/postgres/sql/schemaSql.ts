@@ -1,6 +1,9 @@
 /**
  * The tables of the PostgreSQL store, and the statement that creates or upgrades them together with their functions.
  * One schema holds any number of stores. Nothing needs a superuser or an extension.
+ *
+ * The comments within the SQL explain each table. `install.ts` runs the statement when a store opens, and
+ * `PostgresBackend.migrationSql` returns it.
  */
 import { changesSql } from "../fastPath/changesSql.ts"
 import { inboxSequenceSql, inboxSql, inboxViewSql } from "../inbox/inboxSql.ts"
@@ -51,7 +54,10 @@ alter table ${schema}.log set (toast_tuple_target = 8160);
 ${alterColumns(`${schema}.log`, logColumns, "storage external")}
 end;`
 
-/** What each call reads first: the version of its store, and the signs of a loss. */
+/**
+ * The view `heads`, which each call reads first: the version of its store, and the signs of a loss. One sign is the
+ * table `marks`.
+ */
 const headsSql = (schema: string): string => `
 -- Shows that a store has lost no commit. PostgreSQL empties an unlogged table after a crash, a promotion or a physical
 -- restore, and does not replicate it. The other columns say where the row was written, so that a copy of it does not count.

@@ -8,7 +8,10 @@
  */
 import { findCell, replaceCell } from "./cellsSql.ts"
 
-/** The function looks at so many unsaved writes to find out that none is in a range. It saves a larger number. */
+/**
+ * Before it reads a range, the function checks up to so many unsaved writes for a key in that range. With more, it
+ * saves them without a check.
+ */
 const maxUnsavedWrites = 32
 
 export const slotVariables = `
@@ -89,7 +92,10 @@ export const slotOfLoaded = `${findSlot}
               cell_rows[slot] := loaded_rows[n];
             end if;`
 
-/** A cell that the current request has written gets its version only when that request is committed. */
+/**
+ * The version with which the slot `s` is saved. `cell_versions` gets the new version only when the current request is
+ * committed, so a cell that this request has written is saved with the next version.
+ */
 const savedVersion = "case when last_writes[s] >= first_write then current_version + 1 else cell_versions[s] end"
 
 /** Saves the last write of each slot. A row that was loaded needs no second search of the index. */

@@ -1,8 +1,10 @@
 /**
- * How both procedures that commit begin and end: with the lock of the store, and with a sync that processes share.
+ * The SQL with which both procedures that commit begin and end (`commitSql.ts`, `changesSql.ts`). It takes the lock of
+ * the store, and lets the batches of all processes share their syncs.
  *
- * A batch commits asynchronously, which frees the lock. A second transaction of the same call then writes its receipt
- * (`receiptsSql.ts`), and waits for the sync. A batch with `keeps_lock` is one synchronous transaction instead.
+ * A batch commits asynchronously, which frees the lock. A second transaction of the same call then writes its
+ * *receipt*, the row that lets readers see the batch (`receiptsSql.ts`), and waits for the sync. A batch with
+ * `keeps_lock` is one synchronous transaction instead. A store is *overdue* if it has waited too long for a receipt.
  */
 import { mayHaveListeners } from "./listenersSql.ts"
 import { tellListeners } from "./logSql.ts"
@@ -40,7 +42,10 @@ const completeResults = (schema: string): string => `${loadMissedKeys(schema)}${
   has_listeners := ${mayHaveListeners(schema)};
   seconds := date_part('epoch', clock_timestamp());`
 
-/** A conflict or a check of reads also tells of commits, and the outcome of a rejected request must not be lost either. */
+/**
+ * Whether the response must wait for a sync. Even a conflict or a check of reads tells the caller of commits, which
+ * must be durable first. And the outcome of a rejected request must not be lost either.
+ */
 const needsSync = "(current_version > head.durable or pg_current_xact_id_if_assigned() is not null)"
 
 /**

@@ -1,5 +1,7 @@
 /**
- * Turns on keys (docs/internals/TURNS.md). A turn is a row that expires, so it needs no session, and any batch can end it.
+ * The SQL by which a PostgreSQL store gives out turns on hot keys (docs/internals/TURNS.md). A client may have several
+ * at once, and a number, the *slot*, tells them apart. A turn is a row that expires, so it needs no session, and any
+ * batch can end it.
  *
  * A call that waits holds an advisory lock for each of its keys, and PostgreSQL grants these in the order of the requests. So
  * only the first in each queue looks at the table, again and again, until no row has one of its keys.

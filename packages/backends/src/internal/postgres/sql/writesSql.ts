@@ -1,6 +1,10 @@
 /**
  * The part of `commit_batch` (`commitSql.ts`) that applies the writes of one request to `cell_values`. It repeats
  * `core/commits/Plan.ts`.
+ *
+ * `commitCodec.ts` sends the writes as a list of numbers, the *program*, and their bytes in `blobs`. A *slot* is the
+ * index of a key in the arrays of cells (`slotsSql.ts`). The *front* of a range is a key before which the range is
+ * empty, so that a scan can begin there (`Fronts.ts`).
  */
 import { maxTakenBytes, maxTakenKeys } from "@weft/domain/core/commits/Limits"
 import { stampBytes } from "@weft/domain/core/keys/KeyCodec"
@@ -108,7 +112,10 @@ const deleteRange = `
             foreach slot in array range_slots loop${put("slot", "null")}
             end loop;`
 
-/** For a `Count`, adds the absent keys among the next writes to `delta`. The process has cut their number. */
+/**
+ * For a `Count`, adds to `delta` how many of the next writes have an absent key. The process has sent the number of
+ * writes to look at.
+ */
 const countAbsent = `
           for n in 1 .. ${write.value} loop
             if cell_values[${field("program", `cursor_at + ${writeFields.length} + (n - 1) * ${shortWriteLength}`, writeFields).key}] is null then
@@ -135,6 +142,7 @@ export const reportSum = (request: string, sum: string): string => `
               sums := array_append(sums, ${request}::float8);
               sums := array_append(sums, (${sum})::float8);`
 
+/** Applies an `Add` or a `Count`. */
 const add = `
           slot := ${write.key};
           delta := ${write.amount};${countAbsent}
@@ -149,7 +157,7 @@ const add = `
             end if;
           end if;`
 
-/** An appended key is always new to the store, but the batch may have named it. */
+/** Applies an `Append`. Its key has the new version, so it is new to the store, but the batch may have named it. */
 const append = `
           new_key := blobs[${write.key}] || decode('${stampBytes(0, 0).charCodeAt(0).toString(16)}', 'hex')
             || int8send(current_version + 1) || substr(int4send(${write.amount}::int), 3) || blobs[${write.suffix}];${findSlot}
@@ -163,6 +171,7 @@ const append = `
 const targetOf = (slot: string): string =>
   `blobs[${write.value}] || substr(keys[${slot}], length(start_key) + 1) || blobs[${write.suffix}]`
 
+/** Applies a `Take`: moves or deletes the cells of `range_slots`, and adds them to the results. */
 const take = (schema: string): string => `
           if ${write.value} > 0 and cardinality(range_slots) > 0 then${loadCells(schema, `(select ${targetOf("s")} as key from unnest(range_slots) s) k`, "loaded")}
           end if;

@@ -1,6 +1,9 @@
 /**
  * One attempt of a transaction on the user's connection, whichever client that belongs to. It lets the body's statements
  * run one at a time, gives each branch its savepoint (`Savepoints.ts`), and commits both sides.
+ *
+ * The two sides are the user's SQL and the store. `jointTransaction.ts` creates one for `@effect/sql-pg`, and
+ * `drivers/onDriver.ts` for other clients.
  */
 import { type Attempt, attemptOf, type ExternalCommit } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -41,7 +44,10 @@ export class JointAttempt {
   readonly idle = Latch.makeUnsafe(true)
   /** A deadlock or a serialization failure that a statement has had, whatever the body has made of it. */
   private conflict: SqlError | undefined = undefined
-  /** Why nobody knows which savepoints the server has. Then the transaction can only roll back. */
+  /**
+   * Set if the connection failed during a statement for savepoints. Nobody knows then which savepoints the server has,
+   * so the transaction can only roll back.
+   */
   private lost: SqlError | undefined = undefined
   private readonly sender: Sender
   private readonly savepoints = new Savepoints()
@@ -60,6 +66,7 @@ export class JointAttempt {
     return Effect.tapError(this.exclusively(statement), (error) => Effect.sync(() => this.notice(error)))
   }
 
+  /** Remembers an error of a statement if it is a conflict in SQL. */
   notice(error: SqlError): void {
     const { _tag } = error.reason
     if (_tag === "DeadlockError" || _tag === "SerializationError") this.conflict = error
@@ -97,13 +104,18 @@ export class JointAttempt {
       : commit.conflict(conflict)
   }
 
+  /**
+   * Runs a statement when it is alone on the connection, after the savepoints that its branch needs. If a stream or
+   * another branch has the connection, it waits without the lock, and tries again.
+   */
   private exclusively<A>(self: Effect.Effect<A, SqlError>): Effect.Effect<A, SqlError> {
     const { idle, lock, savepoints, sender } = this
     const locked = Effect.withFiber((fiber): Effect.Effect<Effect.Effect<A, SqlError>, SqlError> => {
       if (this.hasEnded) return Effect.fail(refusal("The transaction has already ended. The statement was not sent."))
       if (this.lost !== undefined) return Effect.fail(this.lost)
       const attempt = attemptOf(fiber)
-      // Without one, the engine runs a function of the user for itself: a Schema, when it builds an index.
+      // A fiber without an attempt of ours runs a function of the user for the engine, such as a Schema while the
+      // engine builds an index. Its statement belongs to no branch.
       const isOurs = attempt?.root === this.commit.attempt
       if (isOurs) attempt.check()
       const obstacle = !idle.isOpen() ? idle : isOurs ? savepoints.obstacleOf(attempt) : undefined
@@ -118,7 +130,10 @@ export class JointAttempt {
     return Effect.flatten(lock.withPermit(locked))
   }
 
-  /** The stack of savepoints has changed when `statements` returns, so they are sent in any case. */
+  /**
+   * Sends the statements for savepoints. Computing them has already changed the stack of savepoints, so no interruption
+   * may keep them from the server.
+   */
   private send(statements: () => Statements): Effect.Effect<unknown, SqlError> {
     const sent = Effect.suspend(() => {
       const batch = statements()

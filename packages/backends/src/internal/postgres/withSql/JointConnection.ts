@@ -101,7 +101,10 @@ export class JointConnection implements DriverConnection {
     return Object.create(connection, { queryTextValues: { value: queryTextValues } })
   }
 
-  /** `noRows` is given for the methods by which `sql.withTransaction` sends its savepoints. */
+  /**
+   * Runs a statement of the body, unless it would end the transaction. The savepoint statements of a nested
+   * `sql.withTransaction` go to `nest` instead, and return `noRows`. Only the methods that send these pass it.
+   */
   private run<A>(
     texts: ReadonlyArray<string>,
     self: Effect.Effect<A, SqlError>,
@@ -119,6 +122,7 @@ export class JointConnection implements DriverConnection {
     )
   }
 
+  /** Begins or ends a branch of the engine in place of a savepoint statement. `Savepoints.ts` sends the real ones. */
   private nest(control: string, depth: number): Effect.Effect<unknown, SqlError> {
     return Effect.withFiber((fiber) => {
       const attempt = attemptOf(fiber)
@@ -134,6 +138,7 @@ export class JointConnection implements DriverConnection {
     })
   }
 
+  /** How many `sql.withTransaction` a fiber is nested in, below the outermost one. */
   private depthOf({ context }: Fiber.Fiber<unknown, unknown>): number {
     return Context.getOrUndefined(context, this.client.transactionService)?.[1] ?? 0
   }

@@ -62,7 +62,10 @@ export class Savepoints {
     return index < 0 ? this.stack.length : index
   }
 
-  /** A branch that is still open has outlived its parent, in a forked fiber. It can't merge any more. */
+  /**
+   * Ends the savepoints from `depth` on, and rolls back from the first one whose branch was not merged. A branch that
+   * is still open has outlived its parent, in a forked fiber. It can't merge any more, so it is discarded.
+   */
   private closeFrom(depth: number): Array<string> {
     const closed = this.stack.splice(depth)
     if (closed.length === 0) return []

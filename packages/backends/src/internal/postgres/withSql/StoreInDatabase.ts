@@ -1,4 +1,8 @@
-/** What a PostgreSQL store offers to the user's own transactions: it commits with them, or refuses to write inside. */
+/**
+ * The interface by which `PostgresTx` reaches a PostgreSQL store from the user's own SQL transaction. The store commits
+ * together with that transaction, or refuses to write inside it. `commitOn.ts` implements it, and the backend has it as
+ * `external`.
+ */
 import type { Backend, ExternalTransactions } from "@weft/domain/Backend"
 import type { AskedId, CommitRequest, Reply } from "@weft/domain/core/commits/Commit"
 import type { StoreError } from "@weft/domain/StoreError"

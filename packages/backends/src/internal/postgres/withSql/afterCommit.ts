@@ -1,7 +1,10 @@
 /**
- * Lets `sql.afterCommit` follow the branches of a transaction, as `Tx.onCommit` does. Effect keeps its effects in a list
- * that only `makeWithTransaction` can make and run. So each branch has a transaction that sends nothing, just for that
- * list. It commits in a hook of the branch. If the branch is dropped, nothing refers to it any more.
+ * Lets `sql.afterCommit` follow the branches of a transaction, as `Tx.onCommit` does: an effect that a dropped branch
+ * has registered must not run.
+ *
+ * Effect keeps these effects in a list that only `makeWithTransaction` can make and run. So each branch gets a dummy
+ * transaction that sends nothing, just for that list. A fiber holds the dummy open, and the branch's `onCommit` hook
+ * lets it commit. If the branch is dropped, nothing refers to that fiber any more.
  */
 import type { Attempt } from "@weft/domain/internal"
 import * as Context from "effect/Context"
@@ -30,7 +33,7 @@ export const withOwnAfterCommit = (
     transaction = Context.getUnsafe(fiber.context, transactionService)
     return isCommitted.await
   })
-  // With the default scheduler, it has reached `hold` when this returns.
+  // With the default scheduler, the forked fiber has reached `hold` when the fork returns. So `transaction` is set.
   const untraced = Context.add(Context.pick(CurrentLoggers)(context), TracerEnabled, false)
   const holder = Effect.runForkWith(untraced)(withTransaction(hold))
   branch.onCommit({ effect: Effect.andThen(isCommitted.open, Fiber.await(holder)) })

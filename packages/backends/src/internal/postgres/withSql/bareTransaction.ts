@@ -1,4 +1,7 @@
-/** Refuses a write to the store inside a `sql.withTransaction` that the store does not commit with. */
+/**
+ * Refuses a write to the store inside a *bare* transaction: a `sql.withTransaction` that is not part of
+ * `PostgresTx.transact`. The store would commit on its own connection, and the write would stay after a rollback.
+ */
 import type { ExternalTransactions } from "@weft/domain/Backend"
 import { CurrentSqlTransaction } from "@weft/domain/internal/CurrentSqlTransaction"
 import { invalidInput } from "@weft/domain/internal/errors"

@@ -1,4 +1,8 @@
-/** Sends the request of a transaction together with its `COMMIT`, on the user's connection, in one round trip. */
+/**
+ * Implements `StoreInDatabase`, for `PostgresTx`. It sends the commit request of a transaction together with its
+ * `COMMIT`, on the user's connection, in one round trip. If the store does not accept the request, the SQL function
+ * raises an error, which rolls back the user's SQL. `explain` turns that error back into a reply.
+ */
 import type { CommitRequest, Reply } from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
 import { epochOf } from "@weft/domain/core/commits/Version"
@@ -48,7 +52,8 @@ export const makeStoreInDatabase = (options: Options): StoreInDatabase => {
     // Another server would tell the outcome of another transaction.
     if (database !== databaseIds.get(server) && database !== (yield* askDatabaseId(options)))
       return yield* otherDatabase(options.label)
-    // No fence stops this commit, so the engine may already be in the epoch of another place.
+    // A commit with only SQL goes through even if the store has moved. So the engine may already be in the epoch of
+    // another place.
     const minEpoch = epochOf(store.cache.version())
     return sequence === null ? undefined : { client, sequence: Number(sequence), minEpoch }
   })
@@ -79,7 +84,8 @@ const explain = Effect.fnUntraced(function* (
 ): Effect.fn.Return<Reply, SqlError | StoreError> {
   const { label, limits, store } = options
   const { code, detail, message }: { code?: string; detail?: string; message?: string } = Object(error.reason.cause)
-  // This read opens the store, if that is needed.
+  // The reply `TooOld` makes the engine run the transaction again. The read before it opens the store, if that is
+  // needed.
   const tooOld = Effect.map(
     store.read({ keys: [], ranges: [] }, { since: -1, channels: [] }),
     ({ version }): Reply => ({
@@ -95,7 +101,8 @@ const explain = Effect.fnUntraced(function* (
     const reply = decodeReplies(row, [request], [undefined], limits)[0]!
     // `Committed` is about an earlier request with this id. This transaction was aborted, and needs a new one.
     if (reply._tag === "TooOld" || reply._tag === "Committed") return yield* tooOld
-    // The reply may tell of commits without a receipt. They could still be lost, and the next attempt would not see them.
+    // The reply may tell of commits that are not durable yet. They could still be lost, and the next attempt would not
+    // see them. So this waits for them.
     return (yield* store.awaitDurable(row.store_version)) ? reply : yield* tooOld
   }
   if (code === sqlStates.wrongIsolation) return yield* wrongIsolation()

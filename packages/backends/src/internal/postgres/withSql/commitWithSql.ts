@@ -1,4 +1,7 @@
-/** The SQL function that commits one request as the last statement of a user's transaction. */
+/**
+ * The SQL function `commit_with_sql`, which commits one request as the last statement of a user's transaction.
+ * `commitOn.ts` calls it, and reads its errors.
+ */
 import { batchParameters, commitParameters, commitResults, declared, replyKinds } from "../commitCodec.ts"
 import { changeParameters } from "../fastPath/Changes.ts"
 import { requireReadCommitted, sqlStates } from "../sql/openSql.ts"

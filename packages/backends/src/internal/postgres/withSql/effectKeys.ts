@@ -1,7 +1,8 @@
 /**
- * Effect keeps two things that Weft needs under keys that it does not export. A later version may rename them. Without
- * the first, a write inside `sql.withTransaction` would no longer be refused, and would stay after a rollback. So each
- * store tries both when it opens.
+ * Finds two context keys of `effect/sql` that Effect does not export: that of the current SQL transaction, and that of
+ * the semaphore for nested transactions. A later version may rename them. Without the first, a write inside
+ * `sql.withTransaction` would no longer be refused, and would stay after a rollback. So each PostgreSQL store tries
+ * both when it opens (`checkEffectKeys`).
  */
 import { unknownEffect } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -20,8 +21,9 @@ type NestingKey = Context.Key<Semaphore.Semaphore, Semaphore.Semaphore>
 const nestingKeys = new WeakMap<object, NestingKey>()
 
 /**
- * Returns the key of the semaphore that a nested `sql.withTransaction` expects in its context. Each client has its own, and
- * does not export it. But one that seems to be nested, and misses it, names it before it uses its connection.
+ * Returns the key of the semaphore that a nested `sql.withTransaction` expects in its context. Each client has its own
+ * key, and does not export it. So this runs a transaction in a context that looks nested, but lacks the semaphore. That
+ * fails before it uses a connection, and the error names the key.
  */
 export const nestingKeyOf = (client: Client): Effect.Effect<NestingKey, StoreError> => {
   const known = nestingKeys.get(client.transactionService)

@@ -1,5 +1,6 @@
 /**
- * Keeps `add_job` from adding jobs to a store that moves away (`core/MoveCells.ts`).
+ * Keeps `add_job` from adding jobs to a store that moves away (`core/MoveCells.ts`). The *fence* is the cell that says
+ * so, and the *mover* is the process that moves the store.
  *
  * If `add_job` always looked for the fence in `cells`, serializable callers would conflict with each other's inserts. So it
  * looks only if the column `stores.has_fence` is set. A transaction that was open before may not see that, so the mover waits
@@ -48,6 +49,9 @@ const pollMillis = 50
 /** The log names the open transactions once in so many looks. */
 const pollsPerWarning = 200
 
+/**
+ * Returns what a move asks of a PostgreSQL store: whether SQL transactions use it, and a wait for those that are open.
+ */
 export const makeFence = (options: {
   readonly store: { readonly schema: string; readonly namespace: string }
   readonly server: Server
@@ -64,6 +68,7 @@ export const makeFence = (options: {
       query<{ answer: boolean | null }>(`select ${store.schema}.${name}($1) as answer`, [store.namespace]),
       ([row]) => row!.answer === true
     )
+  /** Waits until the transactions that a query lists at first have all ended. Later ones don't count. */
   const outwait = Effect.fnUntraced(function* (sql: string) {
     const list = query<{ id: string; name: string }>(sql)
     let open = yield* list

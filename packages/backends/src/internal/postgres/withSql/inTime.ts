@@ -7,10 +7,13 @@ import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import { ConnectionError, SqlError } from "effect/sql/SqlError"
 
-/** `what` names the statement. The driver cancels it, and closes a connection that does not confirm that. */
+/**
+ * Limits the wait for `response`. `what` names the statement in the error. After the limit, the driver cancels the
+ * statement, and closes a connection that does not confirm that.
+ */
 export type InTime = <A>(what: string, response: Effect.Effect<A, SqlError>) => Effect.Effect<A, SqlError>
 
-/** A server does not wait for the clock of an application's test, so the limit runs on the real clock by default. */
+/** The limit runs on the real clock by default, because under an application's `TestClock` it would never end. */
 export const inTime =
   (maxMillis: number, clock = Clock.Clock.defaultValue()): InTime =>
   (what, response) => {

@@ -38,7 +38,8 @@ export const jointTransaction = (body: AnyEffect, options: Tx.Options): AnyEffec
     const run = Effect.flatMap(Effect.andThen(checkOutermost(fiber, options), nestingKeyOf(client)), (nesting) => {
       const withOwnNesting = (context: Context.Context<never>) => Context.add(context, nesting, Semaphore.makeUnsafe(1))
       const external = {
-        // `Savepoints` orders concurrent branches. With one semaphore for all, each could wait for the other.
+        // `Savepoints` orders concurrent branches. If they also shared Effect's semaphore for nested transactions, each
+        // could wait for the other. So each branch gets its own.
         contextOfBranch: (context: Context.Context<never>, branch: Pick<Attempt, "onCommit">) =>
           withOwnAfterCommit(client, withOwnNesting(context), branch),
         contextAfterCommit: outside,
@@ -67,7 +68,7 @@ const runAttempt = (body: AnyEffect, commit: ExternalCommit, client: SqlClient, 
         const scope = Scope.forkUnsafe(parent)
         // A pool that closes would wait for this connection. The driver closes one that is released in a transaction.
         commit.onAbandon = Scope.close(scope, Exit.void)
-        // The driver was checked.
+        // The cast is right, because `jointTransaction` has checked that the client is of `@effect/sql-pg`.
         return Effect.map(
           restore(Scope.provide(client.reserve, scope)),
           (own) => (joint = new JointConnection(own as DriverConnection, client, commit, store))
@@ -86,6 +87,6 @@ const runAttempt = (body: AnyEffect, commit: ExternalCommit, client: SqlClient, 
   )
 }
 
-/** If this fails, the connection is lost, and the server rolls back by itself. */
+/** Rolls the SQL transaction back. If that fails, the connection is lost, and the server rolls back by itself. */
 const rollBack = (joint: JointConnection, { inTime }: StoreInDatabase): Effect.Effect<void> =>
   joint.attempt.end(() => Effect.ignore(inTime("ROLLBACK", joint.inner.executeUnprepared("ROLLBACK", [], undefined))))

@@ -1,4 +1,7 @@
-/** Checks that a transaction with the user's SQL can begin where it is called. */
+/**
+ * Checks that `PostgresTx.transact` or `transactOn` can begin where it is called: outside other transactions, and with
+ * a store in PostgreSQL.
+ */
 import { attemptOf, type ExternalCommit } from "@weft/domain/internal"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"

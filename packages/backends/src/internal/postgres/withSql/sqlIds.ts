@@ -1,9 +1,10 @@
 /**
- * The ids and outcomes of transactions that have only SQL. They write nothing to the store, so its clients' rows can't tell
- * whether one has committed. PostgreSQL can, by the id of the transaction.
+ * Gives an id to a transaction of `PostgresTx` that has only SQL, and finds its outcome if the response to its `COMMIT`
+ * is lost. Such a transaction writes nothing to the store, so the store can't tell whether it has committed. PostgreSQL
+ * can, by the id of the transaction.
  *
  * A server gives out the ids of lost transactions again after a crash, a restore or a failover. So a `CommitId` has the
- * *run* of the server as its client, and the transaction as its sequence.
+ * *run* of the server, the time since its last start or recovery, as its client. The transaction is its sequence.
  */
 import type { CommitId, Outcome } from "@weft/domain/core/commits/Commit"
 import { unavailable } from "@weft/domain/internal/errors"
@@ -16,7 +17,10 @@ import { databaseIdSql } from "./commitWithSql.ts"
 
 const clientPrefix = "PostgreSQL since "
 
-/** After the crash of one of its processes, the server recovers without a new start. But it then resets its statistics. */
+/**
+ * Names the run of the server. After the crash of one of its processes, the server recovers without a new start time.
+ * But it then resets its statistics, so the name has that time, too.
+ */
 const runSql = `concat('${clientPrefix}', extract(epoch from pg_postmaster_start_time()), '/',
   extract(epoch from pg_stat_get_bgwriter_stat_reset_time()))`
 

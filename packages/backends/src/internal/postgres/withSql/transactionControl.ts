@@ -1,4 +1,7 @@
-/** Recognizes the statements that would end a transaction, or a part of it. Pure. */
+/**
+ * Recognizes the statements that would end a SQL transaction, or a part of it. `JointConnection.ts` refuses them in the
+ * body of `PostgresTx.transact`, because the store would not follow. Pure.
+ */
 
 const control = /^(abort|commit|end|prepare transaction|release|rollback|savepoint)\b/i
 

@@ -1,4 +1,8 @@
-/** The few commands that a store sends to its primary in Redis, on connections that it shares with other stores. */
+/**
+ * Sends the few commands of one store to its primary in Redis: scripts, blocking reads and subscriptions. `Server.ts`
+ * and `Pushes.ts` call it. It owns no socket: its `Route` leads to connections that all stores of the process share
+ * (`Primary.ts`).
+ */
 import { createHash } from "node:crypto"
 import { setTimeout as sleep } from "node:timers/promises"
 import { channelEnd, clusterHashes, keysBeforeHashes } from "../keys.ts"
@@ -26,7 +30,10 @@ interface StreamEntry {
 /** Longest time that one call of a change reader waits for a commit, in milliseconds. */
 const maxBlockMillis = 1000
 
-/** `keys` are all that a store may have. Rejects if the user lacks a command on them. */
+/**
+ * Returns the connection of a store. `keys` are all Redis keys that a store may have (`keys.ts`). Rejects if the user
+ * lacks a command on them.
+ */
 export const connect = async (topology: Topology, keys: ReadonlyArray<string>, database = 0): Promise<Connection> => {
   const channel = keys[1]! + channelEnd(database)
   const route = await topology.routeTo(keys[0]!)
@@ -36,7 +43,8 @@ export const connect = async (topology: Topology, keys: ReadonlyArray<string>, d
     mayUseChannels(ask, [channel, `${channel}:0`], topology.isCluster),
     storedState(route, keys[0]!)
   ])
-  // The keys of a store that exists may have been copied into a cluster, or out of one.
+  // The second byte of the state says how many hashes have the cells. That count wins over the default, because the
+  // keys of a store may have been copied into a cluster, or out of one.
   const stored = [1, clusterHashes].find((count) => Buffer.isBuffer(state) && state[1] === count)
   const hashes = stored ?? (topology.isCluster ? clusterHashes : 1)
   const used = keys.slice(0, keysBeforeHashes + hashes)
@@ -170,7 +178,8 @@ export class Connection {
 
   private evaluate(args: Command): Promise<Buffer> {
     const { route } = this.options
-    // A former primary may keep a subscription, and push nothing. A store that waits runs a script every few seconds.
+    // A former primary may keep a subscription, and push nothing. So each script ends the subscriptions at other
+    // primaries. That is soon enough, because a store that waits runs a script every few seconds.
     for (const { lose, primary } of this.subscriptions) if (primary !== route.primary()) lose()
     // All scripts return a string.
     return this.send(args, true) as Promise<Buffer>

@@ -1,4 +1,7 @@
-/** The address of one Redis server or Sentinel. Opens connections to it, under the rule of `Watchdog.ts`. */
+/**
+ * Opens connections to one Redis server or Sentinel, for `Link.ts`. A `Watchdog` watches each, and closes one that has
+ * gone silent. It first tests over a second connection, the *probe*, whether the server answers at all.
+ */
 import type { Probe } from "../../shared/Prober.ts"
 import { type Options, type Watch, Watchdog } from "../../shared/Watchdog.ts"
 import { ignore, isResponse, NotSent } from "../redisError.ts"
@@ -55,7 +58,10 @@ const connect = (client: NodeClient): { readonly ready: Promise<unknown>; readon
   return { ready, close }
 }
 
-/** Redis runs one command at a time. So if it answers the probe, even with an error, it works for nobody else. */
+/**
+ * Opens a probe. Redis runs one command at a time. So if it answers the probe, even with an error, it is not working on
+ * the call of another connection.
+ */
 const openProbe = ({ create, kind, onSuspect }: Target): Probe => {
   onSuspect?.()
   const client = create()

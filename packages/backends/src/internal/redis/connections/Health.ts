@@ -54,6 +54,7 @@ export class Health {
   private isClosed = false
   /** When a rewrite may be requested again, in the time of `performance.now()`. */
   private nextRewriteMillis = 0
+  /** Whether an acknowledged commit survives a crash of the server, by the last check. */
   isDurable = false
   /** Whether the server's settings keep acknowledged commits, once it has rewritten its file. */
   private hasSafeSettings = false
@@ -125,6 +126,7 @@ export class Health {
     void this.checkServer()
   }
 
+  /** Sets `isDurable` from the server's state, requests a rewrite if one is needed, and schedules the next check. */
   private async checkServer(): Promise<void> {
     let again = checkMillis
     try {
@@ -148,7 +150,8 @@ export class Health {
       // A replica may take over without the latest commits, whatever this server has on its disk.
       this.hasSafeSettings = isSynced && isWritten && replicas === "0"
       this.isDurable = this.hasSafeSettings && hasRewritten && !isRewriting
-      // With everysec, too: a torn commit could come back by half at the next start.
+      // The rewrite is also needed with `appendfsync everysec`: a torn commit could come back by half at the next
+      // start.
       if (isWritten && (isRewriting || !hasRewritten)) {
         if (this.hasSafeSettings) again = checkWhileRewritingMillis
         if (!isRewriting && performance.now() >= this.nextRewriteMillis) {

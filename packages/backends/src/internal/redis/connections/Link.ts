@@ -1,4 +1,7 @@
-/** One connection to one Redis server or Sentinel. The next call replaces a connection that was lost. */
+/**
+ * Keeps one connection to one Redis server or Sentinel. If the connection is lost, the next call opens a new one. The
+ * files of `topology/` decide which servers get a link.
+ */
 import type { Options } from "../../shared/Watchdog.ts"
 import { ClosedError, failureOf, NotSent } from "../redisError.ts"
 import { type Args, type Command, Endpoint, type Target, type WatchedClient } from "./Endpoint.ts"
@@ -62,7 +65,8 @@ export class Link implements Client {
   reconnect(): void {
     const { current } = this
     if (current?.client.isReady !== true) return
-    // Pushes are in order only within one connection. A follower with channels on two would skip commits.
+    // Pushes are in order only within one connection. A reader of changes with channels on two would skip commits. So a
+    // connection with subscriptions ends at once.
     if (this.subscriptions.has(current)) return this.drop()
     this.ask(["PING"]).then(current.close, current.close)
     this.current = undefined

@@ -14,6 +14,7 @@ export interface Route {
   readonly primary: () => Primary
 }
 
+/** What an address leads to: one server, a cluster, or Sentinels. It finds the route to each store (`topology.ts`). */
 export interface Topology {
   readonly isCluster: boolean
   /** Shortest time in which a silent primary is replaced, in milliseconds, if Sentinels say so. */

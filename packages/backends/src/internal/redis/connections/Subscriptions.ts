@@ -1,4 +1,7 @@
-/** The channels to which one connection is subscribed. Any number of stores may listen, also to the same channel. */
+/**
+ * Tracks the Redis channels to which one connection is subscribed, for `Link.ts`. Any number of stores may listen, also
+ * to the same channel. The server gets one subscription for each channel.
+ */
 
 /** What subscriptions need of a client of the package `redis`. */
 export interface Subscriber {

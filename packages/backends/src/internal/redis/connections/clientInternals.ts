@@ -1,10 +1,10 @@
 /**
- * Uses the socket and the queue of commands of a client of `@redis/client`, to which the package has no public way. A store
- * works without them.
+ * Uses the socket and the queue of commands of a client of `@redis/client`, to which the package has no public way.
+ * They only save time and show progress, so a store also works with a version that lacks them.
  *
- * The client's `sendCommand` writes only in the next iteration of the event loop. A lone call would wait for nothing, and the
- * server could not work on one batch while this process prepares the next. The client also encodes the keys of a store
- * anew for each call, and writes it in three parts. That alone costs about 15,000 instructions.
+ * The client's `sendCommand` writes only in the next iteration of the event loop. A lone call would wait for nothing,
+ * and the server could not work on one batch while this process prepares the next. The client also encodes the keys of
+ * a store anew for each call, and writes each call in three parts. That alone costs about 15,000 instructions.
  */
 import { subscribe, unsubscribe } from "node:diagnostics_channel"
 import type { EventEmitter } from "node:events"

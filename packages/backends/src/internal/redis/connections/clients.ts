@@ -2,6 +2,8 @@
  * Creates clients of the npm package `redis`, from an address or as copies of a client of the user.
  *
  * A client neither pings, times out nor connects again by itself. `Endpoint.ts` and `Link.ts` do that.
+ *
+ * In the names of this file, *own* means the client that the user has passed as the option `client`.
  */
 import { isIP } from "node:net"
 import type * as Redis from "@redis/client"

@@ -1,4 +1,7 @@
-/** The commands that the Redis user of a store must be allowed to run. docs/internals/REDIS.md lists them, too. */
+/**
+ * Lists the commands that the Redis user of a store must be allowed to run, and checks the user's ACL for them when a
+ * store opens. So one error names all missing rights. docs/internals/REDIS.md lists them, too.
+ */
 import { Refusal } from "../redisError.ts"
 import type { Client } from "./Link.ts"
 

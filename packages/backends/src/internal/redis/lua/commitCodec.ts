@@ -3,6 +3,9 @@
  *
  * A request may depend on an earlier one of its batch. Whether a key exists after that one is decided here, not in the
  * script.
+ *
+ * `luaCommit.ts` is that script, and describes the payload and the replies. `scriptLayout.ts` has the codes that both
+ * sides share.
  */
 import type * as Commit from "@weft/domain/core/commits/Commit"
 import { maxKeyBytes, prefixEnd, type Key } from "@weft/domain/core/keys/Key"
@@ -83,7 +86,7 @@ class Needs {
   }
 }
 
-/** The numbers of the elements of its ranges and of its writes are two more elements. */
+/** The number of elements of a request in the flat list. The 2 is for the lengths of its ranges and of its writes. */
 const requestLength = ({ ranges, reads, writes }: Commit.CommitRequest): number =>
   requestElements + readElements * reads.length + rangeElements * ranges.length + writesLength(writes) + 2
 
@@ -232,6 +235,7 @@ const readConflict = (from: Reader, request: Commit.CommitRequest): Commit.Confl
   return dependsOn === noRequest ? conflict : { ...conflict, dependsOn }
 }
 
+/** A value that is no counter. Adding to it makes `Writes.add` build the refusal that the other stores give. */
 const noCounter = new Value(new Uint8Array(3))
 
 const readRefusal = (from: Reader, limits: Limits.Limits): Commit.Refused | Commit.Conflict => {

@@ -2,9 +2,10 @@
  * The Lua that gives a process the changes that it has asked for: the part of the commit script that publishes them, and a
  * script that reads them from the log.
  *
- * Each channel of the store (`core/keys/Channels.ts`) has a channel in Redis for each of the `details` of an interest.
- * Their names are CHANNEL, a colon, the number of the detail, and a hash. CHANNEL itself has no commits, only the version now and then. Every
- * subscriber needs that channel, so one question tells whether there is any. PUBLISH is the command that publishes.
+ * Each channel of the store (`core/keys/Channels.ts`) has a channel in Redis for each level of detail that a subscriber
+ * may want: keys, also old cells, or also new ones (`details` in `ChangeReader.ts`). Their names are CHANNEL, a colon,
+ * the number of the detail, and a hash. CHANNEL itself has no commits, only the version now and then. Every subscriber
+ * needs that channel, so one question tells whether there is any. PUBLISH is the command that publishes.
  *
  * A message has two parts. The first is { history, unpublished, version, expiring, later }:
  * - `unpublished`: the last version that a user without the right to publish has committed
@@ -35,7 +36,10 @@ export const hashDigits = 12
 /** Largest batch that the server pushes, in bytes. Subscribers read a larger one from the log. */
 const maxPushedBytes = 64 * 1024
 
-/** Each message lists the later ones. Beyond so many, a last one on the channel of all subscribers ends the batch instead. */
+/**
+ * Each message lists the channels on which its batch is published next. With more channels than this, it lists only
+ * CHANNEL instead, and a last message there ends the batch.
+ */
 const maxListedChannels = 16
 
 /** A page of the log ends with the batch that reaches one of these limits. Unread replies count against the server's memory. */
@@ -44,6 +48,7 @@ const maxPage = { scannedCommits: 4096, commits: 1024, bytes: 1024 * 1024 }
 /** Entries of the stream `touched` that the script loads at once. */
 const entriesPerCall = 64
 
+/** Sets `channelsOf` and `addChange`, which both the commit script and the script for the log need. */
 const channelsLua = String.raw`
 -- The channels of a key besides '', as in Channels.ts. Each may be false.
 local function channelsOf(k)

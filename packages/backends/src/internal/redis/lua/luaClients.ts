@@ -1,8 +1,9 @@
 /**
  * The parts of the commit script for Redis that remember the outcome of each id, so that a request takes effect once.
  *
- * The record of a client is a field of the hash `meta`. It has the sequence watermark, the version watermark, the number
- * of the last use, and then a mark with the outcome of each sequence from the sequence watermark on. All are float64.
+ * The record of a client is a field of the hash `meta`. It has the sequence watermark, the version watermark, the
+ * number of the last use, and then a *mark* for each sequence from the sequence watermark on: a number that encodes the
+ * outcome of that request. All are float64.
  *
  * During a batch, a client is a list:
  * - `stored`, `base`: its record, and the sequence of the first mark there

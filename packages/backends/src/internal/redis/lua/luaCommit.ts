@@ -26,6 +26,9 @@
  * changes nothing. Strings are compared byte by byte, because Lua's own `<` depends on the server's locale.
  *
  * The steps of a request are parts of one loop. As functions, they would be created anew in each call.
+ *
+ * A *history* is the random name of an epoch, and the log has the commits after the version `kept`. A *seal* is a
+ * request that only fixes the outcome of its id as rejected. `bodyLua` at the end joins the parts.
  */
 import type { Limits } from "@weft/domain/core/commits/Limits"
 import { maxNumber } from "@weft/domain/core/commits/Version"
@@ -63,6 +66,7 @@ import {
   writeKinds
 } from "./scriptLayout.ts"
 
+/** The number of versions in an epoch. */
 const epoch = maxNumber + 1
 
 /** What `existsAfter` returns for a key that the request leaves present. */

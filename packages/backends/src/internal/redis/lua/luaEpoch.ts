@@ -1,4 +1,8 @@
-/** The parts of the commit script for a call that opens the store (`KnownStore.ts`), and the decoder of its response. */
+/**
+ * The parts of the commit script that run when a call opens the store (`KnownStore.ts`), and the decoder of their
+ * response. They create a missing store, and begin an epoch if commits may be lost or the client asks for one. Each
+ * epoch gets a random name, its *history*, which later calls must name.
+ */
 import { cycleMillis, maxEpoch, maxLostCommits, maxNumber, numbersPerMilli } from "@weft/domain/core/commits/Version"
 import { maxPastEpochs, originKey, originOf } from "@weft/domain/core/StoreIdentity"
 import { Value } from "@weft/domain/core/values/Value"
@@ -7,6 +11,7 @@ import { keysBeforeHashes } from "../keys.ts"
 import { fetchLua, redisFormat } from "./luaOpen.ts"
 import { argument, luaBytes, meta, nameDigits, status, versionBytes } from "./scriptLayout.ts"
 
+/** The number of versions in an epoch. */
 const epoch = maxNumber + 1
 
 /** Begins a history if the call needs one. Sets `history`, `versionBefore` and `version`. */

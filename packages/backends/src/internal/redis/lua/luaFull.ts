@@ -16,9 +16,13 @@ export const maxMoveBytes = 64 * 1024
 /** How much such commits and Weft's own keys, such as sessions, may add in all while the server is full, in bytes. */
 export const reserveBytes = 4 * 1024 * 1024
 
+/** The first byte of Weft's own keys. */
 const systemByte = encode([null]).charCodeAt(0)
 
-/** Reports come all the time, and would use up the reserve that sessions need. */
+/**
+ * Whether the key `k` is a report of a process. Reports may not grow on a full server: they come all the time, and
+ * would use up the reserve that sessions need.
+ */
 const isReport = `string.sub(k, 1, ${shared.reports.length}) == string.char(${Array.from(shared.reports, (byte) => byte.charCodeAt(0)).join(", ")})`
 
 /** Comes before the requests are decided. Sets `full`, unless there is room now. */

@@ -7,6 +7,9 @@
  * Response: status, time, server, history, version, kept, the keys of each range, the cells of all keys and ranges, the
  * two versions between which the client's read cache has missed commits, and the values that it wants. The keys of these
  * commits follow.
+ *
+ * The log has the commits after the version `kept`. `luaTurns.ts` uses `readLua`, too, to answer a read that has waited
+ * for a turn.
  */
 import { fetchLua, missedLua, openLua } from "./luaOpen.ts"
 import { meta, nextList, status } from "./scriptLayout.ts"

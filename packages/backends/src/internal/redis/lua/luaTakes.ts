@@ -2,8 +2,8 @@
  * The part of the commit script for Redis that takes the first cells of a prefix.
  *
  * Many requests of a batch may take from one prefix. If each began at its start, it would pass all keys that the others
- * have taken. So each prefix has a cursor, which looks at each key once. A cursor merges two sorted sources: the keys in
- * ORDER, and a heap of those that this batch has written.
+ * have taken. So each prefix has a cursor, which looks at each key once. A cursor merges two sorted sources: the stored
+ * keys in the sorted set ORDER, and a heap of those that this batch has written.
  */
 import { maxTakenBytes, maxTakenKeys } from "@weft/domain/core/commits/Limits"
 import { changeElements, maxUnpacked, refusals, replyKinds, versionBytes } from "./scriptLayout.ts"

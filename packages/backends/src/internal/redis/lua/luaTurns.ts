@@ -1,5 +1,7 @@
 /**
- * Turns on keys (docs/internals/TURNS.md). The queue is one field of the hash `meta`: a list of tickets in MessagePack.
+ * The Lua by which a Redis store gives out turns on hot keys (docs/internals/TURNS.md). `TurnReader.ts` calls it. The
+ * queue is one field of the hash `meta`: a list of *tickets* in MessagePack, one for each turn that is held or awaited.
+ * A client may have several at once, and a number, the *slot*, tells them apart.
  *
  * The script that frees some keys also answers the read of the next client, and publishes that response. So a client waits
  * without a connection of its own, and its turn needs no further call. A client that no longer listens is left out.
@@ -86,7 +88,11 @@ if turnClient and ${meta.tickets} > 0 then
 end
 `
 
-/** For the commit script, after it has written the batch. A full server would refuse the first write of a script here. */
+/**
+ * For the commit script, after it has written the batch: ends the turns of `endedSlots`, and begins the next ones. It
+ * runs only if the batch has recorded an outcome. Otherwise its write would be the first of the script, which a full
+ * server refuses.
+ */
 export const endTurnLua = String.raw`
 if tickets and ${meta.uses} > usesBefore then
   if endedSlots > 0 then ${leaveLua} end
@@ -95,8 +101,10 @@ end
 `
 
 /**
- * Arguments: those of `luaRead.ts`. Then the client, the number of its ticket, and whether that is new. A new one goes on with
- * the command that publishes, the client's channel, the slot, and a list of keys.
+ * The script that joins the queue, or looks at a ticket.
+ *
+ * Arguments: those of `luaRead.ts`. Then the client, the number of its ticket, and whether that is new. A new one goes
+ * on with the command that publishes, the client's channel, the slot, and a list of keys.
  *
  * Response: status, time, server, history, version, kept, and the state of the ticket: "waits", "holds" or "gone".
  */

@@ -1,6 +1,9 @@
 /**
  * The last part of the Lua script that commits a batch in Redis. It writes the changes, after the parts before it have
  * checked the whole batch.
+ *
+ * It writes the cells, appends the batch to the log, publishes it, saves the outcomes of the clients, and returns the
+ * response. `luaCommit.ts` sets the locals that it uses, and `keys.ts` describes the Redis keys.
  */
 import { maxEntryBytes } from "../redisError.ts"
 import { endBytes } from "./commitCodec.ts"
@@ -58,7 +61,10 @@ ${callInParts("ZADD", "ORDER", "added")}
 ${callInParts("ZREM", "ORDER", "removed")}
 `
 
-/** The log is forgotten in so many segments of equal size. The commits of the oldest two are `expiring`. */
+/**
+ * The log is forgotten in so many segments of equal size. The commits of the oldest two are `expiring`: streams are
+ * told that they will soon be forgotten.
+ */
 const logSegments = 8
 
 /** The name of a field of META. No client has so long a name. */

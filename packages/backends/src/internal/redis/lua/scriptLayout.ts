@@ -1,6 +1,6 @@
 /**
- * Names the codes and positions that the Lua scripts share with each other and with the codecs. The scripts interpolate
- * them, so the server sees plain numbers, and a name costs no time.
+ * Names the codes and positions that the Lua scripts of a Redis store share with each other and with the codecs. The
+ * scripts interpolate them, so the server sees plain numbers, and a name costs no time.
  */
 import type { Writer } from "../../shared/msgpack.ts"
 

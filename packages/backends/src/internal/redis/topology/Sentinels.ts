@@ -9,6 +9,8 @@
  * - Or, if too few answer, all replicas are still connected to the primary. Then none was promoted.
  *
  * The `createSentinel` of the package `redis` does not do that: it stays with a primary until it hears of another.
+ *
+ * `topology.ts` creates this class for an address with the option `sentinel`.
  */
 import type * as Watchdog from "../../shared/Watchdog.ts"
 import { Endpoint, type NodeClient } from "../connections/Endpoint.ts"
@@ -103,6 +105,7 @@ export class Sentinels {
     return Math.min(this.failoverMillis, maxTrustMillis)
   }
 
+  /** How many Sentinels must have answered recently. */
   private get needed(): number {
     return Math.ceil(this.sentinels.length / 2)
   }
@@ -150,7 +153,7 @@ export class Sentinels {
     return performance.now() < this.trustedUntilMillis
   }
 
-  /** Says why no primary may be used. */
+  /** Returns the error that says why no primary may be used. */
   private doubt(): unknown {
     const { name } = this.options
     if (this.isChoosing) return new NotSent(`the Sentinels are replacing the primary "${name}"`)
@@ -200,6 +203,10 @@ export class Sentinels {
       .sort((a, b) => b.atMillis - a.atMillis)
   }
 
+  /**
+   * Chooses the primary from the reports of the latest failover, and sets until when it is trusted. Drops the
+   * connections to a former primary.
+   */
   private decide(): void {
     const reports = this.reports()
     const configEpoch = Math.max(...reports.map((report) => report.configEpoch))

@@ -1,6 +1,7 @@
 /**
  * Finds out what an address leads to (one server, a cluster, Sentinels), and connects to it. All stores of this process
- * with the same `Options` share the result.
+ * with the same `Options` share the result, a `Topology`, which finds the primary of each store. `RedisBackend.ts`
+ * calls `discover`.
  */
 import type * as Redis from "@redis/client"
 import type * as Watchdog from "../../shared/Watchdog.ts"
@@ -57,7 +58,9 @@ const serverAt = (redis: typeof Redis, url: string, options: Options): Target =>
   create: () => Clients.nodeClient(redis, url, options)
 })
 
-/** `open` returns one more client of the primary. `close` ends `main`, and what all clients share. */
+/**
+ * The topology with one primary. `open` returns one more client of it. `close` ends `main`, and what all clients share.
+ */
 const ofPrimary = (main: Client, open: () => Client, close: () => void): Topology => {
   const primary = new Primary((args) => main.ask(args), open)
   const route: Route = { send: (args, raw) => main.send(args, raw), primary: () => primary }
@@ -107,6 +110,7 @@ const refuseSentinel = (info: string): void => {
   )
 }
 
+/** Throws a `Refusal` if the address leads to a Sentinel. Asks without the user and the database of the address. */
 const refuseSentinelAt = async (redis: typeof Redis, url: string, options: Options): Promise<void> => {
   const { host, protocol } = new URL(url)
   const info = await askOnce(serverAt(redis, `${protocol}//${host}`, options), options, ["INFO"]).catch(ignore)

@@ -1,4 +1,6 @@
-/** What Weft needs of a SQL client, and of the body that uses it. */
+/**
+ * The public types of `PostgresTx.transactOn`: what Weft needs of a SQL client, and how the body runs a query on it.
+ */
 import type * as Effect from "effect/Effect"
 import type { SqlError } from "effect/sql/SqlError"
 

@@ -1,7 +1,8 @@
 /**
- * A transaction of a driver, held open while an attempt runs. The driver begins it and rolls it back. Weft commits it, by
- * `COMMIT AND CHAIN` in one message with its request. So the lock of the store never waits for this process, and a pooler
- * keeps the connection. The driver's own `COMMIT` then ends an empty transaction.
+ * Holds a transaction of the user's SQL client (`Driver.ts`) open while an attempt of `PostgresTx.transactOn` runs. The
+ * driver begins it and rolls it back. Weft commits it, by `COMMIT AND CHAIN` in one message with its request. So the
+ * lock of the store never waits for this process, and a pooler keeps the connection. The driver's own `COMMIT` then
+ * ends an empty transaction.
  */
 import type { Attempt } from "@weft/domain/internal"
 import * as Effect from "effect/Effect"
@@ -36,6 +37,7 @@ export class DriverTransaction<T> implements Sender {
   /** Fulfilled when all promises of `use` have settled. */
   private last: Promise<void> = Promise.resolve()
   private pending = 0
+  /** Whether a promise of `use` has failed. The server may then refuse all further statements of the transaction. */
   private mayBeAborted = false
 
   constructor(driver: Driver<T>) {
@@ -105,6 +107,8 @@ export class DriverTransaction<T> implements Sender {
       yield* this.send(staging)
       if (this.driver.execute === undefined)
         return rowFromJson(yield* this.replyOf(`select to_json(r)::text as reply from ${source}; COMMIT AND CHAIN`))
+      // This client returns no rows for several statements. So the reply waits in a setting of the session, and a
+      // further query fetches it.
       yield* this.send([
         `select set_config('weft.reply', to_json(r)::text, false) is null from ${source}`,
         "COMMIT AND CHAIN"
@@ -129,6 +133,7 @@ export class DriverTransaction<T> implements Sender {
     return this.own(async (tx): Promise<string> => Object((await this.driver.query(tx, sql))[0]).reply)
   }
 
+  /** Runs one of Weft's own statements, as opposed to a query of the body. */
   private own<A>(run: (tx: T) => PromiseLike<A>): Effect.Effect<A, SqlError> {
     return Effect.tryPromise({ try: () => this.use(run), catch: ownError })
   }

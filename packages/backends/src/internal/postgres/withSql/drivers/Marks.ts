@@ -1,7 +1,8 @@
 /**
- * Weft can't see the statements of a driver. If the body makes a savepoint, writes to the store, and returns to the savepoint
- * in a later query, the write would stay although its rows are gone. So the first query after a write leaves a *mark* in a
- * setting of the SQL transaction. A rollback takes marks with it, and the commit checks that none is missing.
+ * Notices if the body of `PostgresTx.transactOn` rolls back SQL without the store. Weft can't see the statements of a
+ * driver. If the body makes a savepoint, writes to the store, and returns to the savepoint in a later query, the write
+ * would stay although its rows are gone. So the first query after a write leaves a *mark* in a setting of the SQL
+ * transaction. A rollback takes marks with it, and the commit checks that none is missing.
  */
 import type { Attempt } from "@weft/domain/internal"
 
@@ -14,6 +15,7 @@ const changesOf = (attempt: Attempt | undefined): number =>
   attempt === undefined ? 0 : attempt.journal.changeCount + changesOf(attempt.parent)
 
 export class Marks {
+  /** How many marks the SQL transaction must have. */
   private count = 0
   /** The count at each of Weft's own savepoints. The store follows these, so they may take marks with them. */
   private readonly counts = new Map<string, number>()
@@ -38,6 +40,7 @@ export class Marks {
     return [...savepoints, `do $$ begin if length(${marks}) <> ${this.count} then ${raise}; end if; end $$`]
   }
 
+  /** Keeps `count` in step with Weft's own statements for savepoints. */
   private follow(savepoints: ReadonlyArray<string>): void {
     for (const statement of savepoints) {
       const name = statement.split(" ").at(-1)!

@@ -1,9 +1,10 @@
 /**
- * Writes the call that commits as SQL without parameters, and reads its result. Pure.
+ * Writes the call of `commit_with_sql` as SQL without parameters, and reads its result, for `DriverTransaction.ts`.
+ * Pure.
  *
- * The call and `COMMIT` must be one message, and these clients can't send parameters with two statements. But the server
- * logs the text of each message that fails, as this one does at a conflict. So an earlier message puts the keys and values
- * into a setting of the transaction, and the call refers to them.
+ * The call and `COMMIT` must be one message, and clients such as `pg` and Prisma can't send parameters with two
+ * statements. But the server logs the text of each message that fails, as this one does at a conflict. So an earlier
+ * message puts the keys and values into a setting of the transaction, and the call refers to them.
  */
 import { asBuffer } from "../../../shared/bytes.ts"
 import type { CommitRow } from "../../PostgresStore.ts"

@@ -1,4 +1,7 @@
-/** The drivers that come with Weft. They describe each client by the members that they use, so they import none. */
+/**
+ * The drivers that let `PostgresTx.transactOn` use `pg`, Drizzle, Kysely and Prisma. Each describes its client by the
+ * members that it uses, so this file imports none of these packages.
+ */
 import type { Driver } from "./Driver.ts"
 
 type Rows = ReadonlyArray<unknown>
@@ -8,7 +11,10 @@ type PgResult = { readonly rows: Rows } | ReadonlyArray<{ readonly rows: Rows }>
 
 const firstRows = (result: PgResult): Rows => ("rows" in result ? result : result[0]!).rows
 
-/** Weft's commit would end the transaction around it, or one that shares the connection. */
+/**
+ * The error for a client that is no pool. Weft's commit would end the transaction around it, or another one that shares
+ * the connection.
+ */
 const needsPool = (driver: string, given: string): TypeError =>
   new TypeError(
     `PostgresTx.${driver} needs a connection of its own for each transaction, but was given ${given}. ` +

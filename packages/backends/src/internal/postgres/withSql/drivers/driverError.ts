@@ -9,7 +9,10 @@ interface ServerError {
   readonly constraint: string | undefined
 }
 
-/** Prisma's own codes and Node's `EPIPE` look like a SQLSTATE, but have no severity. */
+/**
+ * Finds the server's error among the causes. It looks for a severity, because Prisma's own codes and Node's `EPIPE`
+ * look like a SQLSTATE, too.
+ */
 const serverErrorOf = (error: unknown): ServerError | undefined => {
   const found = causesOf(error).findLast((each) => (each["severity"] ?? each["originalCode"]) !== undefined)
   if (found === undefined) return undefined

@@ -18,7 +18,10 @@ import { markIsMissing } from "./Marks.ts"
 
 type AnyEffect = Effect.Effect<any, any, any>
 
-/** The attempt that a fiber is in, for a nested call. */
+/**
+ * The driver and the `query` of the attempt that a fiber is in. A nested `transactOn` with that driver joins the
+ * attempt.
+ */
 const Open = Context.Service<{ readonly driver: Driver<any>; readonly query: Query<any> }>("weft/PostgresTx/Open")
 
 const external = {
@@ -42,6 +45,7 @@ export const onDriver = <T>(driver: Driver<T>, body: (query: Query<T>) => AnyEff
     )
   })
 
+/** Runs one attempt: begins the SQL transaction, runs the body, commits both sides, and returns the connection. */
 const runAttempt = <T>(
   driver: Driver<T>,
   body: (query: Query<T>) => AnyEffect,
@@ -81,7 +85,10 @@ const runAttempt = <T>(
     )
   })
 
-/** If the caller is interrupted, the promise still has the connection, and its conflict still counts. */
+/**
+ * Waits for the promise of a query. If the caller is interrupted, the promise still has the connection, and its
+ * conflict still counts.
+ */
 const runQuery = <A>(attempt: JointAttempt, start: () => Promise<A>): Effect.Effect<A, SqlError> =>
   Effect.callback((resume) => {
     attempt.idle.closeUnsafe()
