@@ -166,8 +166,8 @@ export interface ExternalTransactions {
   /** Whether the application has ever written to the store in such a transaction. The store then moves only if forced. */
   readonly isInUse: Effect.Effect<boolean, StoreError>
   /**
-   * A mover calls this after it has set or deleted `MoveCells.sqlFence`. If the cell exists, it waits until no such
-   * transaction can add a job any more.
+   * The program that moves the store calls this after it has set or deleted `MoveCells.sqlFence`. If the cell exists,
+   * it waits until no such transaction can add a job any more.
    */
   readonly awaitOpen: Effect.Effect<void, StoreError>
 }
@@ -180,7 +180,10 @@ export interface Inbox {
     value: string,
     options: string
   ) => { readonly strings: ReadonlyArray<string>; readonly values: ReadonlyArray<string> }
-  /** Calls `wake` when a queue may have rows that wait, until the scope closes. `isBusy`: the last read has found some. */
+  /**
+   * Calls `wake` when a queue may have rows that wait, until the scope closes. `isBusy`: the relay's last read has
+   * found rows.
+   */
   readonly watch: (
     queue: string,
     relay: { readonly wake: () => void; readonly isBusy: () => boolean }

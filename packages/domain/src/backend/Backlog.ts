@@ -6,7 +6,8 @@
  * `maxQueueMillis`. Under overload, the queue keeps growing. Then work may wait only `maxQueueMillis`, so that what is
  * accepted ends soon.
  *
- * All times are in milliseconds of a monotonic clock. The owner of the queue reports them.
+ * All times are in milliseconds of a monotonic clock. The owner of the queue, such as a `BatchThrottle` or a lane of a
+ * server, calls `arrive` and `end`, and refuses work that has waited longer than `maxWaitMillis`.
  */
 import { overloaded } from "./errors.ts"
 import type { StoreError } from "./StoreError.ts"

@@ -1,4 +1,8 @@
-/** The store in the memory of this process. The Raft store uses its streams of changes, too. */
+/**
+ * Implements `Backend` for the store in the memory of this process. A `Machine` holds the cells and decides the
+ * commits. This file adds the effects, and the change streams that wait for a commit. The Raft store uses these
+ * streams, too.
+ */
 import * as Effect from "effect/Effect"
 import * as Base64Url from "effect/encoding/Base64Url"
 import { constant } from "effect/Function"

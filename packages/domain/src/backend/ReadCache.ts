@@ -2,9 +2,11 @@
  * Caches what a process has read from or written to a remote store, all as of one version. Transactions can then read
  * without a round trip.
  *
- * Each call to the store names the version of the cache, and some channels (`CacheInterest.ts`). Its response has their keys
- * of the commits since then, so a commit of another process removes only the cells that it has changed, or replaces them. What the cache has
- * of other channels is unusable after any such commit. Responses may arrive in any order.
+ * Each call to the store names the version of the cache, and some channels, which the cache is then said to *hear*. The
+ * response lists the keys of these channels that commits have changed since that version. So a commit of another
+ * process removes or replaces only the cells that it has changed. What the cache has of other channels is unusable
+ * after any such commit. Hearing costs traffic, so `CacheInterest.ts` keeps a *credit* for each channel, which reads
+ * earn. Responses may arrive in any order.
  *
  * The cache sends nothing by itself: it falls behind while the process is idle, and the engine validates what it reads here.
  */
@@ -225,7 +227,10 @@ export class ReadCache implements Backend.ReadCache {
     this.advance(update, asked, own)
   }
 
-  /** Tells `interest` what the values of other processes have done for some commits. */
+  /**
+   * The store can send the new values of cells that other processes have changed, which costs traffic. This tells
+   * `interest` whether that pays: which of these cells a successful commit has read, and which have caused a conflict.
+   */
   private judgeValues(requests: ReadonlyArray<CommitRequest>, replies: ReadonlyArray<Reply>): void {
     replies.forEach((reply, i) => {
       const { reads, writes } = requests[i]!
@@ -279,6 +284,7 @@ export class ReadCache implements Backend.ReadCache {
     log.skipTo(version)
   }
 
+  /** Applies a commit that was made outside the answered call. `cells` has the new values that the store has sent. */
   private applyMissed({ keys, version }: CommitKeys, cells: ReadonlyMap<Key, Cell> | undefined): void {
     this.log.skipTo(version - 1)
     for (const key of keys) {
@@ -289,6 +295,7 @@ export class ReadCache implements Backend.ReadCache {
     this.log.push(keys)
   }
 
+  /** Applies a commit of the answered call itself. Without its `writes`, the keys become `outdated`. */
   private apply({ keys, version }: CommitKeys, writes: ReadonlyArray<Write> | undefined): void {
     this.log.skipTo(version - 1)
     const written = writes === undefined ? undefined : this.writtenBy(writes, version)

@@ -8,8 +8,9 @@ import { OutageLog } from "./OutageLog.ts"
 export const backendLogs = /* @__PURE__ */ descriptionsOf<OutageLog>("backend's log")
 
 /**
- * Makes the log of a backend. Call it once the store is open: before that, the caller gets the error. Several stores may
- * share their connections, which report to all `listeners`. The log is one of these until the scope closes.
+ * Makes the log of a backend. Call it once the store is open: before that, the caller gets the error. Several stores
+ * may share their connections, which report to all `listeners`. The log is one of these until the scope closes. `probe`
+ * is a cheap call that shows whether the store answers again.
  */
 export const makeBackendLog = Effect.fnUntraced(function* (
   probe: Effect.Effect<unknown, unknown>,

@@ -15,6 +15,9 @@ import type { Capabilities } from "./Backend.ts"
  */
 export const maxBatchesInFlight = ({ durability }: Capabilities): number => (durability === "memory" ? 8 : 4)
 
-/** `maxCalls` is also the number of requests in flight that no longer counts as few. */
+/**
+ * Whether `waiting` requests are sent now, beside `inFlight` requests. Fewer than `maxCalls` requests in flight count
+ * as few.
+ */
 export const deservesCall = (waiting: number, inFlight: number, maxCalls: number): boolean =>
   inFlight < maxCalls || waiting >= inFlight

@@ -1,3 +1,4 @@
+/** Turns a store's `Refused` reply into the `StoreError` that the caller of the transaction gets. */
 import type { Refused } from "../core/commits/Commit.ts"
 import { denied, invalidInput, limitExceeded, overloaded } from "./errors.ts"
 import type { StoreError } from "./StoreError.ts"

@@ -1,10 +1,10 @@
 /**
  * The keys and values of the *inbox*: jobs that SQL has added to a PostgreSQL store, and that no worker has relayed yet.
  *
- * Each such *row* is a cell, `(null, "inbox", queue, state, position)`. So a commit deletes a row and adds its job at once,
- * and backups, rights and servers need nothing of their own. But a row is the only cell that appears without a commit: it
- * is in no change stream, and raises no version. So no cache may remember that a range of these keys is empty. A key is
- * never used twice, and a row is removed only by a commit.
+ * Each such *row* is a cell, `(null, "inbox", queue, state, position)`. The *position* orders the rows of a queue. So a
+ * commit deletes a row and adds its job at once, and backups, rights and servers need nothing of their own. But a row
+ * is the only cell that appears without a commit: it is in no change stream, and raises no version. So no cache may
+ * remember that a range of these keys is empty. A key is never used twice, and a row is removed only by a commit.
  *
  * A row comes and goes with its *id cell*, `(null, "inbox", queue, "id", id, position)`. So a caller who has the id of a job
  * finds its row by one read, however many rows wait.
@@ -15,7 +15,10 @@ import { perCollection } from "./SystemKeys.ts"
 import { Value } from "./values/Value.ts"
 import { codecBytes, decodeString, encodeString } from "./values/ValueCodec.ts"
 
-/** In the order of their keys. Both have the same length. */
+/**
+ * A row is `waiting` until a worker relays it, and `refused` if the worker could not make a job of it. The list is in
+ * the order of the keys, and both words have the same length.
+ */
 export const states = ["refused", "waiting"] as const
 
 export type State = (typeof states)[number]

@@ -1,6 +1,10 @@
 /**
  * The cells by which a store moves to another place (docs/internals/MOVES.md). Pure.
  *
+ * A *mover* is one run of the program that copies the store to its new place, the *target*. The mover tells the
+ * processes that use the store how far the move is by the *fence*, a cell in the old place. `admin/move/` writes the
+ * fence, and `store/moves/` obeys it.
+ *
  * | key | value |
  * |---|---|
  * | `(null, "move", "fence")` | a `Fence`. Each commit checks its version |
@@ -10,7 +14,7 @@
  * | `(null, "move", "origin")`, `(null, "move", "loss")` | see `StoreIdentity.ts` |
  * | `(null, "restore")` | in the target, a `Claim` |
  *
- * They belong to a place, so a backup leaves them out, and a restore leaves them alone.
+ * These cells belong to a place, so a backup leaves them out, and a restore leaves them alone.
  */
 import type { Cell, Range } from "./commits/Commit.ts"
 import { type Key, prefixEnd } from "./keys/Key.ts"
@@ -49,11 +53,13 @@ export interface Fence extends Ids {
   readonly undoes?: string | undefined
 }
 
+/** Says which move is filling the target. */
 export interface Claim extends Ids {
   /** Whether the target has every commit up to the fence. */
   readonly isComplete: boolean
 }
 
+/** Tells the mover that a process could not follow the store yet. */
 export interface Objection {
   readonly process: string
   /** Whether the process has tried to open the target, and failed. The error is not stored, because it may quote a secret. */

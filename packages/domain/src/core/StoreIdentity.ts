@@ -27,12 +27,17 @@ export interface Place {
   readonly name: string
   /** The first and the last version of each past epoch, oldest first, and then the first version of the present one. */
   readonly epochBounds?: ReadonlyArray<Version> | undefined
-  /** The store had no higher version at this time. It shows an older copy that has since passed the lost versions. */
+  /**
+   * The store had no higher version at this time. An older copy of the store may have replaced it, and have since
+   * counted past the versions that it lacks. A process that saw a higher version before this time can still tell the
+   * loss.
+   */
   readonly checkpoint?: { readonly version: Version; readonly atMillis: number } | undefined
   /** The last loss that the backend has noticed. `Store.layer` reports it in the epoch that follows. */
   readonly loss?: LostCommits | undefined
 }
 
+/** `wentBack`: an older copy has replaced the store. `emptied`: a new store has replaced it. */
 export interface LostCommits {
   readonly kind: "wentBack" | "emptied"
 }
@@ -83,12 +88,17 @@ export const seenOf = (found: Found, nowMillis: number): Seen => ({
 export const withEpoch = (bounds: ReadonlyArray<Version>, last: Version, first: Version): ReadonlyArray<Version> =>
   [...bounds, last, first].slice(-2 * maxPastEpochs - 1)
 
+/**
+ * Whether an epoch in `bounds` has reached a version. A version older than all remembered epochs is assumed to be
+ * there.
+ */
 const isWithin = (bounds: ReadonlyArray<Version>, version: Version): boolean => {
   const start = bounds.findLastIndex((bound, i) => i % 2 === 0 && bound <= version)
   if (start < 0) return bounds.length > 2 * maxPastEpochs
   return version <= (bounds[start + 1] ?? Infinity)
 }
 
+/** Whether the store still has every commit that the process has seen. */
 const hasAll = ({ origin, place, version }: Found, seen: Seen): boolean => {
   if (seen.version > version) return false
   if (seen.place !== place.name) return origin !== undefined && seen.version <= origin.upTo

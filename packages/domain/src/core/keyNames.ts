@@ -1,6 +1,9 @@
 /**
  * Names stored keys as their users would: `mails: job 42` instead of `("mails", true, "42")`. Also says what helps if
- * transactions keep conflicting on a key.
+ * transactions keep conflicting on a key. Reports and the messages of errors use both.
+ *
+ * The part of a key after the name of its collection is called its *section* here. It is `true` for the user's entries,
+ * and `false` or `null` for what the collection keeps about them.
  */
 import * as Result from "effect/Result"
 import type { Key } from "./keys/Key.ts"

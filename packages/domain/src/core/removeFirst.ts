@@ -1,4 +1,7 @@
-/** Removes the first `count` items. `shift` and `splice` would each cost a lone commit 3 kB of code in the runtime of V8. */
+/**
+ * Removes the first `count` items. A commit without concurrent ones leaves a list of one item. `pop` empties that list
+ * without the 3 kB of V8's runtime code that `shift` or `splice` would run.
+ */
 export const removeFirst = (items: Array<unknown>, count = 1): void => {
   if (count !== 1) items.splice(0, count)
   else if (items.length === 1) items.pop()

@@ -1,4 +1,7 @@
-/** What the warnings of a wrong clock share. A process may have thousands of stores, and must not warn for each. */
+/**
+ * Limits and words the warnings about a wrong clock. A process may have thousands of stores, and must not warn for
+ * each. So it logs each kind of warning at most once a day.
+ */
 import type * as Clock from "effect/Clock"
 import * as Duration from "effect/Duration"
 import { sharedByCopies } from "../copies.ts"

@@ -15,7 +15,7 @@
  *    `versionWatermark`, and the store does not know the client, or knows it only from later sequences. Finally,
  *    `TooOld` answers a `base` that is newer than the store or from another epoch, because the commits that the request
  *    has read may be lost. A `seal` is exempt from that last case.
- * 4. The request is a `seal`: the id is rejected from now on.
+ * 4. The request is a `seal`, by which a client settles a commit whose reply was lost: the id is rejected from now on.
  * 5. `Conflict`: lists every read and range that has changed. If the request has read from earlier requests that
  *    failed, also names the first of these.
  * 6. `Refused`: an `Add` or `Count` on a cell that is not a counter, or with a result outside the safe integers; a

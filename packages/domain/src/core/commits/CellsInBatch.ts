@@ -1,8 +1,10 @@
 /**
- * The cells of a store while a batch is applied: the stored ones, with the changes of the requests so far.
+ * The cells of a store while a batch is applied: the stored ones, with the changes of the requests so far. `Apply.ts`
+ * reads and writes these, and leaves the store itself unchanged.
  *
- * Each request of a batch may ask for the first entries of a range, as a take does. If it passed all keys that the requests
- * before it have changed, the time would grow with the square of the batch. So a search costs only what it returns.
+ * Each request of a batch may ask for the first entries of a range, as a take does. If each search went through all
+ * keys that the requests before it have changed, the time would grow with the square of the batch. So a search costs
+ * only what it returns.
  */
 import type { Cell, Entry } from "./Commit.ts"
 import { type Key, successor } from "../keys/Key.ts"
@@ -20,7 +22,10 @@ export class CellsInBatch {
   readonly changed: Map<Key, Cell | undefined> = new Map()
   /** The changed keys that are present. Made at the first search, because most batches have none. */
   private present: OrderedKeys<Key> | undefined = undefined
-  /** For the start of a search, a key below which the batch has changed all stored keys from that start on. */
+  /**
+   * Maps the start of an earlier search to the key at which the next search with that start can begin. The batch has
+   * changed all stored keys in between, so they need not be read again.
+   */
   private passed: Map<Key, Key> | undefined = undefined
 
   constructor(stored: Stored) {

@@ -40,8 +40,8 @@ export interface ReadRequest {
 }
 
 /**
- * Asks for the turn on some keys (`Turns.ts`). A client has one turn at most in each slot, so the request first ends an
- * earlier one. Without keys, it does only that.
+ * Asks for the turn on some keys (`Turns.ts`). A client numbers its concurrent turns, and such a number is a *slot*.
+ * The request first ends the client's earlier turn in the same slot. Without keys, it does only that.
  */
 export interface TurnRequest {
   /** As in the ids of the client's commits. */
@@ -77,7 +77,6 @@ export interface CommitKeys {
 
 /** Identifies one commit. `sequence` rises for each client. A request that is sent again keeps its id. */
 export interface CommitId {
-  /** Identifies one engine in one run of a process: 22 random latin1 characters. */
   /** The client id: a random name of the opened store. */
   readonly client: string
   readonly sequence: number

@@ -1,8 +1,9 @@
 /**
  * The keys and ranges that a transaction reads or writes, and tests whether writes overlap them.
  *
- * A transaction that has lost many conflicts stores its read set. Other processes then delay writes that overlap it,
- * so that the transaction gets through.
+ * A transaction that has lost many conflicts stores its read set. Other processes then delay writes that overlap it, so
+ * that the transaction gets through (`transaction/contention/SharedPriority.ts`). To keep that cell small, a long list
+ * is *widened*: one range for a whole collection replaces the keys in it.
  */
 import type { Write } from "./Commit.ts"
 import { type Channel, channelOf, everything, prefixOf } from "../keys/Channels.ts"
@@ -41,7 +42,10 @@ export class Footprint {
   private isFull = false
   /** Covers all keys. */
   coversAll = false
-  /** Whether it has the spots of a turn. Each stays a range of its own, because its start is its name. */
+  /**
+   * Whether the footprint lists the spots of a turn instead of a read set. Spots are never widened, because the start
+   * of each range identifies its spot.
+   */
   isTurn = false
 
   static ofTurn(spots: Iterable<Span>): Footprint {

@@ -1,6 +1,9 @@
 /**
  * What every writer of a map must know about its indexes: which generations exist, and where their cells are. `meta` is
  * the key `(name, null)` of the map. The rest of the indexes is in `collections/map/IndexRecords.ts`.
+ *
+ * This part is in `core` because `TakenItems.ts` writes entries back without the map's handle. A *total* is a count and
+ * a sum that a map keeps for each key of a definition. It has generations like an index.
  */
 import { fromBytes, type Key, toBytes } from "../keys/Key.ts"
 import { encode, encodePart, typeBytes } from "../keys/KeyCodec.ts"
@@ -88,8 +91,8 @@ const maxStaleFlags = 16_384
 export const staleFlagOf = (entrySuffix: Key): Key => encodePart(murmur3(entrySuffix) % maxStaleFlags)
 
 /**
- * Sets the stale flag of an entry. A flag is a counter, because a transaction that sets a cell is no plain take
- * (`TakenItems.ts`).
+ * Sets the stale flag of an entry. The flag is a counter, because `TakenItems.ts` requeues the items of an interrupted
+ * transaction only if that transaction has done nothing but delete cells and add to counters.
  */
 export const flagAsStale = (
   tx: { readonly add: (key: Key, delta: number) => void },

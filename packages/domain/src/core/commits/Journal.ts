@@ -79,7 +79,10 @@ export class Journal {
    * see their effect.
    */
   private takes: Array<Take> | undefined = undefined
-  /** Set if Weft has added removals of its own: the writes from before that (`fixTakenItems`). */
+  /**
+   * Weft may add writes of its own after the body, such as removals of expired entries. This then has the writes of the
+   * body alone, from which `TakenItems.ts` tells what the caller has taken (`fixTakenItems`).
+   */
   declare writesOfBody: ReadonlyArray<Pick<JournalEntry, "delta" | "key" | "kind" | "value">> | undefined
   /** Number of entries to be written. */
   writeCount = 0
@@ -338,6 +341,7 @@ export class Journal {
     this.undo = undo
   }
 
+  /** `rollback` for a journal that was empty before the operation, and so has no undo log. */
   private rollbackAll(reads: boolean): void {
     this.deletedRanges = undefined
     this.sortedDeletedRanges = undefined
@@ -452,6 +456,7 @@ export class Journal {
     return this.order === undefined ? range : this.order.skipEmptyRange(range)
   }
 
+  /** Returns the writes of the commit request. Each `Count` is followed by the writes whose keys it counts. */
   writes(): Array<Write> {
     const { deletedRanges, entries, takes } = this
     if (deletedRanges === undefined && takes === undefined && this.writeCount === 1) {
@@ -481,7 +486,10 @@ export class Journal {
     return reads
   }
 
-  /** Called when the snapshot moves. No check covers the cells that are known but no part of the read set. */
+  /**
+   * Called when the snapshot moves. A move checks only the read set, so any other cell that the journal knows may be
+   * outdated afterwards, and is forgotten.
+   */
   forgetUnread(): void {
     for (const entry of this.entries) if (!entry.read) entry.known = false
   }

@@ -1,4 +1,7 @@
-/** Keeps the writes of a large transaction in key order, so that reading a range doesn't scan all of them. */
+/**
+ * Keeps the writes of a large transaction in key order, so that reading a range doesn't scan all of them. A `Journal`
+ * makes this index when it first needs it.
+ */
 import type { Range } from "./Commit.ts"
 import type { JournalEntry } from "./JournalEntry.ts"
 import type { Key } from "../keys/Key.ts"

@@ -1,4 +1,7 @@
-/** Computes what the writes of one commit request do to each key, or why they are refused. */
+/**
+ * Computes what the writes of one commit request do to each key, or why they are refused. `Apply.ts` calls `plan` once
+ * the request's reads have passed their checks. Nothing is changed here, so a refused request leaves no trace.
+ */
 import type { Cell, Entry, Range, Refused, Take, Write } from "./Commit.ts"
 import { type Key, prefixEnd } from "../keys/Key.ts"
 import * as Limits from "./Limits.ts"
@@ -16,8 +19,8 @@ interface State {
 /** What the writes of one request have found so far. The reply will tell of the sums and of what was taken. */
 export class Results {
   /**
-   * The cells in its deleted ranges, so that they need not be read again by their keys. A file would cache each of them,
-   * and the drop of a large index would fill that cache with deleted keys.
+   * The cells in the request's deleted ranges, so that they need not be read again by their keys. A file would cache
+   * each of them, and the drop of a large index would fill that cache with deleted keys.
    */
   deleted: Map<Key, Cell> | undefined = undefined
   sums: Array<number> | undefined = undefined

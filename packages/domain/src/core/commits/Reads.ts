@@ -1,4 +1,4 @@
-/** Lists of keys and ranges to read. */
+/** Lists of keys and ranges to read, and functions that join and compare them. Fetches and caches use these. Pure. */
 import type { Key } from "../keys/Key.ts"
 import type { Entry, Range } from "./Commit.ts"
 

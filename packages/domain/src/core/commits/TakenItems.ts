@@ -1,4 +1,6 @@
 /**
+ * Finds and requeues the items that an interrupted caller has taken.
+ *
  * A caller may be interrupted while the commit of its `take` is in flight. The item is then gone from the store, but
  * the caller never gets it. To prevent that loss, the engine finds such items in the journal (`itemsTakenBy`), and
  * writes them back (`requeueTaken`).
@@ -49,8 +51,9 @@ export const itemsTakenBy = ({ journal, version }: ReadState): TakenItems | unde
   const cells: Array<{ readonly key: Key; readonly value: Value }> = []
   const counts: Array<{ readonly key: Key; readonly delta: number }> = []
   for (const { delta, key, kind, value } of journal.writesOfBody ?? journal.entries) {
-    // A share and its counters must change together, but a large take is requeued in parts. So the requeue leaves totals
-    // alone, and leaves the entry pending for their next reader.
+    // A total of a map has counters, and for each entry a *share*: what the entry has added to them. Both must change
+    // together, but a large take is requeued in parts. So the requeue leaves totals alone, and leaves the entry pending
+    // for their next reader.
     if (kind === WriteKind.none || isOfTotal(key)) continue
     if (kind === WriteKind.add) counts.push({ key, delta })
     else if (kind === WriteKind.delete && value !== undefined) cells.push({ key, value })
@@ -98,6 +101,7 @@ interface View {
 }
 
 const itemsPart = encodePart(true)
+/** The value of a `todo` cell. Only its key matters. */
 const note = new Value(encodeString("", 0))
 
 /** Splits the key of an item, `(name, true, ...suffix)`. Returns nothing for other cells. */
@@ -141,7 +145,10 @@ const markCellsWithoutItems = (tx: View, cells: TakenItems["cells"]): void => {
 
 const masksOf = (meta: Key): Range => ({ start: masksPrefix(meta), end: prefixEnd(masksPrefix(meta)) })
 
-/** The indexes of a tuple space have no `todo` cells. Those that may have missed a tuple must be built again. */
+/**
+ * The indexes of a tuple space, called masks, have no `todo` cells. So an index that may have missed a tuple must be
+ * built again.
+ */
 const rebuildNewMasks = (tx: View, meta: Key, version: Version): void => {
   for (const { key, value } of tx.range(masksOf(meta))) {
     // A custom collection may keep something else under these keys.

@@ -14,7 +14,10 @@ export const maxTurnWaitMillis = 5_000
 /** Most keys of one turn. */
 export const maxTurnKeys = 64
 
-/** Most turns that one client holds or waits for, each in a *slot* of its own. */
+/**
+ * Most turns that one client holds or waits for, each in a *slot* of its own. A slot is a number from 0 that tells
+ * these turns apart.
+ */
 export const maxClientTurns = 16
 
 /** Names the turn in one slot of a client. */
@@ -31,6 +34,7 @@ export const turnUseOf = (requests: ReadonlyArray<CommitRequest>) => {
   return { client: last.id!.client, endedSlots }
 }
 
+/** One request for a turn, from `join` to `leave`. `waiter` is what the store needs to answer it. */
 interface Ticket<A> {
   readonly client: string
   readonly waiter: A

@@ -1,4 +1,7 @@
-/** Compares what a transaction has read with a later state of the store. */
+/**
+ * Compares what a transaction has read with a later state of the store. The engine and live queries ask this to find
+ * out whether an attempt's reads still hold there, for example before it moves the snapshot. Pure.
+ */
 import type { Key } from "../keys/Key.ts"
 import { toCounter } from "../values/Value.ts"
 import type { Cell, Entry } from "./Commit.ts"

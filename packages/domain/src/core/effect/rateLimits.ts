@@ -3,9 +3,11 @@
  * tokens. Pure.
  *
  * Times are in milliseconds. Each state says until when it matters. After that the limit is as if it had never been
- * used. The caller sees to it that `now` is never before the time at which the state was written.
+ * used. The caller loads and stores the state in a transaction, and sees to it that `now` is never before the time at
+ * which the state was written.
  */
 
+/** The state to store, and the time until which it matters. */
 export interface Next<S> {
   readonly state: S
   /** `undefined`: as before. */
@@ -108,7 +110,8 @@ export const takeFromBucket = (
 
 /**
  * After a 429, everybody waits (`cooldown`). Then requests are counted until the next 429 (`learning`). From then on
- * that number is the limit (`learned`). Another 429 starts again. The epoch tells late feedback from current feedback.
+ * that number is the limit (`learned`). Another 429 starts again. `epoch` is Effect's word, and unrelated to the epoch
+ * of a store: it counts the phases, so that a 429 for a request of an earlier phase is ignored.
  */
 export type LearnedLimit =
   | { readonly phase: "cooldown"; readonly epoch: number; readonly endMillis: number }

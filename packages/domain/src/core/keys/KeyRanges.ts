@@ -1,4 +1,7 @@
-/** A set of keys, kept as disjoint ranges. Adjacent ranges are merged. Each call costs O(log n). */
+/**
+ * A set of keys, kept as disjoint ranges. Adjacent ranges are merged. Each call costs O(log n). Journals and caches use
+ * it to remember which parts of the key space they have deleted or read.
+ */
 import type { Key } from "./Key.ts"
 import { OrderedKeys } from "./OrderedKeys.ts"
 

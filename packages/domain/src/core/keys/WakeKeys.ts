@@ -1,6 +1,6 @@
 /**
- * A *wake key* is a key whose last part names a channel (`Channels.ts`). A process that waits only for wake keys hears nothing
- * of the other keys of their collection.
+ * Makes and recognizes wake keys. A *wake key* is a key whose last part names a channel (`Channels.ts`). A process that
+ * waits only for wake keys hears nothing of the other keys of their collection.
  */
 import type { Key } from "./Key.ts"
 import { encodePart } from "./KeyCodec.ts"
@@ -14,7 +14,10 @@ export const wakeKeyMarker: Key = encodePart("signal:").slice(0, -1)
 /** Bytes of that part. */
 export const wakeKeyBytes = wakeKeyMarker.length + digits + 1
 
-/** Returns the last part for the wake keys of a subject. Two subjects rarely share a channel, which costs only messages. */
+/**
+ * Returns the last part for the wake keys of `subject`, the name of whatever is to be woken. The channel is a hash of
+ * that name. If two names have the same hash, their waiters only get some needless messages.
+ */
 export const wakeKeyPart = (subject: string): Key =>
   `${wakeKeyMarker}${murmur3(subject).toString(16).padStart(digits, "0")}\0`
 

@@ -1,6 +1,8 @@
 /**
  * Defines where a store keeps latches, barriers, elections and locks with custom modes: the keys and values of their
- * cells. `sid` is the id of a session.
+ * cells. `sid` is the id of a session. `coordination/` reads and writes these cells. A *party* is one of the callers
+ * that meet at a barrier. A barrier's *generation* counts how often it has released its parties, and is unrelated to
+ * that of an index.
  *
  * | cell | key | value |
  * |---|---|---|

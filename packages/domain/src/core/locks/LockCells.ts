@@ -35,14 +35,20 @@ export const ticketPrefix = (tree: Key, node: Key, mode: Mode): Key => tree + en
 const modeParts: ReadonlyArray<Key> = modes.map((mode) => encodePart(mode))
 const modeEnds = modeParts.map(prefixEnd)
 
-/** Where a request has its ticket at one node, and where the conflicting tickets are. Any one of these is enough. */
+/**
+ * Where a request has its ticket at one node, and where the conflicting tickets are. One ticket in any of these ranges
+ * blocks the request.
+ */
 interface TicketPlace {
   readonly tree: Key
   readonly prefix: Key
   readonly conflictRanges: ReadonlyArray<Range>
 }
 
-/** By mode and node. A lock needs each place three times, and most locks have the same ancestors as the last ones. */
+/**
+ * Caches the results of `placeOf`, by mode and node. A lock needs each result three times, and most locks have the same
+ * ancestors as the last ones.
+ */
 const recentPlaces = modes.map(() => new Map<Key, TicketPlace>())
 const maxRecentPlaces = 128
 const maxRecentBytes = 512

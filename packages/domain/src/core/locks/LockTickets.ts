@@ -1,6 +1,7 @@
 /**
- * The data of the locks of one process. Locks are taken on the paths of a tree. A request has one ticket at each node
- * of its paths. Each node keeps its tickets in the order of the requests, in one list per mode.
+ * The data structures in which `LockTable.ts` keeps the locks of one process. The *stamp* of a request is here just its
+ * number in that table. Locks are taken on the paths of a tree. A request has one ticket at each node of its paths.
+ * Each node keeps its tickets in the order of the requests, in one list per mode.
  */
 import * as Rules from "./LockRules.ts"
 import type { Mode, NodeMode } from "./LockRules.ts"
@@ -35,6 +36,7 @@ export class Ticket {
   }
 }
 
+/** The tickets at one node of the tree. `counts` has their number for each mode, and `total` for all modes. */
 export interface NodeEntry {
   readonly node: string
   /**

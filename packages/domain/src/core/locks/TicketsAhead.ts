@@ -7,7 +7,8 @@
  * Only an upgrade or a downgrade puts a ticket ahead of a waiter. That ticket has a key which the waiter has not read, so
  * the waiter reads again.
  *
- * When grants were commits, a busy semaphore used 8 of its 20 permits, and a mutex lay idle for 3.5 round trips on Redis.
+ * If each grant were a commit, a busy semaphore would use 8 of its 20 permits, and a mutex on Redis would lie idle for
+ * 3.5 round trips between two holders.
  */
 import type { Key } from "../keys/Key.ts"
 
@@ -20,7 +21,10 @@ export interface Demand {
 /** A request for a tree lock reads only the tickets that conflict with it, and tolerates none of them. */
 export const exclusive: Demand = { weight: 1, permits: 1 }
 
-/** Such a ticket is in the way whether it holds or waits. */
+/**
+ * The demand of a ticket ahead of such a request. The ticket is in the way whether it holds or waits, so its own
+ * permits must not matter.
+ */
 export const conflicting: Demand = { weight: 1, permits: Number.POSITIVE_INFINITY }
 
 /**
@@ -49,7 +53,10 @@ const readAgainAt = 3 / 4
 export type Standing = "granted" | "waits" | "unknown"
 
 export class TicketsAhead {
-  /** Those that have not left. The tickets of one range are in the order of their queue. */
+  /**
+   * The tickets ahead that the waiter has read, and that are still there. The tickets of one range are in the order of
+   * their queue.
+   */
   readonly tickets: Map<Key, Demand>
   /** The waiter reads again when so many tickets are left. `undefined` if it has read all. */
   readonly lowWatermark: number | undefined

@@ -1,5 +1,6 @@
 /**
- * Holds all cells of a store in memory. A map has one slot per key, and `present` orders the keys that exist.
+ * Holds all cells of a `Machine`, the store in memory. A map has one *slot* per key, an object that is changed in
+ * place, and `present` orders the keys that exist.
  *
  * The slot of a deleted key stays in the map for a while. If a key is deleted from a `Map` and set again many times, V8
  * gets up to 60 times slower.

@@ -1,4 +1,7 @@
-/** Remembers which keys the last commits of a store have changed, in a limited amount of memory. */
+/**
+ * Remembers which keys the last commits of a store have changed, in a limited amount of memory. A cache keeps such a
+ * log to tell whether something that was read at an earlier version is still valid.
+ */
 import type { Range, RecentKeys } from "../commits/Commit.ts"
 import type { Version } from "../commits/Version.ts"
 import type { Key } from "../keys/Key.ts"

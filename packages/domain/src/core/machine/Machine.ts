@@ -71,6 +71,7 @@ export class Machine implements Apply.View {
     return this.outcomes.versionWatermark
   }
 
+  /** The newest commit that will soon be forgotten, because the recent commits are near their limit of bytes. */
   get expiring(): Version.Version | undefined {
     return this.recent.expiring
   }
@@ -249,6 +250,7 @@ export class Machine implements Apply.View {
     return new RecentCommits(this.version, recentCommits, batchRequests, this.recentBytes)
   }
 
+  /** Forgets what exceeds the limits, and reports the batch's commits to the listeners. */
   private endBatch(): void {
     this.outcomes.trim(this.version)
     this.cells.removeUnusedSlots()

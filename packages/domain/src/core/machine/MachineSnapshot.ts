@@ -1,4 +1,7 @@
-/** Reads a store in memory at one version, without a limit on what it keeps for that. */
+/**
+ * Reads a store in memory as it was at one version, while later commits go on. It keeps the cells that these commits
+ * replace in an undo log of its own, which has no limit of bytes.
+ */
 import type { ReadReply, ReadRequest } from "../commits/Commit.ts"
 import type { Version } from "../commits/Version.ts"
 import type { Machine } from "./Machine.ts"

@@ -44,7 +44,7 @@ export interface UndoneRange {
 /** Estimated memory of a replaced cell besides its key and value, in bytes. */
 const cellBytes = 400
 
-/** A smaller log is not searched for cells that only closed snapshots could see. */
+/** `sweep` drops the cells that only closed snapshots could see. A log of fewer bytes is not worth that search. */
 const minSweptBytes = 1024 * 1024
 
 /** If newer keys have used up the limit of a range, the next read asks for up to so many more than are missing. */
@@ -65,9 +65,11 @@ const cellAt = ({ replaced }: Chain, version: Version): Cell | undefined => {
   return isOfVersion(cell, version) ? cell : undefined
 }
 
+/** Whether a replaced cell is the one that the key has in a snapshot, and the snapshot may still read it. */
 const sees = (snapshot: OpenSnapshot, key: Key, { cell, until }: Replaced): boolean =>
   cell.version <= snapshot.version && snapshot.version < until && snapshot.mayRead?.(key) !== false
 
+/** Like `sees`, but only for the ranges that the snapshot is reading. */
 const needs = (snapshot: OpenSnapshot, key: Key, replaced: Replaced): boolean =>
   sees(snapshot, key, replaced) && snapshot.ranges?.some(({ end, start }) => start <= key && key < end) !== false
 
@@ -88,7 +90,10 @@ export class UndoLog<S extends OpenSnapshot> {
   private readonly maxBytes: number
   private readonly own: (cell: Cell) => Cell
 
-  /** `own` returns what to keep of a cell, for cells that are a small part of a large buffer. */
+  /**
+   * A cell may be a small part of a large buffer, which the log would keep alive. `own` can return a copy to keep
+   * instead.
+   */
   constructor(maxBytes: number, own: (cell: Cell) => Cell = (cell) => cell) {
     this.maxBytes = maxBytes
     this.own = own
@@ -170,6 +175,7 @@ export class UndoLog<S extends OpenSnapshot> {
     this.sweep()
   }
 
+  /** Takes whole collections away from the snapshots that don't read them, the largest first, until the log fits. */
   private evictUnread(evict: (snapshot: S, unread: Range) => void): void {
     const snapshots = [...this.snapshots]
     const unreadBytes = new Map<Key, number>()

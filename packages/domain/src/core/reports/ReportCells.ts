@@ -1,5 +1,7 @@
 /**
- * The cells of reports and of their history. Pure.
+ * The cells of reports and of their history. A *report* has the stats of one process for a short time (`Stats.ts`). The
+ * history sums up the reports of all processes at several resolutions. Each resolution is a *span*, which is divided
+ * into *steps* of equal length. Pure.
  *
  * | key | value |
  * |---|---|
@@ -59,7 +61,10 @@ export const stepsBetween = (span: Span, fromMillis: number, beforeMillis: numbe
   end: stepKey(span, beforeMillis)
 })
 
-/** A server has checked the collections in the report of a user. Its other names must not pass for those of others. */
+/**
+ * Puts the user's name before a name in that user's report, so that it can't pass for somebody else's. Names of
+ * collections stay as they are, because the server has checked the user's right to them.
+ */
 const signed = (user: string, stats: Stats): Stats =>
   isOfCollection(stats.kind) ? stats : { ...stats, name: `${user}: ${stats.name}` }
 

@@ -1,4 +1,7 @@
-/** What processes report of their work, how stats are added, and how they are stored in a bounded size. Pure. */
+/**
+ * Defines the stats that each process reports of its work, how they are added up, and how they are stored in a bounded
+ * size. `observe/` collects them, and `ReportCells.ts` has their keys. Pure.
+ */
 import type { Key } from "../keys/Key.ts"
 import { jsonOf, jsonValue } from "../values/JsonValue.ts"
 import type { Value } from "../values/Value.ts"
@@ -73,7 +76,7 @@ export interface Stats {
   readonly lost: ReadonlyArray<readonly [Key, number]>
   /** The latest error, or how far a clock is off. Empty if there is none. */
   readonly detail: string
-  /** Absent without a call. */
+  /** When the calls were made, and how the latest ones have ended. Absent without a call. */
   readonly course?: Course.Course | undefined
   readonly running?: Course.Running | undefined
 }
@@ -100,7 +103,7 @@ const addLost = (a: Stats["lost"], b: Stats["lost"]): Stats["lost"] => {
   return [...sums]
 }
 
-/** Adds stats to earlier ones, and keeps the name of these. */
+/** Adds the stats `b` to the earlier stats `a`. The sum has the name of `a`. */
 export const add = (a: Stats, b: Stats): Stats => ({
   kind: a.kind,
   name: a.name,

@@ -1,6 +1,7 @@
 /**
  * Derives all times that take part in a failover from one setting, `failoverMillis`. So a failover ends well within a
- * lease, and processes keep their locks. docs/internals/RPC.md has a drawing.
+ * lease, and processes keep their locks. Clients, servers, Raft nodes and sessions all take their times from here.
+ * docs/internals/RPC.md has a drawing.
  */
 
 /** All times are in milliseconds. The comments have their defaults. */

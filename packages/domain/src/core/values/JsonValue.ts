@@ -13,7 +13,10 @@ import {
   writeTextHeader
 } from "./ValueCodec.ts"
 
-/** The record of a lock is measured, written and assumed in a row, and each `stringify` takes 10,000 instructions. */
+/**
+ * Caches the last record's text and value. Taking a lock needs the same record three times in a row, and each
+ * `stringify` takes 10,000 instructions.
+ */
 let last: { readonly record: unknown; readonly text: string; readonly value: Value } | undefined
 
 const textOf = (record: unknown): string =>

@@ -10,7 +10,10 @@ import { childrenOf, Layouts } from "./ShapeLayout.ts"
 /** The fields and indexes that lead to a part of some JSON. */
 export type Path = ReadonlyArray<string>
 
-/** Stands in the place of a secret. It is a mark of `JsonCodec`, so no string and no JSON of a user looks like it. */
+/**
+ * Stands in the place of a secret. It is a *mark*: an object with the field `$weft`. `JsonCodec` escapes such objects
+ * in users' data, so no string and no JSON of a user looks like it.
+ */
 const mask: Json = { $weft: "redacted" }
 
 /** `mask` as it occurs in the text of some JSON. */
@@ -36,8 +39,10 @@ const parameterFields = new Map([
   ["effect/schema/Result", ["success", "failure"]]
 ])
 
+/** The result of a search if the whole JSON must be hidden: one empty path. */
 const whole: ReadonlyArray<Path> = [[]]
 
+/** Walks some JSON beside its shapes, and collects the paths of secrets. JSON that fits no shape is hidden whole. */
 class Finder {
   readonly #layouts: Layouts
   readonly #known = new Map<Shape, boolean>()
@@ -133,7 +138,10 @@ const hide = (json: Json, paths: ReadonlyArray<Path>): Json => {
 
 const labelName = "secrets"
 
-/** Adds the paths of its secrets to JSON that is stored without its Schema. JSON that looks labelled gets a label, too. */
+/**
+ * Adds the paths of its secrets to JSON that is stored without its Schema. The wrapper with these paths is a *label*.
+ * JSON that happens to look like a label is wrapped, too, so that `unlabelled` returns it unchanged.
+ */
 export const labelled = (json: Json, paths: ReadonlyArray<Path>): Json =>
   paths.length === 0 && !isMarked(json, labelName) ? json : { $weft: labelName, paths, value: json }
 

@@ -70,8 +70,8 @@ export const of = (schema: Pick<Schema.Constraint, "ast">): Shape =>
   walk(schema.ast, { nodes: [], nameOf: ({ transformation }) => knownTransformations().get(transformation) })
 
 /**
- * Like `of`, for a shape that is only sent. `knownTransformations` would add 4 kB to each page. So this names a
- * transformation by what its encoded side expects, although a later Effect may reword that.
+ * Like `of`, for a shape that is only sent. `knownTransformations` would add 4 kB to the script of each web page. So
+ * this names a transformation by what its encoded side expects, although a later Effect may reword that.
  */
 export const toSend = (schema: Pick<Schema.Constraint, "ast">): Shape =>
   walk(schema.ast, { nodes: [], nameOf: ({ to }) => to.annotations?.["expected"] as string | undefined })

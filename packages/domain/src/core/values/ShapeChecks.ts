@@ -1,6 +1,6 @@
 /**
- * Decides whether the values that passed the checks of an old Schema pass those of a new one. A check is its id,
- * followed by its arguments as JSON.
+ * Decides whether the values that passed the checks of an old Schema pass those of a new one. `ShapeDifference.ts` asks
+ * this when it compares two shapes. A check is a string: its id, followed by its arguments as JSON.
  */
 import { isInt, widthPrefix } from "./Shape.ts"
 

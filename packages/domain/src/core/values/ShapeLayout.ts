@@ -138,6 +138,13 @@ export class Layouts {
   }
 }
 
+/**
+ * - `slots`: each element is written by itself.
+ * - `numbers`: all numbers of the array share one encoding.
+ * - `shared strings`: a repeated string refers to its first occurrence.
+ * - `rows`: structs that share their lists of fields.
+ * - `wide rows`: structs with more than `maxRowFields` fields.
+ */
 export type ElementLayout = "slots" | "numbers" | "shared strings" | "rows" | "wide rows"
 
 /** To a struct's Schema, an `Option` or a `Date` is an object like any other. These are their fields and tags. */

@@ -21,6 +21,7 @@ export interface LateEncoder {
 /** Most bytes of an object whose bytes are made later. */
 export const maxLateBytes = 0x7fff
 
+/** In `header`: the value has an expiry time or other metadata (`ValueMetadata.ts`). */
 const metadataMark = -1
 
 /** One stored value. Immutable, except for its cached decoded form. */
@@ -55,7 +56,9 @@ export class Value {
     if (hasMetadata) this.header = metadataMark
   }
 
-  /** If not, a read need not touch the bytes, which saves a cache miss. */
+  /**
+   * `false` if the value is known to have no metadata. A read then need not touch the bytes, which saves a cache miss.
+   */
   get mayHaveMetadata(): boolean {
     return this.codec === undefined || this.header === metadataMark
   }

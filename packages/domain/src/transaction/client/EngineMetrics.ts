@@ -15,7 +15,10 @@ import { format } from "../../core/keys/KeyDecode.ts"
 /** Number of transactions between two reports, if there is no conflict. */
 const transactionsPerReport = 256
 
-/** A quiet process would take long to reach that number. So a batch is reported within this time, in milliseconds. */
+/**
+ * A quiet process would take long to reach that number. So a batch of commits is reported within this time, in
+ * milliseconds.
+ */
 const batchReportMillis = 1_000
 
 /** Number of keys with a conflict count of their own. Further keys count as "other" until the process ends. */

@@ -5,7 +5,7 @@
  * Finalizers run one after the other, in many fibers. With a timer for each, a silent store would hold a program up for
  * the sum of them. So the waits share the *grace period*, and each ends as soon as one of these has used it up:
  *
- * - all waits in a row, since the store last answered a write;
+ * - all waits in a *row*, which follow each other without a long gap, since the store last answered a write;
  * - all waits of one interrupted fiber, which matters if the store is only slow;
  * - all of closing.
  *
@@ -54,7 +54,10 @@ export class Grace {
     else this.#lastEndMillis = -Infinity
   }
 
-  /** Runs `self` until the grace period is over, or the caller is cut off. Then interrupts it, and runs `orElse`. */
+  /**
+   * Runs `self` until the grace period is over, or the caller's session has ended (`cutOff.ts`). Then interrupts
+   * `self`, and runs `orElse`.
+   */
   wait<A, E, R, B, E2>(self: Effect.Effect<A, E, R>, orElse: Effect.Effect<B, E2>): Effect.Effect<A | B, E | E2, R> {
     return Effect.withFiber((fiber: AnyFiber) => {
       const spentMillis = this.#spentMillis.get(fiber) ?? 0
@@ -67,7 +70,10 @@ export class Grace {
     })
   }
 
-  /** Like `wait`, for what the end of a lease or another process would also do. In a known outage, it skips `self`. */
+  /**
+   * Like `wait`, for work that may be left out, such as a release that the end of the session would also make. In a
+   * known outage, it skips `self`.
+   */
   waitUnlessDown<A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A | undefined, E, R> {
     return Effect.suspend(() => (this.isOver ? Effect.undefined : this.wait(self, Effect.undefined)))
   }

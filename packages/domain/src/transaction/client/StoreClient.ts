@@ -1,6 +1,7 @@
 /**
  * An open store, as the parts of its transaction engine use it: the backend, its limits and options, and the versions
- * that this process knows.
+ * that this process knows. `Engine` extends this class. The parts depend only on this class, so that they need not
+ * import the engine that owns them.
  */
 import * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
@@ -103,7 +104,7 @@ export class StoreClient {
   partitionLabel: string | undefined = undefined
   /** Whether the store was closed. From then on, every operation fails with `closedError`. */
   isClosed = false
-  /** Fails with that error then. */
+  /** Fails with `closedError` when the store is closed, so that waits can race against it. */
   readonly closed: Deferred.Deferred<never, StoreError> = Deferred.makeUnsafe()
   readonly outages: Outages
   readonly grace: Grace
@@ -135,8 +136,9 @@ export class StoreClient {
    */
   changedVersion: Version = -1
   /**
-   * The collections that are open, each by its `Opening`. The set is weak, because an application may make many
-   * handles. It is replaced in a new epoch.
+   * The collections that are open, each by its `Opening` (`kernel/OperationSpec.ts`). The set is weak, because an
+   * application may make many handles. The set is replaced in a new epoch, so its identity also tells an attempt
+   * whether an epoch has begun meanwhile.
    */
   opened: WeakSet<object> = new WeakSet()
   /** The highest epoch that the store has reported, or -1. */
@@ -182,7 +184,7 @@ export class StoreClient {
     this.metrics = new EngineMetrics(this.stats, context, (effect) => this.fork(inBackground(effect), true))
   }
 
-  /** They change when the store moves. */
+  /** The store's limits. They change when the store moves. */
   get limits(): Limits {
     return this.backend.capabilities.limits
   }
@@ -263,7 +265,10 @@ export class StoreClient {
     )
   }
 
-  /** Asks the backend for the outcome of a commit, and tells it how old a commit of this engine is at most. */
+  /**
+   * Asks the backend for the outcome of a commit. For a commit of this engine it adds `minEpoch`, which tells a store
+   * that has moved which of its places may have got the commit.
+   */
   askOutcome({ client, minEpoch, sequence }: AskedId): Effect.Effect<Outcome, StoreError> {
     if (client === this.clientId) minEpoch = this.minEpochOf(sequence)
     return this.backend.outcome({ client, sequence, minEpoch })

@@ -1,6 +1,9 @@
 /**
- * An interrupted write waits for its outcome. But the holder of a lock or a lease that is cut off from its store would
- * get none. Its finalizers would wait too, while the next holder has begun. So such waits end with the holder's session.
+ * Ends a fiber's waits for the store when the session ends under which that fiber holds a lock or a lease. The fiber is
+ * then *cut off*.
+ *
+ * An interrupted write normally waits for its outcome. But a holder that can't reach its store would get none. Its
+ * finalizers would wait too, while the next holder has begun. So such waits end with the holder's session.
  *
  * Clients of a server use this too, so it imports nothing of the engine.
  */

@@ -1,5 +1,6 @@
 /**
- * Commits that travel to the store in one call, from then until their outcomes are recorded.
+ * A batch: the commits that travel to the store in one call. `GroupCommit.ts` makes and sends batches, and keeps each
+ * until its outcomes are recorded. This file handles a lost reply.
  *
  * If the reply is lost, the same requests are sent again with the same ids. `CommitUnknown` is reported only after the
  * engine has tried to learn the outcome for `commitGraceMillis`.
@@ -54,7 +55,7 @@ export class Batch {
     return this.commits[this.commits.length - 1]!
   }
 
-  /** Made only when a further batch is due. */
+  /** What the batch reads and writes. Made only when a further batch is ready to be sent beside this one. */
   get footprint(): BatchFootprint {
     return (this.footprintIfMade ??= new BatchFootprint(this.commits, this.knownVersion))
   }

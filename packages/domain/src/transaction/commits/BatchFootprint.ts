@@ -1,5 +1,6 @@
 /**
- * What a batch of commits reads and writes, to tell whether two batches may be in flight together. Pure.
+ * What a batch of commits reads and writes, so that `GroupCommit.ts` can tell whether two batches may be in flight
+ * together. Pure.
  *
  * The store may apply such batches in either order: they may travel on different connections, or one may be sent again.
  * So neither batch may read or write what the other one writes. There are two exceptions, for writes that conflict with
@@ -97,7 +98,7 @@ export class BatchFootprint {
     return this.replaced.meets(other.replaced) || this.isChangedBy(other) || other.isChangedBy(this)
   }
 
-  /** Compares each two different sets in one direction. */
+  /** Compares sets of different kinds. Each pair of kinds occurs once, so `dependsOn` calls this in both directions. */
   private isChangedBy({ added, chosen, replaced }: BatchFootprint): boolean {
     return (
       this.read.meets(replaced) ||

@@ -21,7 +21,10 @@ const hasFailed = (pending: PendingCommit): boolean => pending.status === "faile
 /** Once the reply has named the cells that a take has moved, these count instead of its ranges. */
 const takesNoRange = (pending: PendingCommit): boolean => hasFailed(pending) || pending.effects !== pending.writes
 
-/** Whether the last writer that counts comes after `position`, and is not yet part of the store at `version`. */
+/**
+ * Whether the last writer comes after `position`, and is not yet part of the store at `version`. Writers for which
+ * `isVoid` holds don't count, and are dropped from the end of the list.
+ */
 const isLater = (writers: Writers, isVoid: typeof hasFailed, version: Version, position: number): boolean => {
   while (writers.length > 0 && isVoid(writers.at(-1)!)) writers.pop()
   const last = writers.at(-1)

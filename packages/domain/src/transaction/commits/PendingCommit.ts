@@ -1,6 +1,7 @@
 /**
- * A commit of this process, from the queue until its outcome is known. Also makes the conditions that the store checks
- * before it commits.
+ * A commit of this process, from the queue until its outcome is known. `GroupCommit.ts` queues and resolves it, and
+ * `SpeculativeReads.ts` lets other transactions read its writes. This file also makes the conditions that the store
+ * checks before it commits.
  */
 import type {
   Cell,
@@ -35,7 +36,10 @@ export interface Lineage {
   isBroken: boolean
 }
 
-/** The outcome of a commit, as its transaction receives it. */
+/**
+ * The outcome of a commit, as its transaction receives it. `Stale`: nothing was written, and the transaction runs
+ * again. `Failed`: the transaction gets the error.
+ */
 export type Resolution =
   | Committed
   | { readonly _tag: "Stale"; readonly stale: Abort }
@@ -91,7 +95,10 @@ export class PendingCommit {
    * deletes cells that may be absent can change nothing. Its reply then has the version of another commit.
    */
   takesVersion: boolean
-  /** Sequence of its commit id, and its position in the batch. Set when the batch is built. */
+  /**
+   * Sequence of its commit id, and its index in the batch. Set when the batch is built. A commit without writes has no
+   * id, so its sequence stays -1.
+   */
   sequence = -1
   batchIndex = -1
   status: "queued" | "sent" | "committed" | "failed" = "queued"
@@ -103,7 +110,7 @@ export class PendingCommit {
   version: Version = 0
   /**
    * From this version on, the store has this commit and all earlier ones of this process. It is above `version` if the
-   * commit has passed an earlier batch. `Infinity` until the commit has taken effect.
+   * store has applied the commit before an earlier batch. `Infinity` until the commit has taken effect.
    */
   settledAt: Version = Infinity
   resolution: Resolution | undefined = undefined

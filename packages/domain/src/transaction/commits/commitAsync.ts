@@ -20,7 +20,10 @@ import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import type { GroupCommit } from "./GroupCommit.ts"
 import { PendingCommit, type Resolution, unknownCommit } from "./PendingCommit.ts"
 
-/** A member of a store that lags may answer `TooOld` until it has caught up. So later attempts back off, in milliseconds. */
+/**
+ * A replica that lags may answer `TooOld` until it has caught up. So after `attemptsWithoutBackoff` attempts, each
+ * further one waits this long, in milliseconds.
+ */
 const tooOldBackoffMillis = 32
 const attemptsWithoutBackoff = 4
 
@@ -74,7 +77,8 @@ export class AsyncCommitter implements Committer {
       attempt.abort(lineUp)
       return Exit.succeed(false)
     }
-    // The check of a member joins the batch of its turn, so the next member need not wait for it.
+    // A member of a turn that has only read still sends its reads with the batch of the turn. The next member then need
+    // not wait for a separate check.
     const isLoneRead = writes.length === 0 && contenderIn(transaction)?.turn === undefined
     if (isLoneRead && !snapshot.needsCheck) return Exit.succeed(this.countReadOnly())
     // A read is cheaper than a commit without writes.

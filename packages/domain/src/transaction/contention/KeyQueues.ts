@@ -1,6 +1,6 @@
 /**
- * Makes transactions of one process queue for keys that have had conflicts. Those that need such a key run one at a
- * time, oldest first. This affects speed and fairness, never correctness.
+ * Makes transactions of one process queue for keys that have had conflicts. Transactions that need such a key run one
+ * at a time, oldest first. This affects speed and fairness, never correctness.
  *
  * Measured in simulated time, with a store that is 1 ms away: 64 fibers that change one key need 332 ms with these
  * queues, and 1,700 ms without.
@@ -59,8 +59,9 @@ const maxResumed = 32
 export class KeyQueues {
   /** Queues of the keys with recent conflicts. */
   private readonly queues = new Map<Key, KeyQueue>()
-  /** Those that have had waiters since the last check. The checks run while there are any. */
+  /** The queues that have had waiters since the last check. The checks run while there are any. */
   private readonly awaited = new Set<KeyQueue>()
+  /** Resumes the transactions that have got their key, or may go on without it. `resumeGranted` calls these. */
   private readonly ready: Array<() => void> = []
   private isResuming = false
   private readonly engine: StoreClient

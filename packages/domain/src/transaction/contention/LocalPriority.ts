@@ -2,9 +2,10 @@
  * Prevents starvation within one process. A transaction that has lost several times gets priority: commits that would
  * invalidate its reads wait until it ends. This affects fairness, never correctness.
  *
- * Several transactions can have priority at once, so a slow one does not delay those that compete for other keys. They have
- * an order, and a transaction waits only for those before it. So they can't deadlock. First come those with a cell of
- * `SharedPriority`, in the order of their cells, which is the same in all processes. The others follow as they have asked.
+ * Several transactions can have priority at once, so a slow one does not delay those that compete for other keys. They
+ * have an order, and a transaction waits only for those before it. So they can't deadlock. First come the transactions
+ * that also have priority over other processes, by a cell in the store (`SharedPriority.ts`). They are in the order of
+ * these cells, which is the same in all processes. The others follow in the order in which they have asked.
  *
  * Measured in simulated time, with a store that is 1 ms away: a long transaction beside a busy writer commits after 96
  * ms. Without local priority, it does not commit within 3 s.
@@ -41,6 +42,7 @@ export class LocalPriority {
   private readonly requests: Array<Request> = []
   /** Wakes the transactions whose commits wait for a change of priorities. */
   private change: Deferred.Deferred<void> | undefined = undefined
+  /** The priorities of other processes, as `SharedPriority` has last read them. */
   private foreign: ReadonlyArray<Priority> = []
   private readonly engine: StoreClient
 
@@ -114,6 +116,7 @@ export class LocalPriority {
     this.wakeBlocked()
   }
 
+  /** Grants a waiting request, unless an earlier one is granted and has read one of its `contested` keys. */
   private grantIfFree(request: Request): void {
     const { contested, grant } = request
     if (grant === undefined) return

@@ -1,9 +1,10 @@
 /**
- * Decides what follows when a commit overtakes an attempt of a *reader*: a transaction that has not written so far. A reader
- * can always end on a snapshot, so it never needs priority, and its losses are nothing for the caller's Schedule.
+ * Decides what follows when another commit changes what an attempt has read, if that attempt belongs to a *reader*: a
+ * transaction that has not written so far. A reader can always finish by holding its version. So it never needs
+ * priority, and its conflicts don't count for the caller's Schedule.
  *
- * But each writer begins as a reader, and a snapshot can cost a stream of changes. So a short attempt first runs again as a
- * writer's would. A reader thus needs at most three attempts, and a long one two.
+ * But each writer begins as a reader, and holding a version can cost a stream of changes from the store. So a short
+ * attempt first runs again as a writer's would. A reader thus needs at most three attempts, and a long one two.
  */
 import type { Journal } from "../../core/commits/Journal.ts"
 import type { StoreClient } from "../client/StoreClient.ts"
@@ -27,8 +28,8 @@ export const isLongReader = ({ journal, transaction }: Attempt): boolean =>
   !transaction.isWriter && readsMoreThan(journal, maxShortReads)
 
 /**
- * Whether an attempt is a reader's that has a Schedule. Only the rest of its body can tell whether that Schedule must be
- * asked, so it goes on at its version if it can.
+ * Whether an attempt has not written, and its caller has given a Schedule. A conflict counts for that Schedule only if
+ * the transaction writes, which only the rest of the body can tell. So the attempt goes on at its version if it can.
  */
 export const isReaderWithPolicy = (engine: StoreClient, { transaction }: Attempt): boolean =>
   !transaction.isWriter && hasPolicy(engine, transaction)

@@ -1,6 +1,7 @@
 /**
  * The transaction engine of one open store. It has everything that all transactions of this process on that store
- * share: queues, priorities, the reader and the group commit.
+ * share: queues, priorities, the reader and the group commit. `Store.layer` makes it. The class mostly creates these
+ * parts and connects them with the kernel, which knows it as `EngineParts`.
  */
 import type * as Cause from "effect/Cause"
 import type * as Context from "effect/Context"
@@ -73,16 +74,19 @@ export class Engine extends StoreClient implements EngineParts {
   })
   readonly reader: SyncReader | AsyncReader
   readonly committer: Committer
-  /** When such a transaction ends, the items that its commit took are requeued. */
+  /**
+   * The transactions that were interrupted while their commit was in flight. When such a transaction ends, the items
+   * that its commit took are requeued.
+   */
   readonly interruptedCommits: WeakMap<RunningTransaction, InterruptedCommit> = new WeakMap()
-  /** `groupCommit` and `changeFeed` exist only for stores that answer asynchronously. */
+  /** `groupCommit` and `changeFeeds` exist only for stores that answer asynchronously. */
   readonly groupCommit: GroupCommit | undefined = undefined
   readonly changeFeeds: ChangeFeeds | undefined = undefined
   /** `undefined` if reports are switched off. */
   reporter: Reporter | undefined = undefined
   /** Only in the engine of `Tx.explain`: the kind of each collection that it has opened. */
   explainedKinds: Map<string, string> | undefined = undefined
-  /** Only there, too: the program's own engine, and the store that takes its place in the body. */
+  /** Only in the engine of `Tx.explain`: the program's own engine, and the store that takes its place in the body. */
   standsIn: { readonly own: Engine; readonly store: object } | undefined = undefined
   private isWatching = false
   /** The contexts of the latest attempt (`guard.ts`). */
@@ -198,7 +202,8 @@ export class Engine extends StoreClient implements EngineParts {
     if (this.sync !== undefined) this.noticeEpoch(this.sync.version)
     this.opened.add(opening)
     if (kindsWithoutLine.includes(opening.kind)) this.line.hotSpots.exempt.add(encodePart(opening.name))
-    // The engine of `Tx.explain` ends soon. It must not take the fast path away from the program's own.
+    // `openedIn` lets operations skip the lookup in `opened`, but only for one engine. The engine of `Tx.explain` ends
+    // soon, so it leaves that field to the program's own engine.
     if (this.explainedKinds === undefined) opening.openedIn = this.opened
     else this.explainedKinds.set(opening.name, opening.kind)
   }

@@ -56,8 +56,9 @@ import { type CommitHook, type Item, retry, type TxView } from "./TxView.ts"
 export type WakeFilter = (version: Version, keys: ReadonlyArray<Key>) => boolean
 
 /**
- * The reader of a branch, which asks the parent instead of the store. The branch has checked all attempts around it. If each
- * did that again, a read would cost the square of its depth.
+ * The reader of a branch, which asks the parent instead of the store. It uses the parent's `Unchecked` methods, because
+ * the branch has called `check` on all attempts around it already. If each of them did that again, a read would cost
+ * the square of its depth.
  */
 const branchReader = (parent: Attempt): ReadSource => ({
   cell: (_, entry) => {
@@ -89,7 +90,7 @@ export class Attempt implements TxView, TransactionHandle {
   declare private readonly source: ReadSource
   /** An attempt and its branches have one snapshot. */
   declare readonly snapshot: Snapshot
-  /** What `EngineParts.opened` was when the attempt began. */
+  /** What `EngineParts.opened` was when the attempt began. If the two differ, the store has begun a new epoch since. */
   declare readonly opened: object
   /** With `readOnly`, each operation gets a new one. */
   journal: Journal = new Journal()
@@ -101,7 +102,7 @@ export class Attempt implements TxView, TransactionHandle {
   ending: Abort | undefined = undefined
   /** Effects to run after the commit. */
   hooks: Array<CommitHook> | undefined = undefined
-  /** How many of them the attempt had before the running operation. */
+  /** How many `hooks` the attempt had before the running operation, for `rollback`. */
   private earlierHooks = 0
   /** What to wait for before an operation that threw `suspend` runs again. */
   private suspension: Effect.Effect<void, StoreError> | undefined = undefined
@@ -119,7 +120,10 @@ export class Attempt implements TxView, TransactionHandle {
   clockMillis = -1
   /** Where the snapshot was at that call. */
   declare clockPoint: ReadPoint | undefined
-  /** Set if that is the time of a held version. A time to live that counted from it could be over before the commit. */
+  /**
+   * Set if `clockMillis` is the past time of a held version. The attempt must not write then: a time to live that
+   * counted from that time could be over before the commit.
+   */
   declare hasOldTime: true | undefined
   /** Only in a branch: set if it is a nested transaction with `readOnly`. */
   declare isReadOnly: true | undefined
@@ -271,7 +275,7 @@ export class Attempt implements TxView, TransactionHandle {
       this.rollback(thrown === suspend)
       if (thrown === suspend) {
         const suspension = this.root.suspension!
-        // Without a body, the fiber is in no attempt anyway.
+        // The fetch must run outside the attempt. A single operation has no body, so its fiber is outside already.
         const wait = this.transaction.directOperation === undefined ? asStoreWork(suspension) : suspension
         return Effect.flatMap(wait, () => this.perform(operation, fiber, opening))
       }

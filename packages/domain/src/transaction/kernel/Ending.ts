@@ -47,7 +47,10 @@ interface Refused {
 
 export type Ending = OutdatedRead | LineUp | Restart | Wait | Refused
 
-/** The endings that hold whatever the body goes on to do. A wait is none: `Tx.orElse` or a race may find another way. */
+/**
+ * The endings that are final, whatever the body goes on to do. A wait is not final: `Tx.orElse` or a race may find
+ * another way.
+ */
 export type Abort = Exclude<Ending, Wait>
 
 export const conflictOn = ({ keys, ranges }: ChangedReads, local: boolean): OutdatedRead => ({

@@ -1,4 +1,8 @@
-/** All that the kernel needs from outside. The other folders of `transaction/` implement these interfaces. */
+/**
+ * The interfaces by which the kernel uses the rest of the engine: to read, to commit, to compete with other
+ * transactions, and to wait. The other folders of `transaction/` implement them. So the kernel imports none of these
+ * folders, and knows no kind of store.
+ */
 import type * as Cause from "effect/Cause"
 import type * as Clock from "effect/Clock"
 import type * as Effect from "effect/Effect"
@@ -26,7 +30,7 @@ export interface EngineParts {
   contenderOf(transaction: RunningTransaction): Contender
   /** Waits until something that an attempt has read changes, or until its `wakeMillis` (`waiting/`). */
   waitForChange(attempt: Attempt): Effect.Effect<void, StoreError>
-  /** Hears of a failure that no caller gets. */
+  /** Reports a failure that no caller gets, such as that of an `onCommit` effect. */
   noteFailure(label: string, cause: Cause.Cause<unknown>): void
   readonly backend: Backend["Service"]
   readonly limits: Limits

@@ -1,4 +1,7 @@
-/** The state of a transaction over all its attempts. */
+/**
+ * The state of a transaction over all its attempts: its options, its participants, its current attempt and its result.
+ * `run/runTransaction.ts` creates it, and `RunLoop.ts` takes it from one attempt to the next.
+ */
 import * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
 import type * as Context from "effect/Context"
@@ -30,7 +33,7 @@ export class RunningTransaction {
   declare readonly startNumber: number
   /** Only `join` changes this list. */
   participants = nobody
-  /** Most transactions never compete with another, and so get none. */
+  /** Made when the transaction first competes with another one. Most transactions never do. */
   contender: Contender | undefined = undefined
   /** Whether an attempt has written, or the caller's options imply writes. Until then, the transaction is a *reader*. */
   declare isWriter: boolean
@@ -41,7 +44,10 @@ export class RunningTransaction {
   number = 0
   /** The ending of the attempt before. */
   lastEnding: Ending | undefined = undefined
-  /** Set if the transaction outlives outages. `wanted` becomes `active` when its attempts run under the retry. */
+  /**
+   * Set if the transaction is patient: a transient error of the store starts another attempt instead of ending it.
+   * `wanted`: this begins after the current body. `active`: the run loop has begun it (`outliveOutages`).
+   */
   patience: "wanted" | "active" | undefined = undefined
   /** The reads and commits that all its attempts have sent to the store. */
   roundTrips = 0

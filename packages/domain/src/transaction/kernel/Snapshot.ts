@@ -1,6 +1,7 @@
 /**
- * The state of the store that an attempt sees. Only the methods of this class change it. docs/internals/READS.md has a
- * diagram of its states.
+ * Records which state of the store an attempt sees: a version, and how far the attempt can trust it. It has no data.
+ * The readers of `memory/` and `reads/` extend it, and move it as they read. Only the methods of this class change it.
+ * docs/internals/READS.md has a diagram of its states.
  */
 import type { Version } from "../../core/commits/Version.ts"
 

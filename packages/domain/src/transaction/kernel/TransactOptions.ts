@@ -1,4 +1,7 @@
-/** What the caller of a transaction can ask for. */
+/**
+ * The options of one transaction, as the kernel gets them, and the types of retry policies. `Tx.ts` exports the public
+ * part of the options.
+ */
 import type * as Context from "effect/Context"
 import type * as Duration from "effect/Duration"
 import type * as Effect from "effect/Effect"

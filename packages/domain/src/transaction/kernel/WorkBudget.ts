@@ -1,15 +1,18 @@
 /**
- * Keeps loops of large operations from holding the event loop. Effect's scheduler pauses a fiber after 2,048 steps, but one
- * step may read a whole page. On a store in memory or a file, nothing else makes such a loop wait: 100 pages took one
- * iteration.
+ * Keeps loops of large operations from holding the event loop. Effect's scheduler pauses a fiber after 2,048 steps, but
+ * one step may read a whole page. On a store in memory or a file, nothing else makes such a loop wait, so it could read
+ * 100 pages in one iteration of the event loop. Each engine has one `WorkBudget` to prevent that.
  *
- * So operations count their entries, and the next operation yields once an iteration has had two pages. The pause comes
+ * Operations count their entries, and the next operation yields once an iteration has had two pages. The pause comes
  * before an operation, so it never separates a take from its caller. `TimeSlices.ts` can't do this, because it stops no
  * running fiber.
  */
 import type * as Fiber from "effect/Fiber"
 
-/** Half a page, so that a page of 1,000 entries counts as one. An iteration may have this number twice. */
+/**
+ * Half a page, so that a page of 1,000 entries counts as one. An operation yields when the count has reached this
+ * number twice in one iteration.
+ */
 const maxEntries = 512
 
 export class WorkBudget {

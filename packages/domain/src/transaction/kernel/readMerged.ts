@@ -1,4 +1,7 @@
-/** Reads ranges as a transaction sees them: the entries of the store, merged with the transaction's own writes. */
+/**
+ * Reads a range as a transaction sees it: the entries of the store, merged with the transaction's own writes. `Attempt`
+ * and `FrozenRange` use this if the transaction may have written in the range.
+ */
 import type { Entry, Range } from "../../core/commits/Commit.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
 import { WriteKind, type JournalEntry } from "../../core/commits/JournalEntry.ts"
@@ -31,12 +34,14 @@ export const readMerged = (
   const entries: Array<Entry> = []
   let { end, start } = range
   let last: Key | undefined
-  // Each chunk is larger than the last one, so a long run of deleted entries needs few chunks.
+  // Each chunk is larger than the last one, so a long series of deleted entries needs few chunks.
   for (let chunkLimit = limit, more = true; more && items.length < limit; chunkLimit *= 2) {
     const own = journal.writesWithin({ start, end, reverse }, chunkLimit)
     // Only own deletions hide entries. Without any, the chunk is the range that the attempt may have fetched already.
     const wanted = own.reduce((sum, { kind }) => (kind === WriteKind.delete ? sum + 1 : sum), chunkLimit)
     const chunk = read({ start, end, reverse, limit: Number.isFinite(wanted) ? wanted : undefined })
+    // Either list may have been cut at its limit. Beyond the nearer cut, one of them is incomplete, so the merge stops
+    // there and the next chunk goes on.
     const bound = nearerKey(
       reverse,
       own.length >= chunkLimit ? own[own.length - 1]!.key : undefined,

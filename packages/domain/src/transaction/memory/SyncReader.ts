@@ -66,7 +66,10 @@ export class SyncReader implements Reader {
     snapshot.held!.close()
   }
 
-  /** Takes the attempt's snapshot, or moves it forward if necessary. Returns its version if that is not the present one. */
+  /**
+   * Takes the attempt's snapshot, or moves it forward if necessary. If the attempt holds an older version than the
+   * store's, returns the `HeldVersion` through which it must read.
+   */
   private beginRead(attempt: SyncAttempt, first: Key, range?: Range): HeldVersion | undefined {
     const { snapshot } = attempt
     if (snapshot.state === "empty") this.takeSnapshot(attempt, first)
@@ -83,7 +86,10 @@ export class SyncReader implements Reader {
     return this.beginRead(attempt, first, range)
   }
 
-  /** A writer can commit only if its reads still hold, so it needs no old version. A reader moves on if they do. */
+  /**
+   * Called when the held version can't be read any more. A writer can commit only if its reads are still valid, so it
+   * needs no old version. A reader moves to the present if its reads are unchanged there.
+   */
   private goOnAfter(attempt: SyncAttempt, loss: SnapshotLoss): void {
     const { snapshot, transaction } = attempt
     if (transaction.isWriter) return this.closeSnapshot(snapshot)
@@ -109,6 +115,10 @@ export class SyncReader implements Reader {
     if (!transaction.isWriter) transaction.contender?.releaseKeys()
   }
 
+  /**
+   * Called when the store has changed since the last read. If the read set is unchanged, the snapshot moves. Otherwise
+   * the attempt is abandoned, unless it is a reader's that should go on at its old version.
+   */
   private moveForward(attempt: SyncAttempt): void {
     const conflict = this.conflictOf(attempt)
     if (conflict !== undefined) {

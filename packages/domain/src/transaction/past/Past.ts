@@ -6,8 +6,11 @@
  * All snapshots of a process share that log, and the one stream of changes that fills it. The stream runs only while a
  * snapshot is open. A store in memory needs none, because it tells of each commit at once.
  *
- * The stream has only old values, and only of the collections that the snapshots read (`Parts.ts`). For a further collection,
- * it starts anew at the snapshot's version. So before the store forgets that version, the stream begins to follow all keys.
+ * The stream has only old values, and only of the collections that the snapshots read. So a snapshot is divided into
+ * *parts* (`Parts.ts`): what it has read, and the *reserve*, which is all other keys. The stream *serves* or *follows*
+ * a part if it brings all its changes. For a further collection, the stream starts anew at the snapshot's version. That
+ * works only while the store remembers that version. So before the store forgets it, the stream begins to follow the
+ * reserve, too.
  *
  * Measured in simulated time, beside 200 transfers a second: a report over 1,500 accounts delays a write by 3 ms. With
  * priority instead of a snapshot, it was 2,675 ms.
@@ -127,6 +130,7 @@ export class Past implements Owner {
     })
   }
 
+  /** Adds a commit to the undo log. If the log is too large then, some snapshots lose all or part of their keys. */
   private add(record: CommitRecord): void {
     this.log.add(record)
     this.log.trim((snapshot, unread) => {
@@ -257,6 +261,10 @@ export class Past implements Owner {
     this.fiber = this.options.fork(Effect.exit(Effect.onError(untilEnded, end)))
   }
 
+  /**
+   * Adds the stream's changes to the undo log, and wakes the reads that wait for them. Restarts the stream after a gap,
+   * or if it must follow more keys.
+   */
   private receive(followed: FollowedChanges, changes: ReadonlyArray<Change>): void {
     let gap: Gap | undefined
     for (const change of changes) {

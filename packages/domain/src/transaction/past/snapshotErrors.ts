@@ -1,4 +1,7 @@
-/** The errors with which a snapshot ends. */
+/**
+ * The errors of a read whose held version is lost, one for each reason. `Past.ts` gives them to the snapshot, and
+ * `afterSnapshotLoss.ts` decides whether a transaction fails with them or starts over.
+ */
 import { limitExceeded, unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 

@@ -5,7 +5,9 @@
  *
  * An attempt begins by reading only what the store has acknowledged. When the attempt reads a key that a pending commit
  * of this process writes, the stored value would lead to a conflict. So the attempt switches to speculative reads, and
- * sees the writes of all pending commits from then on. docs/internals/READS.md has the whole picture.
+ * sees the writes of all pending commits from then on. It then reads the *speculative rows*: a cache that all attempts
+ * of the engine share, and that includes the pending writes (`commits/SpeculativeReads.ts`). docs/internals/READS.md
+ * has the whole picture.
  */
 import * as Effect from "effect/Effect"
 import type { ReadCache } from "../../backend/Backend.ts"
@@ -40,7 +42,7 @@ import { Holds } from "./Holds.ts"
  */
 const maxAwaitedCommits = 8
 
-/** On a store on this host, a prefetch of up to so many ranges leaves them to the reads. */
+/** On a store on this host, `prefetch` skips up to so many ranges. The reads themselves get them from the cache. */
 const maxNearRanges = 2
 
 export class AsyncReader implements Reader {
@@ -75,6 +77,9 @@ export class AsyncReader implements Reader {
     return snapshot
   }
 
+  /**
+   * Whether the next attempt must ask the store first, because the cache would probably repeat the last one's ending.
+   */
   private distrustsCacheAfter({ journal, transaction }: Attempt, ending: Abort): boolean {
     if (contenderIn(transaction)?.turn !== undefined && ending._tag !== "Restart") return false
     if (ending._tag !== "Conflict" && ending._tag !== "WrongGuess") return true
@@ -94,6 +99,7 @@ export class AsyncReader implements Reader {
     return !local && keys.length > 0 && ranges.length === 0 && keys.every(hasValue)
   }
 
+  /** Returns what an attempt has read and fetched before it lines up for a turn. */
   trialRunOf(attempt: AsyncAttempt): TrialRun {
     const { fetch, fetchedIfAny } = attempt.snapshot
     return { reads: expectedAfter(attempt), fetched: fetchedIfAny?.all ?? noReads, isFetching: fetch !== undefined }
@@ -167,6 +173,10 @@ export class AsyncReader implements Reader {
     entry.known = true
   }
 
+  /**
+   * Reads a cell for an attempt that holds no old version: speculatively if a pending commit writes the key or the
+   * attempt speculates already, and else as the store has it. Suspends the operation if the cell is not in memory.
+   */
   private presentCell(attempt: AsyncAttempt, entry: JournalEntry): void {
     const { key } = entry
     this.beginRead(attempt, key)

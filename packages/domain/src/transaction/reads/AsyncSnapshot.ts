@@ -1,4 +1,7 @@
-/** The snapshot of an attempt on a store that answers asynchronously, with all that the reader keeps for that attempt. */
+/**
+ * The snapshot of an attempt on a store that answers asynchronously. It also has all that `AsyncReader` and `Fetcher`
+ * keep for that attempt: its request in flight, and the data that it has fetched.
+ */
 import type { Cell, Entry, Range } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"

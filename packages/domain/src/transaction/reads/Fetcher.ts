@@ -1,5 +1,7 @@
 /**
- * Sends the reads of attempts to the store, and moves their snapshots by the replies.
+ * Sends the reads of attempts to the store, and moves their snapshots by the replies. `AsyncReader` calls `fetch` when
+ * an operation needs data that is not in memory. The data goes into the attempt's snapshot. For a speculative attempt
+ * it goes into the *speculative rows*, a cache that all attempts share (`commits/SpeculativeReads.ts`).
  *
  * An attempt has one request at a time. The request has all reads that the attempt's fibers ask for in one iteration of the
  * scheduler, and those that the attempt is expected to make.
@@ -90,6 +92,7 @@ export class Fetcher {
     return this.loading.size === 0 ? undefined : this.loading.get(loadName(missing))
   }
 
+  /** Sends a request once the attempt's other fibers have stopped adding reads to it. */
   private gatherThenSend(attempt: AsyncAttempt, fetch: Fetch): Effect.Effect<void, StoreError> {
     // Usually the request waits for one iteration, so that other fibers of the attempt can add their reads. A
     // transaction of one operation has no other fibers. A store on this host answers at once, and the wait would only
@@ -102,6 +105,10 @@ export class Fetcher {
     )
   }
 
+  /**
+   * Sends a request. If the store refuses it and several reads share it, succeeds without data: the operations then run
+   * again, and ask in smaller requests.
+   */
   private send(attempt: AsyncAttempt, fetch: Fetch): Effect.Effect<void, StoreError> {
     fetch.isSent = true
     const { behind } = fetch
@@ -118,6 +125,7 @@ export class Fetcher {
     })
   }
 
+  /** Ends a request, and resumes the other fibers that wait for it. */
   private end(attempt: AsyncAttempt, fetch: Fetch, exit: Exit.Exit<void, StoreError>): void {
     attempt.snapshot.fetch = undefined
     for (const name of fetch.loads) if (this.loading.get(name) === fetch) this.loading.delete(name)
@@ -164,6 +172,10 @@ export class Fetcher {
     })
   }
 
+  /**
+   * Chooses how to get the reads of a request: at the snapshot's version, as speculative rows, or together with a check
+   * of the whole read set.
+   */
   private read(attempt: AsyncAttempt, fetch: Fetch): Effect.Effect<void, StoreError> {
     const { snapshot, transaction } = attempt
     const isFar = this.engine.backend.capabilities.reach !== "host"
@@ -192,6 +204,10 @@ export class Fetcher {
       : this.readAtSnapshot(attempt, wanted)
   }
 
+  /**
+   * For a snapshot of which this process can't tell whether it is still valid. An attempt that may hold its version
+   * does so (`Holds.ts`). Any other has the store check its reads.
+   */
   private checkOrHold(attempt: AsyncAttempt, wanted: Reads): Effect.Effect<void, StoreError> {
     return this.holds.whenInDoubt(attempt) ? Effect.void : Effect.asVoid(this.check(attempt, wanted))
   }

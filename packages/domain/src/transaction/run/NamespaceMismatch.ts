@@ -1,3 +1,4 @@
+/** The defect of an operation that runs inside a transaction of another store, or of another partition. */
 interface Labelled {
   readonly partitionLabel: string | undefined
 }

@@ -1,5 +1,7 @@
 /**
- * Lets a body count as a reader in a transaction that only records its result, as a server does for each call of a function.
+ * Keeps a function that only reads from conflicting with writers, although its transaction writes. A server runs each
+ * call of a function in a transaction that also stores the call's outcome. These writes are the *records* here. They
+ * alone would make the commit validate all that the function's body has read.
  *
  * If the body writes nothing, its result is right for its snapshot, whatever commits later. So its reads leave the read
  * set, and the commit validates only those that were made around it.
@@ -21,7 +23,10 @@ export interface OrderedCall {
 class RecordedReader implements Participant {
   static readonly is = typeId(this, "RecordedReader")
   private readonly call: OrderedCall | undefined
-  /** What the body of the current attempt has left: reads that were forgotten, or that need a check. */
+  /**
+   * Set once the body has ended without a write. `forgotten`: its reads have left the read set. `kept`: they stay
+   * there, because the store has not confirmed them yet.
+   */
   reads: "forgotten" | "kept" | undefined = undefined
 
   constructor(call: OrderedCall | undefined) {

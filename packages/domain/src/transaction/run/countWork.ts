@@ -1,3 +1,4 @@
+/** Lets the operations of collections count work that the kernel can't see, so that long loops yield in time. */
 import { asAttempt } from "../kernel/Attempt.ts"
 import type { TxView } from "../kernel/TxView.ts"
 
