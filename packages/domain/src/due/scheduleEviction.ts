@@ -1,4 +1,7 @@
-/** Lets an operation tell its process that a value will expire. */
+/**
+ * Lets an operation of a collection tell its process that a value will expire. `DueWork.ts` then runs the collection's
+ * eviction at that time.
+ */
 import { engineIn } from "../transaction/engine/Engine.ts"
 import { asAttempt } from "../transaction/kernel/Attempt.ts"
 import type { TxView } from "../transaction/kernel/TxView.ts"

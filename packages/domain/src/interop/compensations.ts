@@ -1,5 +1,6 @@
 /**
- * What workflows need of Effect beyond its public interface, and the check that the installed version still has it.
+ * Lets Weft's workflow engine find the compensations of a workflow. That needs internals of Effect, so this file also
+ * checks that the installed version still has them.
  *
  * Effect never tells its engine that a step has a compensation. But while the step runs, the stack of its fiber has the
  * function that will register it. This file runs `withCompensation` once, and remembers the source text of that function,

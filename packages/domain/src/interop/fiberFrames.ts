@@ -1,8 +1,10 @@
 /**
- * Recognizes what Effect has started a fiber for, as a best effort.
+ * Recognizes what Effect has started a fiber for, as a best effort. The guards of this folder use that to refuse shared
+ * work in a transaction, and a wait in a race.
  *
- * Effect does not say it: the lookup of a `Cache` has a parent and its services, just as a fiber of `Effect.all` has. So
- * this file compares a fiber with samples. That works in a minified bundle, too.
+ * Effect does not say it: the lookup of a `Cache` has a parent and its services, just as a fiber of `Effect.all` has.
+ * So this file compares the source text of the functions on a fiber with that of sample fibers, whose kind is known
+ * (`samples.ts`, `Marks.ts`). That works in a minified bundle, too.
  */
 import { sharedByCopies } from "../backend/copies.ts"
 import type { SharedKind } from "./defects.ts"

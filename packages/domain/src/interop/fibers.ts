@@ -1,4 +1,7 @@
-/** Reads and changes the fields of a fiber that Effect does not publish. */
+/**
+ * Reads and changes the fields of a fiber that Effect does not publish, mostly to notice or intercept its interruption.
+ * A later Effect may change these fields, so each engine runs `checkInterruptions` when it opens.
+ */
 import type * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"

@@ -1,6 +1,7 @@
 /**
  * Runs small programs in this copy of Effect, to find the *marks* of the fibers that Weft must recognize. A mark is the
- * source text of a function that Effect has put on a fiber. Ordinary fibers are sampled too, and must not have these marks.
+ * source text of a function that Effect has put on a fiber. Ordinary fibers are sampled too, and must not have these
+ * marks. `fiberFrames.ts` compares the fibers of a program with the samples.
  */
 import * as Cache from "effect/Cache"
 import * as Context from "effect/Context"

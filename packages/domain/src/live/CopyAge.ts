@@ -1,5 +1,6 @@
 /**
- * Knows how long ago the copy of a view was current, and makes readers wait or fail if that is too long.
+ * Enforces the `maxAge` of a view (`View.ts`), which keeps a local copy of what it has read. This class knows how long
+ * ago that copy was current, and makes readers wait or fail if that is too long.
  *
  * A view that hears of no change can't tell a quiet store from a broken stream of changes. So the store must confirm that
  * the copy is current. A view that nobody reads asks for no confirmation, and so costs nothing while it is idle.
@@ -70,6 +71,7 @@ export class CopyAge {
     return Effect.timeoutOrElse(wait, { duration: maxWaitMillis, orElse })
   })
 
+  /** Starts a confirmation in the background, unless one is running or the copy is known to be outdated. */
   readonly #askStore: Effect.Effect<unknown> = Effect.suspend(() => {
     const lastRead = this.#lastRead
     if (this.#isAsking || lastRead === undefined) return Effect.void

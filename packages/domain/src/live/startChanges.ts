@@ -1,4 +1,7 @@
-/** Finds where a user's stream of changes begins. */
+/**
+ * The first step of a user's stream of changes, such as `Store.changes`. It refuses to run inside a transaction, finds
+ * the version at which the stream begins, and tells `listen.ts` that the stream listens.
+ */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../backend/StoreError.ts"
 import type { Version } from "../core/commits/Version.ts"

@@ -49,7 +49,7 @@ export class NeedsEffect {
   }
 }
 
-/** Converts the encoded side of a Schema to bytes and back. */
+/** Converts the encoded side of a Schema to bytes and back. `number` is the schema number for the value's header. */
 export interface Format {
   readonly schema: Schema.Constraint
   readonly toBytes: (encoded: any, number: number) => Uint8Array

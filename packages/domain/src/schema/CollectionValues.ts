@@ -2,6 +2,10 @@
  * Encodes and decodes the values of one collection. Each stored value has the number of the schema that it was written
  * under. So a value may need a migration, or may come from a newer version of the application (`newerValues.ts`).
  *
+ * This process may see only a part of such a newer value. So `decode` *tracks* it: it records that the transaction has
+ * read the value. A later write of the key then counts as an *update*, and a removal together with a copy counts as a
+ * *move*. Both fail if they would lose the unseen part.
+ *
  * | method | how it differs from `decode` |
  * | --- | --- |
  * | `decodeUntracked` | a later write of the key replaces the value, instead of updating it |

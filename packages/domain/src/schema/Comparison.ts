@@ -1,6 +1,13 @@
 /**
  * Compares the Schema of an application with those that a collection was written under. Decides for each of them how
- * the application reads its values, or why it can't. The first rule that applies wins:
+ * the application reads its values, or why it can't. `SchemaRegistry.ts` asks it when a collection opens, and at the
+ * first write. It only computes.
+ *
+ * A stored schema is *retired* once `migrate` has left no value of it, and *in use* if it is neither retired nor
+ * dropped. A *line* separates the shapes before a migration from those after it (`ShapeOrder.ts`). A *migration back*
+ * converts the values of a later release (`Migration.ts`).
+ *
+ * For each stored schema, the first rule that applies wins:
  *
  * 1. The values of the application's own Schema are read as they are.
  * 2. A migration that matches runs, even if the values would also fit without it.
@@ -150,7 +157,8 @@ export class Comparison {
     const { migrations, readThrough } = this.stored.history
     return [
       ...migrations.map(({ from, to }) => ({ from, to: this.#numbered(to) })),
-      // Such a release lies after all schemas that were registered then, even if its Schema equals one of them.
+      // A release that has only read through a migration has no schema number. It lies after all schemas that were
+      // registered then, even if its Schema equals one of them. Adding 0.5 sorts it before the next one.
       ...readThrough.map(({ after, from, to }) => ({
         from,
         to: { shape: to, number: Math.max(this.#withNumber(to, 0).number, after + 0.5) }
@@ -301,6 +309,7 @@ export class Comparison {
     return ShapeOrder.bestFirst(migrations.filter((each) => this.#whyNotMatching(stored, each).length === 0))
   }
 
+  /** Decides how the application reads the values of one stored schema, or why it can't. */
   verdictOn(record: SchemaRecord): Verdict {
     const verdict = this.#compareWith(record)
     if (verdict.reading !== undefined || !this.#isBeforeOwnMigration(record)) return verdict
@@ -324,6 +333,7 @@ export class Comparison {
     )
   }
 
+  /** Compares the kind and the keys of a stored schema, which no migration can change, and then its values. */
   #compareWith(record: SchemaRecord): Verdict {
     const { number } = record
     if (record === this.own) return { number, reading: undefined }
@@ -372,6 +382,7 @@ export class Comparison {
     return `${this.#label} was stored under an incompatible schema (number ${number}):\n${listOf(why)}`
   }
 
+  /** Applies the rules 2 to 6 at the top of this file to the values of a stored schema. */
   #onValues(number: number, description: Description): Verdict {
     const stored = { shape: description.value!, number }
     const own = { shape: this.#declared.description.value!, number: this.#ownNumber }
@@ -490,6 +501,7 @@ export class Comparison {
     return `${start} fail with Undecodable if it ${what}, also after a rollback. To prevent that, write such values only when that release is gone`
   }
 
+  /** The verdict on the values of a newer release that this application can't read. Only reads of such values fail. */
   #newer(number: number, why: ReadonlyArray<string>): Verdict {
     const reading: Reading = {
       how: "refuse",
@@ -501,6 +513,7 @@ export class Comparison {
     return { number, reading, warning, isRetirable: true }
   }
 
+  /** The verdict on old values for which the application has no migration. */
   #needsMigration(stored: ShapeOrder.Numbered, why: ReadonlyArray<string>): Verdict {
     const { number } = stored
     const details = this.#forward.map((each) => this.#unmatched(stored, each)).join("")

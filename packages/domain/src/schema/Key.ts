@@ -60,7 +60,10 @@ const maxCachedKeys = 2048
 /** Converts between a collection's keys and parts of stored keys. */
 export class KeyOf<K> {
   readonly shape: Shape.Shape
-  /** How many parts a prefix needs, so that the keys with it sort by value. Usually 0. */
+  /**
+   * Some parts of a key may not sort by their value (`keyOrder.ts`). A range then needs a `prefix` of this many parts
+   * before it may rely on the order. Usually 0.
+   */
   readonly unorderedParts: number
   readonly label: string
   readonly #primitiveType: string | undefined

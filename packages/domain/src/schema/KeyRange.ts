@@ -62,7 +62,7 @@ export interface Range<K> extends Bounds<K> {
 /** A range of stored keys. Its reader must drop the first `offset` rows, which `limit` includes. */
 export interface SelectedRange extends Commit.Range {
   readonly offset?: number
-  /** Parts that the reader must skip with `readAroundGaps`, in the order of their starts. */
+  /** Sub-ranges that the reader must skip with `readAroundGaps`, in the order of their starts. */
   readonly gaps?: ReadonlyArray<Commit.Range>
 }
 

@@ -3,7 +3,8 @@
  *
  * Each schema has a number, and each value contains the number of its schema. The cell of a schema is never changed or
  * removed, because a running process may still write under that number. All that can change is in one more cell per
- * collection, the `History`. Each *part* of a collection (`ValuePlaces`) has numbers and a history of its own.
+ * collection, the `History`. A *part* of a collection is a further Schema in it, such as that of the results of a job
+ * queue. Each part has numbers and a history of its own.
  */
 import { corrupt } from "../backend/errors.ts"
 import type { Key } from "../core/keys/Key.ts"

@@ -3,9 +3,14 @@
  * collection's other Schemas.
  *
  * Before its first operation on a store, a collection compares its Schema with the stored schemas (`Comparison.ts`).
- * The schema is registered by the first write, in that write's transaction. So if a release is rolled back before it has
- * written, it leaves no schema that could confuse the older release. Later writes read no schema. Only the migrations
- * that convert stored values are recorded at once, because a later release must not read these values without them.
+ * The schema is registered by the first write, in that write's transaction. So if a release is rolled back before it
+ * has written, it leaves no schema that could confuse the older release. Later writes read no schema. Only the
+ * migrations that convert stored values are recorded at once, because a later release must not read these values
+ * without them.
+ *
+ * Each handle has one `Registration`, which is also its `Opening`. A *part* of a collection is a further Schema in it,
+ * such as that of the results of a job queue, and has a `Registration` of its own. A *fence* says whether this process
+ * may still write after a `migrate` or a `drop` (`writeFences.ts`).
  */
 import * as Effect from "effect/Effect"
 import { corrupt, limitExceeded, schemaMismatch, unavailable, undecodable } from "../backend/errors.ts"
@@ -172,6 +177,9 @@ export class Registration {
     return this.description.kind
   }
 
+  /**
+   * Compares the schemas, and fails with the first mismatch. Otherwise keeps the result for this store's operations.
+   */
   #open(purpose: Purpose): Effect.Effect<void, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       const parts = purpose === "use" ? (this.#options.parts ?? []) : []
@@ -590,7 +598,7 @@ export class Registration {
  */
 const isOlderThan = (tx: TxView, { fence }: KnownSchemas): boolean => tx.version < (fence.cell?.version ?? 0)
 
-/** Whether a collection was dropped, and has no successor yet. */
+/** Whether a collection was dropped, and no new collection of that name has been written since. */
 const isFreed = ({ history, records }: Records.StoredSchemas): boolean =>
   records.length > 0 && records.length === history.dropped.length
 

@@ -1,4 +1,6 @@
-/** Copies the nodes of a Schema, for the modules that rewrite one. */
+/**
+ * Copies the nodes of a Schema's AST. `keyOrder.ts`, `json/JsonCodec.ts` and others rewrite Schemas with these helpers.
+ */
 
 type Changes<A> = { readonly [K in keyof A]?: unknown }
 

@@ -1,7 +1,7 @@
 /**
- * Puts the fields of decoded structs into their declared order. `SchemaBinary` writes fields in the order of their ids, which
- * are hashes. If a Schema has no check or transformation, it returns them in that order. A row of CSV or an ETag would then
- * depend on whether the process has written the value or decoded it.
+ * Puts the fields of decoded structs into their declared order, for `Codec.decode`. `SchemaBinary` writes fields in the
+ * order of their ids, which are hashes. If a Schema has no check or transformation, it returns them in that order. A
+ * row of CSV or an ETag would then depend on whether the process has written the value or decoded it.
  */
 import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"

@@ -1,7 +1,10 @@
 /**
- * Makes keys sort by their value. A store sorts the encoded parts, and a Schema's own encoding may have another order: as
- * text, 100 comes before 9. So a part whose type has a known order is stored in a form with that order, whatever its Schema
- * encodes it to.
+ * Makes keys sort by their value. A store sorts the encoded parts, and a Schema's own encoding may have another order:
+ * as text, 100 comes before 9. So a part whose type has a known order is stored in a form with that order, whatever its
+ * Schema encodes it to.
+ *
+ * `Key.ts` calls `sortable` to rewrite the Schema of a key in that way. `unorderedParts` finds the parts whose order is
+ * not known, so that a range which relies on it can be refused.
  */
 import * as BigDecimal from "effect/BigDecimal"
 import * as Effect from "effect/Effect"
@@ -18,8 +21,8 @@ type AST = SchemaAST.AST
 const complement = (digits: string): string => digits.replace(/\d/g, (digit) => String(9 - Number(digit)))
 
 /**
- * A decimal as its sign, its exponent and its digits. For a negative one, both are turned around. Its digits then end with
- * a character above all digits, so that -1.2 sorts after -1.25.
+ * A decimal as its sign, its exponent and its digits. For a negative decimal, the exponent is negated and each digit is
+ * complemented. Its digits then end with a character above all digits, so that -1.2 sorts after -1.25.
  */
 const Decimal = Schema.Tuple([Schema.Int, Schema.Int, Schema.String.check(Schema.isPattern(/^\d+~?$/))]).pipe(
   Schema.decodeTo(

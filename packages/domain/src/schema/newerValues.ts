@@ -80,7 +80,10 @@ export interface Sighting {
   readonly shape: Shape
   /** Makes the error for a write that would lose the rest. */
   readonly loss: () => StoreError
-  /** The two halves of a move. The second one is refused. */
+  /**
+   * Whether the transaction has removed the value, and whether it has written a possible copy. Both together would move
+   * the value and lose its unseen part, so whichever comes second is refused.
+   */
   isRemoved: boolean
   isCopied: boolean
 }

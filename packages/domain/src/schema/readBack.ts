@@ -1,5 +1,6 @@
 /**
- * Finds the part of a value that would not read back as it was written. Most Schemas keep all their values. These don't:
+ * Finds the part of a value that would not read back as it was written. `Codec.ts` and `Key.ts` then refuse the value.
+ * Most Schemas keep all their values. These don't:
  *
  * - `Unknown`, `Any` and `Json` are stored as JSON, which turns a `Date` into a string and `NaN` into `null`.
  * - A union reads a value as the first member that fits, which may be another one.

@@ -1,4 +1,6 @@
-/** Finds the `Redacted` parts of a Schema. */
+/**
+ * Finds the `Redacted` parts of a Schema, so that the secrets in its values can be kept from people who look at them.
+ */
 import type * as Schema from "effect/Schema"
 import type * as SchemaAST from "effect/SchemaAST"
 import * as Secrets from "../core/values/Secrets.ts"
@@ -35,7 +37,10 @@ export const hasRedacted = (root: SchemaAST.AST): boolean => {
   return false
 }
 
-/** Returns a function that finds the secrets in the JSON of a value. A Schema without an end has no shape, and is all secret. */
+/**
+ * Returns a function that finds the secrets in the JSON of a value. A recursive Schema that makes new nodes for ever
+ * has no shape. Its whole value then counts as secret.
+ */
 export const secretsOf = (schema: Schema.Constraint): ((json: Schema.Json) => ReadonlyArray<Secrets.Path>) => {
   try {
     return Secrets.finder(hasRedacted(schema.ast) ? [Shape.toSend(schema)] : [])

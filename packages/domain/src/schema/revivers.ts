@@ -1,3 +1,4 @@
+/** Lists the *revivers* with which `restoreSchema.ts` rebuilds a stored Schema. */
 import * as R from "effect/SchemaRepresentation"
 
 /**

@@ -1,7 +1,7 @@
 /**
- * Finds the values of a collection by their schema numbers, whatever its kind. Cells that are no values, such as
- * counters and index cells, have the number 0. The reads are outside transactions, so they never get priority, and no
- * writer waits for them.
+ * Finds the values of a collection by their schema numbers, whatever its kind. Opening a collection asks here whether
+ * any value of an old schema is left. Cells that are no values, such as counters and index cells, have the number 0.
+ * The reads are outside transactions, so they never get priority, and no writer waits for them.
  */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../backend/StoreError.ts"

@@ -1,4 +1,10 @@
-/** Keeps the body of a transaction from running under a lock that is lost (`LockFences.ts`). */
+/**
+ * Keeps the body of a transaction from running under a lock that is lost. `LockFences.ts` lists the locks that a fiber
+ * holds, and `runTransaction.ts` adds this participant if there are any.
+ *
+ * A held lock has a *record*, a cell that exists until the lock is released or lost. Each attempt reads the records
+ * first. They are then in its read set, so its commit also fails if a lock is lost meanwhile.
+ */
 import * as Effect from "effect/Effect"
 import { concat } from "../core/commits/Reads.ts"
 import type { Attempt } from "../transaction/kernel/Attempt.ts"

@@ -1,6 +1,8 @@
 /**
- * Stops the transactions under a lock when the lock is lost. Every transaction under a lock in a store reads the lock's
- * record before its body runs. If the record is gone, the lock is lost, and the transaction can't continue or commit.
+ * Keeps the list of the locks under which a fiber runs, so that its transactions stop when one is lost. Each entry is a
+ * *fence*. It names the lock's *record*: a cell that exists as long as the lock is held. Every transaction under the
+ * lock reads that record before its body runs (`LockCheck.ts`). If the record is gone, the transaction can't continue
+ * or commit.
  */
 import * as Context from "effect/Context"
 import type { Key } from "../core/keys/Key.ts"

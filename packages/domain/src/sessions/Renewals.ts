@@ -26,7 +26,7 @@ interface Options {
 export class Renewals implements Heartbeats {
   readonly #options: Options
   readonly #periodMillis: number
-  /** When the last acknowledged heartbeat was sent, and when those after it were. */
+  /** When the last acknowledged heartbeat was sent. `#unanswered` has the times at which the later ones were sent. */
   #acknowledgedMillis: number
   #unanswered: Array<number> = []
   /** When `run` should run next. If it runs later, the event loop was blocked. */

@@ -1,4 +1,7 @@
-/** What the sessions of processes and those of clients share: their interface and the check of a lease. */
+/**
+ * The interface of an open session, and the check of its lease. Both kinds of sessions share them: that of a process
+ * (`Sessions.ts`), and one that a server holds for a client (`ClientSessions.ts`).
+ */
 import * as Context from "effect/Context"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"

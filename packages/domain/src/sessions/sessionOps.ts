@@ -1,6 +1,7 @@
 /**
  * Opens, renews and ends sessions, and runs the cleanup after them. A session shows that a process is alive, and
- * records what to release when it dies. Each function is synchronous and is one step of a transaction.
+ * records what to release when it dies. Each function is synchronous and is one step of a transaction. The other files
+ * of this folder decide when to run them, and `core/sessions/SessionCells.ts` describes the cells.
  */
 import { epochOf } from "../core/commits/Version.ts"
 import { prefixEnd, successor } from "../core/keys/Key.ts"

@@ -4,7 +4,8 @@
  * takes effect with that transaction, or not at all.
  *
  * The request has an id like any other. So after a lost response, asking the store for that id gives the outcome of
- * both transactions. It also rejects a request that is still on its way.
+ * both transactions. That question also makes the store reject the request if it is still on its way.
+ * `transactExternally.ts` makes one `ExternalCommit` for each attempt.
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"

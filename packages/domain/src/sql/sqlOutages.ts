@@ -1,6 +1,6 @@
 /**
- * Says whether an error of the user's SQL client is an outage: it tells nothing of the statement, which may succeed
- * later. Weft imports none of these clients, so it knows their errors by their fields. Pure.
+ * Says whether an error of the user's SQL client is an outage. Such an error is not the fault of the statement, which
+ * may succeed later. Weft imports none of these clients, so it knows their errors by their fields. Pure.
  */
 
 type Fields = Readonly<Record<string, any>>
@@ -21,6 +21,7 @@ export const causesOf = (error: unknown): ReadonlyArray<Fields> => {
 const matches = (patterns: ReadonlyArray<RegExp>, text: unknown): boolean =>
   typeof text === "string" && patterns.some((pattern) => pattern.test(text))
 
+/** The SQLSTATE codes of PostgreSQL that count as outages. */
 const outageStates = [
   /^08...$/, // the connection has failed, or PgBouncer has an error
   /^25006$/, // the server is read-only

@@ -1,9 +1,11 @@
 /**
- * Makes expiry serializable. An entry expires without a commit. So one transaction could rely on its end, while another,
- * which has read it a moment earlier, still renews it. Neither would change what the other has read.
+ * Makes expiry serializable. An entry expires without a commit. So one transaction could rely on the entry being gone,
+ * while another, which has read the entry a moment earlier, still renews it. Neither would change what the other has
+ * read.
  *
  * So a transaction that writes also removes the expired entries that it has passed over, in the same commit. Both
- * transactions then read and write the entry, and the later one has a conflict, whatever their clocks say.
+ * transactions then read and write the entry, and the later one has a conflict, whatever their clocks say. Collections
+ * report each such entry by `noteExpiredRead`.
  */
 import * as Effect from "effect/Effect"
 import { isTooLarge } from "../backend/errors.ts"

@@ -1,7 +1,10 @@
 /**
- * Keeps an attempt from seeing a commit beside an entry that had expired before that commit. An attempt reads the time once,
- * but its snapshot may move on. So after each move, all that the attempt takes for alive must still be alive. Otherwise it
- * starts over (docs/internals/CLOCKS.md).
+ * Restarts an attempt if an entry that it has read expires while its snapshot moves (docs/internals/CLOCKS.md). "Live"
+ * means "not expired" here, and has nothing to do with live queries.
+ *
+ * An attempt reads the time once, but its snapshot may move on. It could then see a commit together with an entry that
+ * had expired before that commit, a state that never existed. So collections report the expiry time of each entry that
+ * they return (`noteLiveRead`). After each move, all these times must still lie ahead.
  */
 import { storeMillis } from "../backend/time/storeTime.ts"
 import { typeId } from "../core/typeId.ts"
@@ -13,8 +16,9 @@ import type { TxView } from "../transaction/kernel/TxView.ts"
 import { isRecordedReader } from "../transaction/run/asReader.ts"
 
 /**
- * No priority stops the time, so a slow writer among entries that keep expiring would never end. After so many restarts it
- * keeps its time. It still conflicts with each writer that has relied on the end of an entry (`expiredReads.ts`).
+ * Priority can't keep entries from expiring, so a slow writer among entries that keep expiring would never end. After
+ * so many restarts, the attempt goes on with the time that it has read. It still conflicts with each writer that has
+ * relied on the end of an entry (`expiredReads.ts`).
  */
 const maxExpiryRestarts = 2
 

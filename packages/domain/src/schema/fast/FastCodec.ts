@@ -48,8 +48,8 @@ export class FastCodec implements LateEncoder {
 
   readonly #part: Part
   /**
-   * The `codec` of the values that this has cached. Whoever finds the owner there takes the cached form as it is. So
-   * the owner stands there only if readers can share that form.
+   * What this codec puts into `Value.codec` when it caches a value. A reader that finds the owning `Codec` there takes
+   * the cached form without a copy. So this is the owner only if readers can share that form, and else this object.
    */
   readonly #cachedBy: LateEncoder
 

@@ -1,4 +1,7 @@
-/** Reads what `Writer.ts` writes. Declines all other bytes. */
+/**
+ * Reads the varints, numbers and strings of `SchemaBinary`, for the parts of `FastCodec.ts`. It accepts what
+ * `Writer.ts` writes. For all other bytes it *declines*: it throws, and the caller falls back on `SchemaBinary`.
+ */
 import { powers, toSigned } from "./numbers.ts"
 import { decline } from "./decline.ts"
 

@@ -1,4 +1,7 @@
-/** Writes the varints, strings and sizes of `SchemaBinary` into a buffer. */
+/**
+ * Writes the varints, strings and sizes of `SchemaBinary` into a buffer, for the parts of `FastCodec.ts`. For a value
+ * that it can't write, it *declines*: it throws, and the caller falls back on `SchemaBinary`.
+ */
 import { isShortInteger, PayloadKind, powers, scaleOf, toUnsigned } from "./numbers.ts"
 import { decline } from "./decline.ts"
 

@@ -1,4 +1,7 @@
-/** Which of its three forms `SchemaBinary` chooses for a number: an integer, a short decimal, or a float64. */
+/**
+ * Says which of its three forms `SchemaBinary` chooses for a number: an integer, a short decimal, or a float64.
+ * `FastCodec.ts` must write the same bytes, so its writer and reader repeat that choice.
+ */
 
 /** The kind of a field's payload, stored in the lowest three bits of its tag. */
 export const PayloadKind = { sized: 0, varint: 1, float64: 2, false: 3, true: 4, decimal: 5 } as const

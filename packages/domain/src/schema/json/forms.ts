@@ -1,4 +1,7 @@
-/** Finds out what the JSON of a Schema looks like from outside, and whether two members of a union can look the same. */
+/**
+ * Finds out what the JSON of a Schema looks like from outside, and whether two members of a union can look the same.
+ * `JsonCodec.ts` gives such a member a *mark*: it wraps its JSON as `{ $weft: name, value }`.
+ */
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 

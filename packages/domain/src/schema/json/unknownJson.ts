@@ -1,6 +1,7 @@
 /**
  * Converts a value without a Schema (`Schema.Unknown`) to JSON and back. JSON stays as it is. `undefined`, bigints,
- * dates, bytes and the numbers that JSON lacks get a mark. Everything else is refused, such as a `Map` or a function.
+ * dates, bytes and the numbers that JSON lacks get a *mark*, as in `JsonCodec.ts`: `{ $weft: name, value }`. Everything
+ * else is refused, such as a `Map` or a function.
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"

@@ -1,6 +1,8 @@
 /**
- * Effect writes a zoned time with an offset in whole minutes. Some zones had seconds in theirs, the last one until 1972,
- * so such a time would come back as another instant. This module writes it in UTC, with its zone.
+ * Gives `JsonCodec.ts` an exact JSON form of `DateTime.Zoned`.
+ *
+ * Effect writes a zoned time with an offset in whole minutes. Some zones had seconds in theirs, the last one until
+ * 1972, so such a time would come back as another instant. This module writes such a time in UTC, with its zone.
  */
 import * as DateTime from "effect/DateTime"
 import * as Schema from "effect/Schema"

@@ -1,6 +1,10 @@
 /**
- * Sends the calls of a process to the place where its store is now (docs/internals/MOVES.md). Two rules keep a process
- * from using a place that the store has left, and neither costs a round trip:
+ * Sends the calls of a process to the place where its store is now (docs/internals/MOVES.md). `Store.layer` wraps its
+ * backend in this one, unless the store is in memory or follows moves by itself.
+ *
+ * A *mover* is the program that moves the store. It announces each step in the *fence*, a cell of the old place
+ * (`core/MoveCells.ts`). Two rules keep a process from using a place that the store has left, and neither costs a round
+ * trip:
  *
  * - Each commit checks that the fence has not changed since the process has read it.
  * - The process passes on no reply from an epoch in which it has not read the fence.
@@ -54,7 +58,10 @@ const membersOf = ({ capabilities, external, hasWriterLease, inbox }: Service, m
   inbox
 })
 
-/** Copies by hand, because each spread costs a lone commit a further 1 %. The type notices a missing field. */
+/**
+ * Adds the check of the fence to a request. It copies the fields by hand, because each spread makes a single commit 1 %
+ * slower. `satisfies` notices a missing field.
+ */
 const withCheck = (request: CommitRequest, check: ReadCheck): CommitRequest => {
   if (request.id === undefined) return request
   const { length } = request.reads
@@ -86,7 +93,10 @@ class Forwarding {
   readonly backend: Service
   readonly first: Service
   readonly #where: Whereabouts
-  /** Clients of this process that a move has stopped. Their ids are in no place that this process has not been to. */
+  /**
+   * Clients of this process that a move has stopped. Their commits can only be in places that this process has been to,
+   * so `#outcome` need not look for others.
+   */
   readonly #ownClients = new Set<string>()
 
   constructor(first: Service, scope: Scope.Scope, context: Context.Context<never>) {

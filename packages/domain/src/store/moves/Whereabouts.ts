@@ -1,6 +1,9 @@
 /**
- * Finds out where a store is, by reading its fence, and opens the place to which it moves. `Forwarding.ts` asks only when
- * a reply gives a reason.
+ * Finds out where a store is, and opens the place to which it moves (docs/internals/MOVES.md).
+ *
+ * A *mover* is the program that copies the store to a new place, the *target*. It announces each step in the *fence*, a
+ * cell of the old place (`core/MoveCells.ts`). A *look* is one read of the fence, and what the process does about it.
+ * `Forwarding.ts` asks for a look only when a reply gives a reason: it is from another epoch, or the fence has changed.
  */
 import * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
@@ -77,7 +80,10 @@ export class Place {
   }
 }
 
-/** What a look at the fence has found. `moved`: the mover has not opened the next place yet. */
+/**
+ * What a look at the fence has found. `open`: reads and writes may go on. `fenced`: only reads may. `moved`: the mover
+ * has not opened the next place yet.
+ */
 type Found = "open" | "fenced" | "moved"
 
 /** Before the handover, calls still succeed, and the new place would refuse a process that restarts there. */
@@ -202,8 +208,9 @@ export class Whereabouts {
   })
 
   /**
-   * Objects to a move until this process has reached its target. The objection precedes the next commit of the process.
-   * So once the mover has seen a heartbeat, it knows that the process has answered.
+   * The *roll call* is how a mover learns whether all processes can follow. This stores an objection to the move, and
+   * withdraws it when this process has reached the target. The objection precedes the next commit of the process. So
+   * once the mover has seen a heartbeat, it knows that the process has answered.
    */
   #answerRollCall(fence: Cells.Fence, fenceVersion: Version, base: Version): Effect.Effect<void, StoreError> {
     return Effect.gen({ self: this }, function* () {

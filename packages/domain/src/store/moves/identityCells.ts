@@ -12,12 +12,15 @@ import { DirectWriter } from "./DirectWriter.ts"
 
 type Service = Backend["Service"]
 
-/** Only their versions tell such places apart. */
+/** Stands in for a backend without `place`. Only their versions tell such places apart. */
 const nameless: Place = { name: "" }
 
 export const placeOf = (backend: Service): Place => backend.place?.() ?? nameless
 
-/** `first` has keys to read before its own. With the fence among them, the read follows no move, and waits for none. */
+/**
+ * Reads what identifies the store that a backend has now. `first` has further keys to put at the front of the read. If
+ * the first is the fence of moves, `Forwarding.ts` neither follows a move nor waits for one.
+ */
 export const findStore = (backend: Service, first: ReadonlyArray<Key> = []): Effect.Effect<Found, StoreError> =>
   Effect.map(backend.read({ keys: [...first, originKey], ranges: [] }), ({ cells, version }) => ({
     place: placeOf(backend),

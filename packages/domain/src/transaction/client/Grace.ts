@@ -5,7 +5,7 @@
  * Finalizers run one after the other, in many fibers. With a timer for each, a silent store would hold a program up for
  * the sum of them. So the waits share the *grace period*, and each ends as soon as one of these has used it up:
  *
- * - all waits in a *row*, which follow each other without a long gap, since the store last answered a write;
+ * - all waits in a row (with no gap of `maxGapMillis` between them), since the store last answered a write;
  * - all waits of one interrupted fiber, which matters if the store is only slow;
  * - all of closing.
  *

@@ -1,6 +1,6 @@
 /**
- * Reads a range as a transaction sees it: the entries of the store, merged with the transaction's own writes. `Attempt`
- * and `FrozenRange` use this if the transaction may have written in the range.
+ * Reads a range as a transaction sees it: the entries of the store, merged with the transaction's own writes.
+ * `Attempt.range` uses this if the transaction may have written in the range.
  */
 import type { Entry, Range } from "../../core/commits/Commit.ts"
 import type { Journal } from "../../core/commits/Journal.ts"

@@ -7,10 +7,10 @@
  * snapshot is open. A store in memory needs none, because it tells of each commit at once.
  *
  * The stream has only old values, and only of the collections that the snapshots read. So a snapshot is divided into
- * *parts* (`Parts.ts`): what it has read, and the *reserve*, which is all other keys. The stream *serves* or *follows*
- * a part if it brings all its changes. For a further collection, the stream starts anew at the snapshot's version. That
- * works only while the store remembers that version. So before the store forgets it, the stream begins to follow the
- * reserve, too.
+ * *parts* (`Parts.ts`): one for each collection that it has read, and the *reserve*, a part of all keys for what it may
+ * read later. The stream *serves* or *follows* a part if it brings all its changes. For a further collection, the
+ * stream starts anew at the snapshot's version. That works only while the store remembers that version. So before the
+ * store forgets it, the stream begins to follow the reserve, too.
  *
  * Measured in simulated time, beside 200 transfers a second: a report over 1,500 accounts delays a write by 3 ms. With
  * priority instead of a snapshot, it was 2,675 ms.

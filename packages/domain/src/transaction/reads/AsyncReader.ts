@@ -99,7 +99,10 @@ export class AsyncReader implements Reader {
     return !local && keys.length > 0 && ranges.length === 0 && keys.every(hasValue)
   }
 
-  /** Returns what an attempt has read and fetched before it lines up for a turn. */
+  /**
+   * Returns what an attempt has read and fetched so far. `contention/` predicts from it what the transaction needs in
+   * its turn.
+   */
   trialRunOf(attempt: AsyncAttempt): TrialRun {
     const { fetch, fetchedIfAny } = attempt.snapshot
     return { reads: expectedAfter(attempt), fetched: fetchedIfAny?.all ?? noReads, isFetching: fetch !== undefined }

@@ -1,4 +1,5 @@
 /** The defect of an operation that runs inside a transaction of another store, or of another partition. */
+
 interface Labelled {
   readonly partitionLabel: string | undefined
 }

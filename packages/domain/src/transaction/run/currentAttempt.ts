@@ -1,4 +1,7 @@
-/** Finds the attempt and the engine in which a fiber runs. */
+/**
+ * Finds the attempt and the engine in which a fiber runs. Both are in the fiber's context. Each operation asks here
+ * whether it joins a transaction or must start its own.
+ */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"

@@ -1,6 +1,7 @@
 /**
- * Keeps a pass over a collection out of the read cache. Its cells are used once. They would push out those of the application,
- * and live long enough to reach V8's old generation. With them, `migrate` of a large map needed 600 MB.
+ * Keeps the cells of bulk work, such as `migrate`, out of the read cache. Such work uses each cell of a collection
+ * once. In the cache, these cells would push out those of the application, and live long enough to reach V8's old
+ * generation. A `migrate` of a large map would then need 600 MB.
  */
 import type { Key } from "../../core/keys/Key.ts"
 import { engineIn } from "../engine/Engine.ts"
@@ -9,8 +10,8 @@ import type { TxView } from "../kernel/TxView.ts"
 import { isAsync } from "../reads/AsyncSnapshot.ts"
 
 /**
- * Selects among the keys that an attempt has read or written so far, and among its ranges by their start. They leave the
- * cache when the transaction ends.
+ * Drops keys and ranges from the read cache when the transaction ends. Of all that the attempt has read or written so
+ * far, `isUsedOnce` selects the keys, and the ranges by their start.
  */
 export const evictAtEnd = (tx: TxView, isUsedOnce: (key: Key) => boolean): void => {
   const { readCache } = engineIn(tx).backend

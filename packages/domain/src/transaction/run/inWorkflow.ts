@@ -1,19 +1,23 @@
 /**
- * Lets a workflow refuse what its replays would get wrong: a write outside a step, and whatever a process holds across a
- * suspension. Clients load this, so it imports no engine.
+ * Lets a workflow refuse operations that its replays would get wrong. A write outside a step would be repeated by each
+ * replay. Something that a process holds, such as a lock, would not outlast a suspension. The workflow provides
+ * `InWorkflow`, and such operations ask it first. Clients load this, so it imports no engine.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 
-/** Returns why a fiber of a workflow must not write, or not take what it `holds`. `undefined` if it may. */
+/**
+ * Inside a workflow, a function that returns why the fiber must not go on, or `undefined` if it may. `holds` names what
+ * the fiber wants to take. Without `holds`, the fiber wants to write.
+ */
 export const InWorkflow = /* @__PURE__ */ Context.Reference<((holds?: string) => string | undefined) | undefined>(
   "@weft/domain/InWorkflow",
   { defaultValue: () => undefined }
 )
 
-/** Returns a defect if a workflow refuses that its fiber writes, or takes what it `holds`. */
+/** Returns a defect if the fiber is in a workflow, and `InWorkflow` refuses. */
 export const refuseInWorkflow = (
   fiber: Fiber.Fiber<unknown, unknown>,
   holds?: string

@@ -1,4 +1,8 @@
-/** Runs a transaction inside another one. Each of its options holds, or is refused. */
+/**
+ * Runs a `Tx.transact` that was called inside another transaction. `runTransaction.ts` passes it here, and it becomes a
+ * branch of the attempt (`kernel/branch.ts`). This file applies its options: each one takes effect or is refused, and
+ * none is silently ignored.
+ */
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import { NestedLimits } from "../contention/NestedLimits.ts"

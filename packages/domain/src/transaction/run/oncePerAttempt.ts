@@ -1,3 +1,4 @@
+/** Lets an operation make a choice that stays the same when the operation runs again after a fetch. */
 import type { TxView } from "../kernel/TxView.ts"
 
 /**

@@ -16,13 +16,16 @@ export const withoutTransaction = <R>(context: Context.Context<R>): Context.Cont
   )
 
 /**
- * Runs an effect in transactions of its own, even if the caller is inside one. That is for reads and for Weft's upkeep,
- * such as an opening. To change the user's data, use `withOwnCommits`.
+ * Runs an effect in transactions of its own, even if the caller is inside one. That is for reads and for Weft's own
+ * work, such as opening a collection. To change the user's data, use `withOwnCommits`.
  */
 export const outsideTransactions = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
   Effect.updateContext(self, outsideContext<R>)
 
-/** Returns the context in which `outsideTransactions` runs its effect. A replay does upkeep no harm, so no workflow refuses it. */
+/**
+ * Returns the context in which `outsideTransactions` runs its effect. Such work may safely be repeated by the replay of
+ * a workflow, so this also removes `InWorkflow`.
+ */
 export const outsideContext = <R>(context: Context.Context<R>): Context.Context<R> => {
   const outside = Context.add(hideForeignTransactions(withoutTransaction(context)), IsOutside, true)
   return Context.get(context, InWorkflow) === undefined ? outside : Context.add(outside, InWorkflow, undefined)

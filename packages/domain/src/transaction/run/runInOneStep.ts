@@ -1,4 +1,7 @@
-/** Runs a single operation on a store in memory without the run loop, and so without a new context. */
+/**
+ * The fast path for a single operation on a store in memory. It needs no run loop and no new context.
+ * `runTransaction.ts` tries it first, and takes the general path if it returns `undefined`.
+ */
 import * as Cause from "effect/Cause"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"

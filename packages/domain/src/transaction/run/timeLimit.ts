@@ -16,7 +16,7 @@ import { withoutYield } from "../kernel/withoutYield.ts"
 
 type AnyEffect = Effect.Effect<any, any, any>
 
-/** Receives the transaction once it has begun. */
+/** Shared with the child fiber, which sets `transaction` once that has begun. The time limit reads its result there. */
 export interface Progress {
   transaction: RunningTransaction | undefined
 }
@@ -25,7 +25,7 @@ export interface TimeLimit {
   readonly timeout: Duration.Input
   readonly label: string | undefined
   readonly progress: Progress
-  /** Counts a timeout for the reports. The attempts themselves only see an interruption, which is no call. */
+  /** Counts a timeout for the reports. The attempts themselves only see an interruption, which reports don't count. */
   readonly tally: Tally | undefined
   /** Runs if the caller itself is interrupted, and so receives no result. It requeues what the commit has taken. */
   readonly onAbandoned: Effect.Effect<void>

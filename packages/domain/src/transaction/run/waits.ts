@@ -1,4 +1,7 @@
-/** What an operation that may wait can know and ask for, beyond `retry`. */
+/**
+ * Helpers for the operations of collections that wait for a change, such as the `take` of a queue. The plain way to
+ * wait is to throw `retry` (`kernel/TxView.ts`).
+ */
 import { fencesOf } from "../../sessions/LockFences.ts"
 import { engineIn } from "../engine/Engine.ts"
 import { asAttempt } from "../kernel/Attempt.ts"

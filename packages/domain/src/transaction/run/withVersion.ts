@@ -1,4 +1,7 @@
-/** Runs a transaction and returns its result together with the version of its commit. */
+/**
+ * Runs a transaction and returns its result together with what only the commit can tell: its version, its sums and the
+ * cells that it has taken. `Tx.versioned` uses this, and so do operations that need these facts.
+ */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Taken } from "../../core/commits/Commit.ts"

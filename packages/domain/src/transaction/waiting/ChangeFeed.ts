@@ -188,6 +188,7 @@ export class ChangeFeed {
     return missed.some(({ keys, version }) => keys.some(isRead) && (wakes?.(version, keys.filter(isRead)) ?? true))
   }
 
+  /** Follows the store's stream of changes from `position` on, and opens it again whenever it breaks. */
   private readonly run: Effect.Effect<void, StoreError> = Effect.suspend(() => {
     const { backend, outages } = this.engine
     const changes = Stream.suspend(() =>
@@ -226,7 +227,8 @@ export class ChangeFeed {
       else {
         this.skipTo(change.to)
         hasGap = true
-        // A filter relies on each commit, so it must get none from behind the gap.
+        // A waiter's filter (`wakes`) must see every commit in order, and the gap has skipped some. So such a waiter
+        // wakes now.
         for (const waiter of this.ownWaiters()) if (waiter.wakes !== undefined) this.waiters.wakeNow(waiter)
       }
     }

@@ -82,7 +82,7 @@ export class WaitQueues {
   }
 }
 
-/** Joins a transaction that waits in a wait queue. */
+/** The participant of a transaction that waits in a wait queue (`run/waits.ts`). */
 export class QueuedWait implements QueuedTransaction, Participant {
   static readonly is = typeId(this, "QueuedWait")
   private readonly queues: WaitQueues
