@@ -31,7 +31,7 @@ export interface Head {
 
 export interface LogRow {
   readonly seq: number
-  /** Tag of the row before. If that row has another tag now, it was lost and replaced. */
+  /** Tag of the row before, or zeros in a store's first row. If that row has another tag now, it was lost and replaced. */
   readonly previous: string
   /** A random text that identifies the row. */
   readonly tag: string
@@ -103,7 +103,7 @@ const rowHeaderBytes = 2 * tagBytes + 8
 
 export const encodeRow = ({ body, previous, tag, version }: Omit<LogRow, "seq">): Uint8Array => {
   const bytes = Buffer.allocUnsafe(rowHeaderBytes + body.length)
-  bytes.write(previous + tag, "latin1")
+  bytes.write(previous.padEnd(tagBytes, "\0") + tag, "latin1")
   bytes.writeDoubleBE(version, 2 * tagBytes)
   bytes.set(body, rowHeaderBytes)
   return bytes
