@@ -77,7 +77,7 @@ withPostgres("what PostgreSQL does for Weft", () => {
         assert.isAbove(run.fastInserts, count / 2)
       }
     }).pipe(
-      Effect.provideService(MakeCircuitBreaker, () => Object.assign(new CircuitBreaker(), { isOpen: () => true }))
+      Effect.provideService(MakeCircuitBreaker, () => Object.assign(new CircuitBreaker(), { mayTry: () => true }))
     )
   )
 

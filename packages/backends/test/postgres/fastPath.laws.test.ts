@@ -31,8 +31,8 @@ const probed = () => {
   let tries = { succeeded: 0, failed: 0 }
   let isAlwaysOpen = false
   class Counting extends CircuitBreaker {
-    override isOpen(): boolean {
-      return super.isOpen() || isAlwaysOpen
+    override mayTry(): boolean {
+      return super.mayTry() || isAlwaysOpen
     }
     override succeeded(): void {
       tries.succeeded++

@@ -307,7 +307,7 @@ export class PostgresStore {
     knownClient: string | undefined,
     large: LargeValues
   ): ReadonlyArray<unknown> | undefined {
-    const mayBeFast = this.fastPath.isOpen() && requests[0]?.id?.client === knownClient
+    const mayBeFast = this.fastPath.mayTry() && requests[0]?.id?.client === knownClient
     return mayBeFast ? changesOf(requests, this.options.limits, this.knowledge, large) : undefined
   }
 

@@ -16,7 +16,7 @@ export class CircuitBreaker {
   private nextSkipped = minSkipped
 
   /** Whether the next batch may try the fast path. Call it once for each batch. */
-  isOpen(): boolean {
+  mayTry(): boolean {
     if (this.toSkip === 0) return true
     this.toSkip--
     return false
