@@ -1,6 +1,7 @@
 /**
- * Opens collections by the descriptions of their Schemas that the store keeps. The store keeps no code, so values have
- * their encoded form. `public/Catalog.ts` has the part that users see.
+ * Lists and opens the collections of a store for tools that don't have the application's code, such as the command line
+ * and the web page. It makes each handle from the description of its Schema that the store keeps. The store keeps no
+ * code, so values have their encoded form. `public/Catalog.ts` has the part that users see.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -159,6 +160,7 @@ export const get = (name: string): Effect.Effect<Option.Option<Entry | Unreadabl
     (stored, checks) => (stored.length === 0 ? Option.none() : Option.some(open(name, stored, checks)))
   )
 
+/** Makes the entry of one collection. `stored` has the records of all its Schemas, the newest last. */
 const open = (name: string, stored: ReadonlyArray<Registry.SchemaRecord>, checks: Checks): Entry | Unreadable => {
   let storedKind = ""
   let readable: RestoredSchema | undefined

@@ -41,7 +41,7 @@ export interface Options<Id = Store> {
   readonly store?: StoreKey<Id> | undefined
   /**
    * Requests that may wait at once, over all processes of the store. Counted for each lock with modes, and for all
-   * mutexes and read-write locks together. The next one fails with `LimitExceeded`. Default 100,000.
+   * mutexes and read-write locks together. The next one fails with `Overloaded`. Default 100,000.
    */
   readonly maxWaiters?: number | undefined
 }

@@ -65,7 +65,10 @@ class Failed extends Error {
   }
 }
 
-/** Each `take` has a schedule of its own. So the backoff comes with the error. */
+/**
+ * The retry Schedule of all job queues here. A job queue has one Schedule, but each `take` of Effect brings its own. So
+ * the take computes the backoff, and this Schedule reads it from the error.
+ */
 const retry: Schedule.Schedule<unknown> = Schedule.forever.pipe(
   Schedule.setInputType<unknown>(),
   Schedule.while(({ input }) => !(input instanceof Failed) || input.backoff !== undefined),
@@ -108,7 +111,8 @@ export const layerStore = ({ grace = "10 seconds", name: prefix = "effect/queue"
           yield* run(add(id, element))
         }),
         take: (options) => {
-          // The item of a workflow fails only by an outage or a deploy, and its execution would wait for ever if it were given up.
+          // An *item* is an element that a workflow has put into a `DurableQueue`. Its attempt fails only by an outage
+          // or a deploy. Its execution would wait for ever if the item were given up, so its attempts have no limit.
           const maxAttempts = options.name.startsWith(prefixes.item) ? Infinity : options.maxAttempts
           return run(independently(take(queueOf(options.name), { ...options, maxAttempts }, graceMillis)))
         },
@@ -144,7 +148,10 @@ const failUnconfirmed = (queue: string, id: string) =>
 
 const storeMillis = Operation.make(Store, "now", (tx) => tx.nowMillis())
 
-/** An item that a stop has cut off may have taken effect. Without a checkpoint, its workflow would remove it as not begun. */
+/**
+ * Saves a checkpoint for an item whose handler was interrupted because its worker stops. That handler may have taken
+ * effect. Without a checkpoint, the workflow would remove the item as not begun.
+ */
 const noteBegun = ({ saveCheckpoint }: ItemRun) =>
   Effect.ignore(patiently(Store, Tx.transact(Effect.flatMap(storeMillis, saveCheckpoint))))
 
@@ -183,7 +190,8 @@ const take = (
       )
       const handler = (element: unknown, run: ItemRun) => {
         const { attempts, complete, id } = run
-        // The element was lost in the end, and the queue goes on with the next one, which nobody has asked for.
+        // If the lease of the first element was lost, `process` calls the handler again with the next element. This
+        // take has had its element, so the next one goes back.
         if (isTaken) return requeue
         if (attempts > maxAttempts) return Effect.fail(new Failed("its process has ended at the last attempt"))
         isTaken = true

@@ -57,7 +57,9 @@ const Learned = Schema.Union([
   })
 ])
 
-/** A state, and the time of its limit at which it was written. */
+/**
+ * A state, and when it was written. That time is by the *limit's clock*: the fastest clock that has used this limit.
+ */
 const timed = <S extends Schema.Top>(state: S) => Schema.Struct({ state, atMillis: Schema.Number })
 
 type States<S> = DMap.DMap<string, { readonly state: S; readonly atMillis: number }>
@@ -80,7 +82,7 @@ const updateState = <S, A>(
         const { answer, next } = rule(before?.state, atMillis)
         if (next === undefined) return answer
         const after = { state: next.state, atMillis }
-        // The state expires by the time of its limit, or the process with the fastest clock would find it expired.
+        // The state expires by the limit's clock, or the process with the fastest clock would find it expired.
         if (next.untilMillis === undefined) yield* states.modify(key, () => after)
         else yield* states.set(key, after, { timeToLive: Math.ceil(next.untilMillis - storeMillis) })
         return answer

@@ -1,4 +1,10 @@
-/** Implements `DJobs`, a job queue in a store: adding, running, listing and removing jobs. */
+/**
+ * Implements `DJobs`, a job queue in a store: adding, running, listing and removing jobs.
+ *
+ * `DJobs.make` makes this handle, and `types/JobTypes.ts` documents its methods. Most of them only call a file of
+ * `operations/`. This file itself connects the parts of a worker (`worker/`), and records how each run has ended. A job
+ * is *put off* if its handler has called `run.postpone`.
+ */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -112,7 +118,7 @@ export interface JobsForClients<A, B> {
   readonly cancellations: (seen: number) => Effect.Effect<Cancellations, StoreError, any>
   /** Runs the scheduler's rounds (`Maintenance.ts`) for a client's worker, as each local worker does. */
   readonly schedule: Effect.Effect<never, StoreError, any>
-  /** Runs one look of `declareSchedules`. */
+  /** Checks once whether a declared set of schedules is in force (`keepDeclared.ts`). */
   readonly declare: (
     set: string,
     schedules: ReadonlyArray<DeclaredSchedule<A>>,
@@ -200,7 +206,8 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
           }))
         ),
       end: (id, exit) => leases.end(id, exit),
-      // `end` would record a result that can't be stored as a failure of the run, and the client would see a success.
+      // This does not complete by `end`, which would record a result that can't be stored as a failure of the run, and
+      // the client would see a success.
       acknowledge: (id, result) => leases.acknowledge(id, result, (job) => this.#complete(job, result)),
       recheck: (id, waitedMillis) =>
         Effect.map(
@@ -287,7 +294,10 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
     return stored !== undefined
   }
 
-  /** A job that SQL has added under the id of a run must follow that run. Later it could be dropped as a duplicate. */
+  /**
+   * Relays the inbox before a run ends, if SQL has added a job with the same id. While the run is active, that job is
+   * queued to run after it. If the run had ended in a retry, that job could be dropped as a duplicate.
+   */
   #catchUpBeforeEnd(tx: TxView, { id, key }: ActiveJob<A>): void {
     if (firstPosition(id) === undefined) this.catchUp.before(tx, () => tx.prefetch([key], []), { id })
   }
@@ -301,7 +311,8 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
   #complete(job: ActiveJob<A>, result: B, isRunning = false): Effect.Effect<boolean, StoreError, any> {
     return this.#base.operation("complete", (tx) => {
       job.entry = undefined
-      // The look costs a round trip here, which a queue without jobs from SQL should not pay.
+      // Checking the inbox costs a round trip here. So it is skipped unless this process has relayed a row of this
+      // queue.
       if (!isRunning && this.catchUp.inbox.usedIn.has(tx.store)) this.#catchUpBeforeEnd(tx, job)
       if (isRunning && isDecided(this.#cells.jobWithKey(tx, job.key)?.record ?? job.record)) return false
       return this.#completeIn(tx, [{ job, result }]).length === 0

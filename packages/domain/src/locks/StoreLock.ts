@@ -1,13 +1,14 @@
 /**
  * Locks on paths in a store, for all processes that use it. A lock protects a path and everything below it.
  *
- * Locks are safe even if a process pauses. Every transaction under a lock has the lock's record in its read set, so a
- * process that was declared dead can't commit anything more under it. Its work is interrupted with `LockLost`.
+ * Locks are safe even if a process pauses. A lock has a *record*: the cleanup action that releases it when its session
+ * ends. Every transaction under the lock has that record in its read set, so a process that was declared dead can't
+ * commit anything more under it. Its work is interrupted with `LockLost`.
  *
- * A request is one commit. It writes a record, and a ticket for each node of its paths, all with the same stamp. If no
- * conflicting ticket exists, that commit grants the lock. Otherwise the request waits until the earlier
- * conflicting tickets have gone, without polling. A free lock on a path of depth d costs d range reads, d + 1 puts and d + 1
- * deletes.
+ * A request is one commit. It writes a record, and a ticket for each *node*, which is each of its paths and their
+ * ancestors, all with the same stamp. If no conflicting ticket exists, that commit grants the lock. Otherwise the
+ * request waits until the earlier conflicting tickets have gone, without polling. A free lock on a path of depth d
+ * costs d range reads, d + 1 puts and d + 1 deletes.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -223,7 +224,8 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
     const conflictRanges = lockOps.conflictRanges(this.prefix, nodes)
     return this.makeRequest(nodes, options, (target, requester, cleanup) => {
       const { engine, store, tree } = target
-      // Only while it waits, a request also stores the locks of its scope or its client, because these may be many.
+      // To find deadlocks, the record of a waiting request lists all locks that its caller holds. Those of a scope or a
+      // client may be many, so a request that is granted at once leaves them out.
       const waiting = holding.length === 0 ? cleanup : { ...cleanup, holding: stampsOf(engine, holding) }
       const request = lookingOnce((tx, looks) =>
         looks

@@ -1,5 +1,6 @@
 /**
- * Carries the jobs of one queue from one partition to another, exactly once.
+ * Carries the jobs of one queue from one partition to another, exactly once, for `send` of `Partitions.ts`. A
+ * *partition* is one of several independent stores. `Relay.ts` decides when the jobs are carried.
  *
  * The sender's transaction puts the job into a map of its own partition, the outbox. Any process may then relay it:
  *

@@ -1,4 +1,8 @@
-/** Opens the stores of all partitions. One that does not answer at the start is opened when it is needed. */
+/**
+ * Opens the stores of all partitions, for the Layer of `Partitions.ts`. A *partition* is one of several independent
+ * stores, and its *marker* is the cell that says which partition it is (`marker.ts`). A store that does not answer at
+ * the start is opened when it is needed.
+ */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -30,6 +34,7 @@ export interface PartitionStores<out E> {
 
 const hasStoreFailed = (error: unknown): error is StoreError => StoreError.is(error) && isStoreFailure(error)
 
+/** What this process has of one partition: its store once that is open, and the fiber that opens and verifies it. */
 interface Slot<E> {
   partition?: Markers.Partition
   /** `StoreClient.opened` when the marker was read. A new epoch replaces it. */

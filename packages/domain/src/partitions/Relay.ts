@@ -36,7 +36,10 @@ export const outboxOf = <A>(jobs: DJobs<A, any, any>): Effect.Effect<Outbox<A>, 
 
 export class Relay<E> {
   readonly #stores: PartitionStores<E>
-  /** The relays that run, by source, target and queue, and whether each must look once more. */
+  /**
+   * The relays that run, by source, target and queue. `isNeeded` says that a relay must go through the outbox once
+   * more, because a job was sent meanwhile, or it has failed.
+   */
   readonly #running = new Map<string, { isNeeded: boolean }>()
 
   constructor(stores: PartitionStores<E>) {

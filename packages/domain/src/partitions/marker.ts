@@ -1,6 +1,7 @@
 /**
- * Each partition has a cell that says which one it is. A process with another count, another order or a wrong address
- * would look for keys where they are not, so it is refused.
+ * Writes and checks the *marker* of a partition, for `PartitionStores.ts`: the cell that says which partition a store
+ * is. A process with another count, another order or a wrong address would look for keys where they are not, so it is
+ * refused.
  *
  * The first process marks partition 0, then the others, and then records in partition 0 that all are marked. From then
  * on, a store without a marker is a mistake. Processes may do this at the same time, and may die at any step.
@@ -123,10 +124,11 @@ export const establish = Effect.fnUntraced(function* (
 ) {
   const first = all[0]!
   const isUnmarked = found.every((marker) => marker === undefined)
-  // Before anything is written, so that the count is not fixed by an attempt that fails.
+  // All stores are checked for data before the first is marked. Otherwise a start that fails here would already have
+  // fixed the count.
   if (isUnmarked)
     yield* Effect.forEach(all, (each) => run(each, (tx) => markerIn(tx) ?? refuseData(each, tx)), unbounded)
-  // Read again, because another process may have marked it after this one looked.
+  // Partition 0 is read again, because another process may have marked it since `found` was read.
   const { isNew, ...marker } = yield* isUnmarked ? mark(first, undefined) : verify(first, undefined)
   const unsure = all.filter(({ index }) => index > 0 && found[index]?.set !== marker.set)
   yield* Effect.forEach(unsure, (each) => (isNew ? mark : verify)(each, marker.set), unbounded)

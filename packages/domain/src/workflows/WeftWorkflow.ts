@@ -92,8 +92,9 @@ const inRun = <A, R>(
   )
 
 /**
- * The engine's interface has no errors. Inside a workflow an error ends the run, and elsewhere it is a defect. So it is in
- * a transaction, because a step that waits for data outlives its run.
+ * Runs a call of the store for a method of Effect's `WorkflowEngine`, which can't return errors. Inside a workflow an
+ * error ends the run, and elsewhere it is a defect. It is a defect inside a transaction, too, because a step that waits
+ * for data outlives its run.
  */
 const guarded = Effect.fnUntraced(function* <A, E>(shared: Shared, self: Effect.Effect<A, E, Store>) {
   const run = isInTransaction(yield* Effect.context()) ? undefined : yield* runOf(shared)
@@ -113,7 +114,8 @@ const poll = Effect.fnUntraced(function* ({ executions }: Shared, workflow: Work
 const awaitResult = Effect.fnUntraced(function* ({ executions }: Shared, workflow: Workflow.Any, ref: Ref) {
   const result = yield* executions.results.get(ref)
   if (Option.isSome(result)) return new Workflow.Complete({ exit: yield* decodeExit(workflow, result.value.value) })
-  // A caller that was cut off for longer than `keep` would wait for ever.
+  // A caller may be cut off from the store for longer than `keep`. The execution may then end and expire unseen, and
+  // the caller would wait for ever.
   if ((yield* Tx.attempt).reason === "retry" && !(yield* executions.journal.has([...ref, "start", ""])))
     return yield* Effect.die(
       new Error(`Execution ${ref[1]} of workflow "${ref[0]}" has ended, and its result has expired`)
@@ -160,7 +162,10 @@ const forCallers = (shared: Shared, closed: Effect.Effect<never>): Omit<Workflow
   }
 }
 
-/** Effect would interrupt a child only together with the whole function. So its own `execute` serves only other callers. */
+/**
+ * Makes the `execute` that a workflow calls to start a *child* workflow. Effect's `execute` would interrupt a child
+ * only together with the whole parent, not with the fiber that has lost a race. So it serves only the other callers.
+ */
 const withChildren = (shared: Shared, ofCallers: Engine["execute"]): Engine["execute"] =>
   Effect.fnUntraced(function* (workflow, options): Effect.fn.Return<any, any, any> {
     const { detached = false, discard = false, executionId } = options

@@ -1,4 +1,11 @@
-/** Handles the job of an execution: reads the journal, runs the workflow, and stores how that run has ended. */
+/**
+ * The handler that `WeftWorkflow.ts` gives to the job queue of a workflow. It makes one run of an execution: it reads
+ * the journal, runs the workflow (`run/phases.ts`), and stores how the run has ended.
+ *
+ * A run ends with the execution's result, suspends, or *halts*. A halted execution has failed, and waits until an
+ * operator *resumes* or interrupts it. After any other error the execution *stalls*: its job is retried. The *inbox* of
+ * an execution has the signals and interrupts that no run has moved to the journal yet.
+ */
 import * as Context from "effect/Context"
 import { WebCrypto } from "effect/crypto/WebCrypto"
 import * as Effect from "effect/Effect"
@@ -81,6 +88,7 @@ const load = Effect.fnUntraced(function* (
   return { run, question }
 })
 
+/** Stores the result of the execution, and completes its job in the same commit. */
 const end = Effect.fnUntraced(function* (
   { workflow }: Registered,
   run: WorkflowRun,
@@ -110,6 +118,7 @@ const end = Effect.fnUntraced(function* (
 /** Most steps that the error of a failed execution offers. */
 const maxNamed = 20
 
+/** Stores why the execution has failed, and which steps a resume may repeat. Then fails, so that the job is dead. */
 const halt = Effect.fnUntraced(function* (
   run: WorkflowRun,
   { choices, error, forget, isInCompensation, text }: Halted
@@ -155,7 +164,12 @@ const suspend = Effect.fnUntraced(function* (
   else yield* watch(ref, probes, (wait) => replaceJob({ waitsFor, wait }))
 })
 
-/** A step has its own round of idempotency keys. Other code may make the key of a step, or of the step that it undoes. */
+/**
+ * Returns the *round* of an idempotency key: a number that goes into the key. It grows when a parent starts a child
+ * again, so that the undone steps get new keys (`reopen.ts`). Inside a step, the round is that step's. Code outside a
+ * step may compute the key of a step, and a compensation that of the step that it undoes. Both must get that step's
+ * round.
+ */
 const roundOf = ({ journal, state }: WorkflowRun, key: string): number => {
   // Effect names the signal of an item after its key.
   if (key.startsWith(prefixes.item)) return 0

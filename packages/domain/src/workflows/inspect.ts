@@ -117,7 +117,10 @@ export const recentDefects = Effect.fnUntraced(function* ({ executions, tag }: F
   return { count: ids.length, among: latest.length, streak, id: ids[0]!, last, step: step?.name }
 })
 
-/** Counts the executions that have waited too long for work to end, up to `maxStalled`, and describes the oldest wait. */
+/**
+ * Counts the executions that have waited longer than `settleTime` for a step, a child or an item to stop, up to
+ * `maxStalled`, and describes the oldest wait.
+ */
 export const overdue = Effect.fnUntraced(function* ({ executions, tag }: Found) {
   const nowMillis = yield* now
   const all = yield* executions.unsettled.entries({ prefix: [tag], limit: maxStalled })

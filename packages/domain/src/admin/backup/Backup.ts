@@ -117,7 +117,7 @@ export const toFile = <Id = Store>(
       onlyOutside("A backup"),
       writeAtomically(path, stream(options), (written) => verify(fromFile(written), options))
     ),
-    // A burst of writes may have passed.
+    // The backup could not keep up with the writers. That may have been a burst, which is over by now.
     { while: (error) => error === fellBehind, times: 2 }
   )
 
@@ -232,7 +232,10 @@ export const raiseEpoch = <Id = Store>(options: Pick<Options<Id>, "store"> = {})
 
 const backupHasChanged = (): StoreError => corrupt("The backup had other bytes when it was read a second time")
 
-/** The error of a step would say that nothing was changed. */
+/**
+ * Rewords an error from the middle of a restore. The original says that nothing was changed, but the store is half
+ * replaced.
+ */
 const unfinished = (cause: StoreError): StoreError => {
   const why = cause.reason.message.replace(/ Nothing was [a-z ]+\./, "")
   const message = `The restore is not complete, and no process can use the store. Run it again when this is solved: ${why}`

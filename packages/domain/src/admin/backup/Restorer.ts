@@ -1,11 +1,13 @@
 /**
- * Replaces the contents of a store by the records of a backup, in many transactions:
+ * Replaces the contents of a store by the records of a backup, for `Backup.restore`. That takes many transactions:
  *
- * 1. It sets the marker that keeps processes away (`restoreMarker.ts`). Each later step checks that it is still its own.
+ * 1. It sets the *marker*, a cell that keeps processes away (`restoreMarker.ts`). Each later step checks that no other
+ *    restore has replaced the marker.
  * 2. It begins an epoch above that of the store and that of the backup. Running processes then open their collections
  *    again, and find the marker. All later stamps, fencing tokens and versions are higher than those in the backup.
  * 3. It ends all sessions, and deletes all other cells.
- * 4. It writes the records. Cleanup actions go below the marker, so that no process runs them on a part of the data.
+ * 4. It writes the records. Cleanup actions are *staged*: their keys get the marker's key as a prefix, so that no
+ *    process runs them on a part of the data.
  * 5. It runs the cleanup actions, as if all processes of the backup had died. Then it deletes the marker.
  */
 import * as Effect from "effect/Effect"
@@ -56,12 +58,16 @@ const allKeysExcept = (excluded: ReadonlyArray<Key>): ReadonlyArray<Range> => {
   return ["", ...sorted.map(prefixEnd)].map((start, i) => ({ start, end: sorted[i] ?? prefixEnd("") }))
 }
 
+/** The range of the staged cleanup actions. */
 export const staged: Range = { start: successor(restoreMarker), end: prefixEnd(restoreMarker) }
 
 /** A restore must not erase the record of who changed the store. The server also goes on writing it. */
 const auditPrefixes = [encodePart(auditLog), perCollection.schemas + encodePart(auditLog)]
 
-/** Sessions come first. Otherwise their processes could take locks that nothing would release. */
+/**
+ * What step 3 deletes, in order. Sessions come first. Otherwise their processes could take locks that nothing would
+ * release.
+ */
 export const deletedRanges = [
   keysBelow(prefixes.exists),
   staged,
@@ -152,7 +158,8 @@ export class Restorer {
     const isUsed = hasData(tx)
     const marker = tx.get(restoreMarker)
     const isUnfinished = marker !== undefined
-    // The target of a move may be the only place to which its store can still go.
+    // A move also sets the marker in its target, with a *claim* that names the move. Once that copy is complete, the
+    // old place may be closed for good, so a restore must not overwrite the copy.
     const claim = claimOf(marker && { value: marker })
     if (claim?.isComplete === true) throw awaitsHandOver()
     if (!replace && claim !== undefined) throw notEmpty()
@@ -179,13 +186,17 @@ export class Restorer {
         else tx.set(originKey, before)
       })
       yield* Effect.tapError(backend.raiseEpoch!(Math.max(version, backup.version)), () => Effect.ignore(undo))
-      // On other stores, each process reports that when it reads the fence in the new epoch.
+      // The replaced data counts as lost commits. On a store that follows moves, each process reports that loss itself
+      // when it sees the new epoch. On any other store, the restore reports it.
       if (origin.hasReplaced && backend.capabilities.followsMoves !== true)
         yield* reportLostCommits(backend, { kind: "wentBack" }, (yield* findStore(backend)).version)
     })
   }
 
-  /** An empty store becomes the store of the backup. Any other keeps its identity, as when staging gets the data of production. */
+  /**
+   * Returns the record of which store this place holds after the restore. An empty store becomes the store of the
+   * backup. Any other keeps its identity, as when staging gets the data of production.
+   */
   #originAfter(tx: TxView, backup: Source, isUnfinished: boolean): Origin {
     const value = tx.get(originKey)
     const origin = originOf(value && { value })
@@ -245,6 +256,7 @@ export class Restorer {
     return Effect.asVoid(Effect.repeat(step, { while: (next) => (start = next) < range.end }))
   }
 
+  /** Runs one transaction of the restore. Fails if another restore has replaced the marker. */
   #step<A>(label: string, run: (tx: TxView) => A): Effect.Effect<A, StoreError, any> {
     return Operation.make(this.#store, `restore.${label}`, (tx) => {
       if (tx.versionOf(restoreMarker) !== this.#markerVersion) throw replacedByAnother()

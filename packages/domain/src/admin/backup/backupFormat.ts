@@ -191,7 +191,8 @@ class Decoder {
     const lengths = this.#peek(lengthsBytes)
     if (lengths === undefined) return Effect.undefined
     const length = viewOf(lengths).getUint32(0)
-    // A corrupt length must not fill the memory.
+    // The checksum comes only at the end of the frame. A corrupt length could make the decoder buffer gigabytes before
+    // that, so the length is checked by its flipped copy first.
     if (viewOf(lengths).getInt32(4) !== ~length) return failCorrupt(`is corrupt at byte ${this.#offset}`)
     const frame = this.#peek(lengthsBytes + length + checksumBytes)
     if (frame === undefined) return Effect.undefined

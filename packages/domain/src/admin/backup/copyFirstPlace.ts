@@ -1,9 +1,10 @@
 /**
- * Backs up the old place of a store that has moved, for an operator who has lost the new place.
+ * Backs up the old place of a store that has moved, for an operator who has lost the new place. This is the option
+ * `force` of `Backup.ts`.
  *
  * The old place takes no writes, so its pages are consistent without a stream of changes. It also has a *fence*, the
  * cell that sends processes on to the new place. A server lets a read pass that names the fence as its first key, as
- * the reads of a mover do. So each read here does that.
+ * the reads of `Move.ts` do. So each read here does that.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"

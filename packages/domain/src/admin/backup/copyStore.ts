@@ -1,12 +1,12 @@
 /**
- * Reads a whole store at one version while others write, as records for a backup.
+ * Reads a whole store at one version while others write, as records for a backup (`Backup.ts`) or a move (`Mirror.ts`).
  *
  * It reads pages in key order, each at the store's current version. Meanwhile it follows the change stream. After each
  * page it adds the changes of all keys that it has passed. So the records always give those keys as of one version, and
  * after the last page the whole store.
  *
- * `scan` keeps the version of its first page instead, and needs memory for all changes ahead of it. This needs memory
- * for the changes during one page, however long the backup takes.
+ * The store's `scan` would keep the version of its first page instead, and need memory for all changes to keys that it
+ * has not reached. This module needs memory only for the changes during one page, however long the backup takes.
  *
  * Rows of the inbox appear without a commit, so no change would add one to a page that was read. They are read last, and
  * the version of that read is the version of the backup.
@@ -152,7 +152,8 @@ export const pageReader = (backend: Pick<Backend["Service"], "read">, last = all
         }
       )
     )
-    // A server with local reads may be behind the change stream. Its page would lack changes that are forgotten.
+    // A server that answers reads from its own replica may be behind the change stream. Its page would lack changes
+    // that the buffer has dropped already, so such a page is read again.
     return Effect.filterOrElse(
       page,
       ({ version }) => version >= position.version,

@@ -1,4 +1,4 @@
-/** Writes a file so that it has its name only when it is complete and on the disk. */
+/** Writes a file so that it has its name only when it is complete and on the disk. `Backup.toFile` uses it. */
 import * as Effect from "effect/Effect"
 import * as Hex from "effect/encoding/Hex"
 import * as FileSystem from "effect/FileSystem"

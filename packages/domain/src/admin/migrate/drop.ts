@@ -1,7 +1,8 @@
 /**
- * Removes all cells of a collection, in steps. The first step marks the collection, so that no process opens what is
- * left of it. It also raises the revision, so that no process which has it open can write. The last step marks its
- * schemas as dropped. Their numbers stay taken, because running processes and change streams still know them.
+ * Implements `Migrations.drop` and `reset`, which remove all cells of a collection, in steps. The first step marks the
+ * collection, so that no process opens what is left of it. It also raises the revision, so that no process which has it
+ * open can write. The last step marks its schemas as dropped. Their numbers stay taken, because running processes and
+ * change streams still know them.
  */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -67,7 +68,8 @@ const step = (tx: TxView, name: string, start: Key, limit: number) => {
   const items = tx.range({ start, end: all.end, limit })
   for (const { key } of items) tx.delete(key)
   if (items.length === limit) return { count: limit, next: successor(items.at(-1)!.key) }
-  // The cleanup of a session may have moved an item behind the position.
+  // The cleanup of a dead session may have requeued an item under a key that the drop has passed already. So the drop
+  // ends only with a step that has read from the first key to the last.
   if (start !== all.start) return { count: items.length, next: all.start }
   writeHistory(tx, name, { ...noHistory, droppedIn: history.droppedIn, dropped: records.map(({ number }) => number) })
   for (const [part, stored] of parts)
@@ -75,7 +77,10 @@ const step = (tx: TxView, name: string, start: Key, limit: number) => {
   return { count: items.length, next: undefined }
 }
 
-/** Removes all cells of a range, and returns how many. A transaction that read the inbox would conflict with each new row. */
+/**
+ * Removes all cells of a range, and returns how many. It reads outside the deleting transaction, which would otherwise
+ * conflict with each new row of an inbox.
+ */
 const removeAll = Effect.fnUntraced(function* (store: StoreKey<any>, label: string, range: KeySpan) {
   const { engine }: StoreShape = yield* store
   let removed = 0
@@ -127,7 +132,10 @@ export const dropInSteps = <E, R>(
     return { collection: name, removed, existed: existed || inInbox > 0 }
   })
 
-/** A reset keeps the record of who has changed the store, the rights of its users, and the outcomes of their calls. */
+/**
+ * Whether a collection is a server's own. A reset keeps these: the record of who has changed the store, the rights of
+ * its users, and the outcomes of their calls.
+ */
 const isOfServer = (name: string): boolean => name.startsWith("weft.")
 
 /**

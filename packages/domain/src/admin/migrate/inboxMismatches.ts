@@ -9,8 +9,9 @@ import type { KnownSchemas } from "../../schema/SchemaRegistry.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 
 /**
- * Returns the first error and the first warning. A value of `toSql` was valid once, so it lacks a migration. Any other row
- * may just be wrong, and must not keep the application from starting.
+ * Returns the first error and the first warning. A row that `toSql` made under an older Schema was valid then. So if it
+ * is unreadable now, the application lacks a migration, which is an error. Any other row may just be wrong. That must
+ * not keep the application from starting, so it is a warning.
  */
 export const inboxMismatches = Effect.fnUntraced(function* (inbox: Inbox, { readings }: KnownSchemas) {
   const { name, store } = inbox

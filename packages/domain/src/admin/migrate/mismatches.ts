@@ -39,8 +39,8 @@ const ofIndex = ({ hasServed = false, kind, message }: IndexProblem): Finding =>
 })
 
 /**
- * A bad entry ends only the deploy that brings a new Schema. If it also stopped a restart or a rollback, one entry would
- * cost all requests.
+ * Returns a finding for each unreadable entry. Such an entry stops the start only of a release that brings a new
+ * Schema. If it also stopped a restart or a rollback, one entry would cost all requests.
  */
 const ofEntries = (base: Collection<any>, { comparison }: Findings, maxEntries: number) =>
   Effect.map(unreadableEntries(base, maxEntries), (errors) =>
@@ -64,7 +64,7 @@ export const findingsOf = Effect.fnUntraced(function* <E, R>(
     ...(yield* Effect.forEach(found, ({ lackingMigrations }) => lackingMigrations)).flat()
   ]
   const warnings = found.flatMap((each) => [...each.warnings, ...each.unusedMigrations]).map(warning)
-  // All further steps must open the collection.
+  // The further checks must open the collection, which is impossible if its Schemas don't fit.
   if (refusals.length > 0) return [...refusals.map(error), ...warnings]
   const inbox = catchUpOf(collection)?.inbox
   const indexes = Description.of(collection)?.indexUpkeep

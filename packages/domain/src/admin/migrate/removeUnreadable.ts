@@ -1,4 +1,4 @@
-/** Removes the items of a collection that this process can't read, in short transactions. */
+/** Implements `Migrations.removeUnreadable`: removes the items that this process can't read, in short transactions. */
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -16,7 +16,8 @@ export const removeUnreadableInSteps = Effect.fnUntraced(function* (
   base: Collection<any>,
   { checkKey, prefixes, remove }: Removal
 ): Effect.fn.Return<number, StoreError, any> {
-  // A tuple space with old tuples opens only after `migrate`, which can't finish beside an unreadable one.
+  // A tuple space with old tuples opens only after `migrate`, which can't finish while a tuple is unreadable. So this
+  // opens the collection in a mode for repairs, which accepts old values.
   const opening = base.opening === base.registration ? base.registration.openingTo("repair") : base.opening
   const isUnreadable = (tx: TxView, { key, value }: Item) =>
     !base.values.isReadable(tx, value, key) || Result.isFailure(tryRead(() => checkKey?.(key)))

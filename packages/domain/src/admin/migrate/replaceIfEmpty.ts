@@ -1,5 +1,6 @@
 /**
- * Gives an empty collection the Schema of this process, if it would refuse that Schema otherwise.
+ * Gives an empty collection the Schema of this process, if it would refuse that Schema otherwise. `Migrations.migrate`
+ * tries this before it rewrites anything.
  *
  * One transaction finds no value, marks the stored schemas as dropped, and registers the new one. So no value of an old
  * process can slip in between, and these processes are fenced off as after a drop. Unlike a drop, it removes no cell: a

@@ -1,5 +1,6 @@
 /**
- * Retires the schemas that no value needs, such as that of a release with a typo. Later releases need not fit them.
+ * A step of `Migrations.migrate`: retires the schemas that no value needs, such as that of a release with a typo. A new
+ * release must fit every schema in the store, except the *retired* ones.
  *
  * A value does not need its schema if this process sees all of it, as when it lacks the misspelt field. Such a value only
  * gets this process's schema number. If one value needs a schema, all values of that schema stay as they are.
@@ -37,7 +38,10 @@ export class Retirement {
   readonly #base: Collection<any>
   readonly #opening: Opening<any>
   readonly #valuesPerStep: number
-  /** The schemas that no value has needed so far, by their tags (`ValuePlaces`). */
+  /**
+   * The schemas that no value has needed so far, by their *tags*: the numbers by which stored values name their schema
+   * (`ValuePlaces`).
+   */
   readonly #unneeded = new Map<number, Retirable>()
   #renumbered = 0
 
@@ -108,11 +112,13 @@ export class Retirement {
     return shared.filter((_, i) => isComplete(results[i]!))
   }
 
+  /** The first pass, which writes nothing. Takes a schema out of `#unneeded` if one of these values needs it. */
   #survey(items: ReadonlyArray<Item>): Work<void> {
     const found = this.#base.operation("migrate", (tx) => new Set(this.#movable(tx, items)), this.#opening)
     return Effect.map(found, (movable) => {
       for (const tag of items.filter((item) => !movable.has(item)).map((item) => this.#tagIn(item))) {
-        // This release can't use the collection, so it must change nothing.
+        // A value needs a schema that this release does not fit. So this release can't use the collection, and must
+        // retire nothing.
         if (this.#unneeded.get(tag)?.isBlocking === true) this.#unneeded.clear()
         this.#unneeded.delete(tag)
       }
@@ -135,6 +141,7 @@ export class Retirement {
     return revision
   }
 
+  /** The second pass: gives these values this process's schema number, in short transactions. */
   #renumber(keys: Array<Key>): Work<void> {
     const step = inSmallSteps(this.#valuesPerStep, (limit) =>
       this.#base.operation("migrate", (tx) => ({ limit, count: this.#step(tx, keys.slice(0, limit)) }), this.#opening)
@@ -163,7 +170,10 @@ export class Retirement {
     return items.length
   }
 
-  /** Reads the collection as of one version, because an item of a queue may have moved behind the earlier passes. */
+  /**
+   * Takes the schemas that still have a value out of `#unneeded`. Reads the collection as of one version, because an
+   * item of a queue may have moved to a key that the earlier passes had read already.
+   */
   get #keepThoseWithValues(): Work<void> {
     return Effect.gen({ self: this }, function* () {
       const { engine }: StoreShape = yield* this.#base.store
@@ -175,7 +185,10 @@ export class Retirement {
     })
   }
 
-  /** A mark of a later revision says nothing about the time of this call's scan. */
+  /**
+   * Retires the unneeded schemas that have kept their mark since `revision`. A later mark is another call's. A process
+   * may have written under that schema after this call's scan, so the schema stays.
+   */
   #retire(tx: TxView, revision: number): void {
     const { migratedKey, registration } = this.#base
     const { history } = registration.readStored(tx)

@@ -1,10 +1,12 @@
 /**
- * Rewrites the old values of a collection while other processes use it. A value is old if it needs a migration.
+ * The main step of `Migrations.migrate`: rewrites the old values of a collection while other processes use it. A value
+ * is old if it needs a migration.
  *
  * It keeps no state in the store: a value's schema number says whether it is done. It looks for the first old value,
- * and rewrites all from there to the end. Then it fences off the processes that would write old values. These may have
- * written behind its position, and an item moves there if it returns to its queue. So it looks again, until the whole
- * collection has no old value at one version. Then it retires the old schemas.
+ * and rewrites all from there to the end. Then it fences off the processes that would write old values. Until then,
+ * these processes may have written to keys that it had passed. An item that returns to its queue also moves to such a
+ * key. So it looks again, until the whole collection has no old value at one version. Then it *retires* the old
+ * schemas: later releases need not fit them.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -67,7 +69,10 @@ export class Rewriter<E, R> {
   readonly #opening: Opening<any>
   readonly #valuesPerStep: number
   readonly #onProgress: (progress: MigrateProgress) => Effect.Effect<unknown, E, R>
-  /** Whether the values with a tag (`ValuePlaces`) are to be rewritten. */
+  /**
+   * For each *tag*, whether its values are to be rewritten. A tag is the number by which a stored value names its
+   * schema (`ValuePlaces`). A cell that is no value has the tag 0.
+   */
   readonly #isOld = new Map<number, boolean>([[0, false]])
   readonly #failures = new Map<Key, StoreError>()
   #rewritten: number
@@ -128,8 +133,8 @@ export class Rewriter<E, R> {
   }
 
   /**
-   * Returns the schemas to retire, or `undefined` if there can be no old values. One that is retired now is not among
-   * them. If it is in use again at the end, an old process has started meanwhile.
+   * Returns the schemas to retire, or `undefined` if there can be no old values. A schema that is retired already is
+   * not among them. If that schema is in use again at the end, an old process has started meanwhile.
    */
   #begin(tx: TxView): ReadonlyArray<number> | undefined {
     const { history, records } = this.#base.registration.readStored(tx)
@@ -255,7 +260,8 @@ export class Rewriter<E, R> {
         if (error._tag === "StoreError" && !valueErrors.includes(error.reason._tag)) return Effect.fail(error)
         const half = Math.ceil(keys.length / 2)
         if (keys.length > 1) return Effect.andThen(this.#rewrite(keys.slice(0, half)), this.#rewrite(keys.slice(half)))
-        // Whoever won has probably written the value anew. If not, the next pass finds it.
+        // This is a conflict on one key. The other writer has probably stored the value under the new schema. If not,
+        // the next pass finds it.
         if (error._tag !== "StoreError") return Effect.void
         this.#failures.set(keys[0]!, error)
         return this.#failures.size < maxFailures ? Effect.void : Effect.fail(this.#failed())
@@ -263,7 +269,10 @@ export class Rewriter<E, R> {
     })
   }
 
-  /** Reads single keys, not their range, so it does not conflict with new entries between them. */
+  /**
+   * Rewrites those of the values that are still old, and returns how many. Reads single keys, not their range, so it
+   * does not conflict with new entries between them.
+   */
   #step(tx: TxView, keys: ReadonlyArray<Key>): number {
     tx.prefetch(keys, [])
     const { places } = this.#base.registration

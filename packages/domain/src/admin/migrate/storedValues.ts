@@ -1,4 +1,8 @@
-/** Goes through the stored values of a collection of any kind, and tests whether this process can read them. */
+/**
+ * Goes through the stored values of a collection of any kind, and tests whether this process can read them.
+ *
+ * `Migrations.check` and the steps of `Migrations.migrate` share these functions.
+ */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"

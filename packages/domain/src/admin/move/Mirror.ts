@@ -1,4 +1,8 @@
-/** Copies a store to a target, keeps the copy up to date by the change stream, and compares the two while others write. */
+/**
+ * Copies a store to a target, keeps the copy up to date by the change stream, and compares the two while others write.
+ *
+ * This is the copying part of `Move.ts`. The process that runs the move is the *mover*.
+ */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Stream from "effect/Stream"
@@ -23,6 +27,7 @@ const pagesAhead = 4
 /** Time between two steps of a mirror that only keeps up, in milliseconds. */
 const keepUpMillis = 100
 
+/** Prefixes that are not copied: the state of moves and restores, and priority cells. They concern only one place. */
 const leftBehind = [moves, restoreMarker, shared.priority]
 
 const isCopied = ({ key }: BackupRecord): boolean => !leftBehind.some((prefix) => key.startsWith(prefix))
@@ -102,7 +107,7 @@ export class Mirror {
     return Effect.flatMap(this.#source.confirm, (version) => this.advanceTo(version))
   }
 
-  /** Keeps up during a wait, because the store would forget its commits. */
+  /** Runs `wait`, and goes on copying meanwhile. Otherwise the store could forget commits before they are copied. */
   during(wait: Effect.Effect<void, StoreError>): Effect.Effect<void, StoreError> {
     return Effect.gen({ self: this }, function* () {
       const ended = Effect.timeoutOption(Fiber.join(yield* Effect.forkScoped(wait)), keepUpMillis)

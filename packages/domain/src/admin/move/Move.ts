@@ -1,6 +1,10 @@
 /**
  * Moves a store to another backend while its processes run, for example from a file to PostgreSQL. Writes pause for a
- * moment. As in a failover, holders lose their locks, and running jobs repeat. docs/internals/MOVES.md has the protocol.
+ * moment. As in a failover, holders lose their locks, and running jobs repeat. docs/internals/MOVES.md has the
+ * protocol.
+ *
+ * The *mover* is the process that runs the move. The *fence* is a cell in the old place with the state of the move.
+ * While the fence is up, writers wait. The *handover* then opens the new place.
  */
 import * as Context from "effect/Context"
 import * as Duration from "effect/Duration"
@@ -62,7 +66,10 @@ const maxFencedMillis = 10_000
 /** How long a mover that fails or is interrupted tries to lift its fence, in milliseconds. */
 const liftMillis = 5_000
 
-/** A mover reads nothing from a cache. One that held a whole page could begin pretenuring (`shortLived.ts`). In bytes. */
+/**
+ * The size of a mover's read cache, in bytes. A mover never reads from it. If the cache kept whole pages alive, V8
+ * could begin to allocate all cells as long-lived objects, which it frees late (`shortLived.ts`).
+ */
 const cacheBytes = 16 * 1024
 
 const open = Effect.fnUntraced(function* <E, R>(layer: Layer.Layer<Backend, E, R>) {
@@ -129,7 +136,8 @@ export const run = <E, R>(options: Options<E, R>): Effect.Effect<Summary, StoreE
 /** Takes all steps up to the point of no return. Returns when the fence went up. */
 const leave = Effect.fnUntraced(function* (mover: Mover, name: string) {
   const { begin, force, source, target } = mover
-  // Writers may wait at the fence of a dead mover, so this precedes the checks.
+  // An earlier mover may have died with its fence up, so that writers wait. Taking over lifts that fence, so it comes
+  // before the checks, which may be slow or fail.
   if (source.fence !== undefined) yield* source.takeOver(name)
   const onChecked = yield* begin("check")
   yield* target.refuseIfInUse(source)
@@ -161,7 +169,10 @@ const leave = Effect.fnUntraced(function* (mover: Mover, name: string) {
   return fencedMillis
 }, Effect.scoped)
 
-/** `add_job` takes no lock, so a SQL transaction that is open when the inbox closes may still add a row. */
+/**
+ * Stops SQL from adding jobs, and copies the inbox. `add_job` takes no lock, so a SQL transaction that is open when the
+ * inbox closes may still add a row. So this waits for those transactions before it copies.
+ */
 const closeInbox = Effect.fnUntraced(function* (source: Source, mirror: Mirror) {
   if (source.backend.external === undefined) return
   yield* source.closeInbox
@@ -179,7 +190,10 @@ const lift = (source: Source): Effect.Effect<void> =>
     Effect.catch(() => Effect.logWarning("Writers may still wait for this move. Run it again, or cancel it"))
   )
 
-/** The new epoch of the old place stops its readers and streams. Only then may the new place take a write. */
+/**
+ * Begins a new epoch in the old place, then opens the new place. That epoch stops the readers and streams of the old
+ * place. Only then may the new place take a write.
+ */
 const handOver = Effect.fnUntraced(
   function* ({ begin, source, target }: Mover) {
     yield* begin("handOver")

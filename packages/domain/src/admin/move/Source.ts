@@ -56,7 +56,7 @@ export class Source {
 
   /** Returns the store's version. Fails if the fence or the epoch has changed. */
   get confirm(): Effect.Effect<Version, StoreError> {
-    // A server with local reads may be behind.
+    // A server that answers reads from its own replica may be behind, so this reads until it has caught up.
     const read = Effect.repeat(this.#read, { until: ({ version }) => version >= this.version })
     return Effect.flatMap(read, ({ cells: [cell], version }) => {
       const isSame = (cell?.version ?? 0) === this.fenceVersion && epochOf(version) === epochOf(this.version)
@@ -71,7 +71,10 @@ export class Source {
     )
   }
 
-  /** Returns the arrivals of this move and of all earlier ones. */
+  /**
+   * Returns the *arrivals* of this move and of all earlier ones, for the target. An arrival is a cell that records that
+   * a mover has brought the store to a new place.
+   */
   get arrivals(): Effect.Effect<ReadonlyArray<BackupRecord>, StoreError> {
     return Effect.map(this.backend.read({ keys: [Cells.fence], ranges: [Cells.arrivals] }), ({ ranges }) => [
       ...ranges[0]!.map(({ cell, key }) => ({ key, value: cell.value })),
@@ -86,12 +89,18 @@ export class Source {
     return Effect.andThen(this.#set(idle, [{ _tag: "Delete", key: Cells.sqlFence }]), this.tellSql)
   }
 
-  /** Applies the fence of SQL. If that stands, waits for the SQL transactions that are open. */
+  /**
+   * Makes the database's `add_job` follow the cell `sqlFence`, which closes the inbox. If the inbox is closed, waits
+   * for the SQL transactions that are open.
+   */
   get tellSql(): Effect.Effect<void, StoreError> {
     return this.backend.external?.awaitOpen ?? Effect.void
   }
 
-  /** Fails once a restore has begun, which would go on in the target without its marker. */
+  /**
+   * Writes the next state of the move into the fence. Fails once a restore has begun: the marker of a restore is not
+   * copied, so the target would serve a half restored store.
+   */
   enter(state: Exclude<Cells.Fence["state"], "idle">, undoes?: string): Effect.Effect<void, StoreError> {
     return this.#set({ ...this.fence!, state, undoes }, [], [{ key: restoreMarker, version: 0 }])
   }

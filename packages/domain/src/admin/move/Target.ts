@@ -1,5 +1,6 @@
 /**
- * The new place of a move, as the mover fills it (`Move.ts`). docs/internals/MOVES.md has the protocol.
+ * The new place of a move, as the *mover* fills it: the process that runs `Move.ts`. docs/internals/MOVES.md has the
+ * protocol.
  *
  * As in a restore, the cell `restoreMarker` keeps processes away until the copy is complete. Each step checks that this
  * *marker* is still the one that this mover has written. Unlike a restore, a move keeps the sessions. So a lock stays
@@ -79,15 +80,17 @@ export class Target {
   }
 
   /**
-   * Takes the inspected target, and empties it. An older mover may get here late, and must not delete the copy of a newer
-   * one. So it confirms its fence between reading the marker and replacing it.
+   * Takes the inspected target, and empties it. An older mover may get here late, and must not delete the copy of a
+   * newer one. So a mover confirms that it still owns the move (`Source.confirm`) between reading the marker and
+   * replacing it.
    */
   claim(source: Source): Effect.Effect<void, StoreError> {
     return Effect.gen({ self: this }, function* () {
       yield* source.confirm
       const wasFree = this.#markerVersion === 0
       yield* this.#mark(source.fence!, false)
-      // A cancel that came just before the marker has not seen it, and no later move could use this target.
+      // If the move was cancelled just before the marker was set, the cancel has not removed the marker. No later move
+      // could then use this target, so the mover checks again, and removes the marker itself.
       if (wasFree) yield* Effect.tapError(source.confirm, () => Effect.ignore(this.release))
       // Each copied cell gets a version above all of the source. Otherwise a saved version could match a newer value.
       yield* this.#raiseEpoch(Math.max(source.version, this.#version))
@@ -106,7 +109,10 @@ export class Target {
     return Effect.andThen(this.checkSizes(records), steps)
   }
 
-  /** Puts the cleanup actions of sessions in their place, and records that the target has everything, and which store. */
+  /**
+   * Ends the copy. Cleanup actions were copied under the marker's prefix, so that no process would run them, and now
+   * get their real keys. Then this records that the target has everything, and which store it holds.
+   */
   complete(source: Source): Effect.Effect<void, StoreError> {
     const unstage = ({ key, value }: BackupRecord) => [
       { key, value: undefined },
@@ -174,6 +180,6 @@ export const raiseEpoch = (backend: Backend["Service"], above: Version): Effect.
   withRetries(() => backend.raiseEpoch!(above)).pipe(
     Effect.andThen(backend.read({ keys: [Cells.fence], ranges: [] })),
     Effect.map(({ version }) => version),
-    // A server with local reads may be behind.
+    // A server that answers reads from its own replica may be behind, so this reads until it has caught up.
     Effect.repeat({ until: (version) => epochOf(version) > epochOf(above) })
   )

@@ -1,4 +1,7 @@
-/** The reasons to refuse a move. `Target.ts` refuses a target that is in use. */
+/**
+ * The checks by which `Move.run` refuses a move: the target is unfit, or a process could not follow the store there.
+ * `Target.ts` refuses a target that is in use.
+ */
 import * as Effect from "effect/Effect"
 import type { Backend } from "../../backend/Backend.ts"
 import { invalidInput } from "../../backend/errors.ts"
@@ -19,7 +22,7 @@ import type { Source } from "./Source.ts"
 
 type Service = Backend["Service"]
 
-/** A wait for other processes looks so often, and gives up after the second time, in milliseconds. */
+/** A wait for other processes reads every `pollMillis`, and gives up after `maxWaitMillis`. */
 const pollMillis = 100
 const maxWaitMillis = 10_000
 
@@ -117,14 +120,20 @@ export const refuseUnfit = Effect.fnUntraced(function* (from: Service, to: Servi
   )
 })
 
-/** Waits until each session has sent a heartbeat since the copy was announced. One that stays silent counts as dead. */
+/**
+ * The *roll call*: waits until each session has sent a heartbeat since the copy was announced. Its process then knows
+ * of the move, and can object. A session that stays silent counts as dead.
+ */
 export const awaitRollCall = ({ backend, fenceVersion }: Source): Effect.Effect<unknown, StoreError> => {
   const read = backend.read({ keys: [], ranges: [SessionCells.rangeOf(SessionCells.prefixes.heartbeat, undefined)] })
   const answered = poll(read, ({ ranges }) => ranges[0]!.every(({ cell }) => cell.version > fenceVersion))
   return Effect.delay(answered, minRollCallMillis)
 }
 
-/** Names the processes that have not reached the target. Fails unless the move is forced. */
+/**
+ * Fails if a process has an *objection*: a cell by which it says that it has not opened the target. A forced move only
+ * logs these processes.
+ */
 export const refuseIfObjected = Effect.fnUntraced(function* ({ backend, fence }: Source, force: boolean) {
   const read = Effect.map(backend.read({ keys: [], ranges: [Cells.objections] }), ({ ranges }) =>
     ranges[0]!.map(({ cell }) => Cells.objectionOf(cell))

@@ -1,6 +1,7 @@
 /**
- * Makes sizes, totals and indexes agree with the entries again, after a salvage has lost any cells of a store. Synchronous.
- * No process may have the store open. docs/internals/COLLECTIONS.md lists the keys.
+ * Makes sizes, totals and indexes agree with the entries again, after a *salvage*: the copy of what is still readable
+ * in a corrupt store, which may lack any cell. Synchronous. No process may have the store open.
+ * docs/internals/COLLECTIONS.md lists the keys.
  *
  * A salvage can't tell which cells it has lost, so this trusts no derived cell. It has no code of the application either.
  * So it removes the indexes and totals of maps, and their next user builds them as it builds new ones.
@@ -179,7 +180,10 @@ const jobs: Rebuild = (collection) => {
   }
 }
 
-/** Each tuple needs an entry in the index of mask 0. Takers build the other indexes. */
+/**
+ * Repairs a tuple space. It has an index for each *mask*: a set of fields by which takers search. Each tuple needs an
+ * entry in the index of mask 0, which has no field. The other indexes are marked as unbuilt, and takers build them.
+ */
 const tuples: Rebuild = (collection) => {
   const { cells, index, items } = collection
   for (const { key } of collection.within(masksPrefix(collection.meta()))) cells.set(key, buildingValue)
@@ -221,8 +225,8 @@ const provenKind = (collection: Salvaged): Rebuild | undefined => {
 }
 
 /**
- * Writes the counters of each kind, which the other kinds ignore. If a repair would harm another kind, the counter gets a
- * value that is no counter instead, and each use of it fails.
+ * For a collection of unknown kind. Writes the counters of each kind, which the other kinds ignore. If a repair would
+ * harm another kind, the counter gets a value that is no counter instead, and each use of it fails.
  */
 const everyKind: Rebuild = (collection) => {
   const { cells, index, items } = collection

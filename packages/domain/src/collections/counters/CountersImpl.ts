@@ -1,4 +1,7 @@
-/** Implements `DCounter.byKey`. */
+/**
+ * Implements `DCounter.byKey`. A counter that expires has a *period*: a second cell with its expiry time
+ * (`CounterCells.ts`).
+ */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
@@ -57,7 +60,10 @@ export class CountersImpl<K> implements ByKey<K, any> {
     return counter
   }
 
-  /** A counter expires without a commit. So for one that expires later, this asks to wake the transaction then. */
+  /**
+   * Whether a counter has not expired. Expiry is no commit, and so would wake no waiting transaction. So for a counter
+   * that expires later, this asks to wake the transaction at that time.
+   */
   #isLive(tx: TxView, counter: Counter, period = this.#cells.periodOf(tx, counter)): boolean {
     if (period === undefined || !hasExpired(tx, period.endMillis)) return true
     this.#base.relyOnEnd(tx, { key: counter.period, value: tx.get(counter.period)! })
@@ -71,7 +77,9 @@ export class CountersImpl<K> implements ByKey<K, any> {
     this.#base.values.registerSchema(tx)
     const endMillis = this.#base.expiry(tx, options?.timeToLive)
     const { known } = counter
-    // Another process has probably begun a period that is missing or over, and the commit would conflict.
+    // `assume` saves the read of the period: it guesses that the cell is as this process last saw it, and the commit
+    // checks that. If the period is over, or is needed and unknown, another process has probably begun a new one. The
+    // guess would then cost a conflict, so the cell is read.
     const isLikely = known === undefined ? endMillis === undefined : known.period.endMillis > tx.nowMillis()
     if (isAlone && isLikely) assume(tx, counter.period, known?.cell)
     const period = cells.periodOf(tx, counter)
@@ -105,6 +113,7 @@ export class CountersImpl<K> implements ByKey<K, any> {
       })
     })
 
+  /** `addAndGet` outside a transaction. It doesn't read the counter, and takes the sum from the commit's response. */
   #addAndGetAlone(key: K, delta: number, options: SetOptions | undefined): Effect.Effect<number, StoreError, any> {
     const add = (tx: TxView) => {
       const counter = this.#counterOf(tx, key)
@@ -119,8 +128,9 @@ export class CountersImpl<K> implements ByKey<K, any> {
   }
 
   /**
-   * The response to a commit that was sent twice lacks the sum. The present count may include later additions, so two
-   * callers could get the same number. The change feed has the right one.
+   * Returns the count right after the commit `version`. This is for a commit that was sent twice, whose response lacks
+   * the sum. The present count may include later additions, so two callers could get the same number. The change feed
+   * has the right one.
    */
   #countAfter(version: Version, count: Key): Effect.Effect<number, StoreError, any> {
     return Effect.gen({ self: this }, function* () {

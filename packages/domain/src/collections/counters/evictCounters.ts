@@ -1,4 +1,7 @@
-/** Removes expired counters by key. `CounterCells.ts` describes their cells. */
+/**
+ * Removes expired counters of `DCounter.byKey`, for their handle and for sweeps. `CounterCells.ts` describes their
+ * cells.
+ */
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"

@@ -237,6 +237,7 @@ class Impl<A> implements DDoc<A, any> {
     return this.#join(items, (codec, value, key) => this.#base.values.decode(tx, value, key, codec))
   }
 
+  /** Records that the transaction has read past a leaf that only a newer release knows. */
   #noteUnknown(tx: TxView, { key, value }: Item): void {
     let around = this.#location.node
     for (const part of decodeFrom(key, this.#location.prefix.length) as ReadonlyArray<string>) {
@@ -389,8 +390,8 @@ class Impl<A> implements DDoc<A, any> {
     this.#base.operation("update", (tx) => this.#update(tx, this.#base.values.callOnce(f, this.#read(tx))))
 
   /**
-   * Whether this transaction has read leaves in this part of which it sees only some, or a whole object of which its
-   * migration back drops something.
+   * Whether this transaction has read data of a newer release here, and has seen only some of it: leaves that this
+   * Schema lacks, or an object from which a `migrationBack` drops something. `set` must then keep the unseen rest.
    */
   #isReadInPart(tx: TxView): boolean {
     return newerReads.of(tx)?.has(this.#base.items) === true || newerReads.below(tx, this.#location.prefix).length > 0

@@ -1,4 +1,7 @@
-/** Implements `DQueue` and `DPriorityQueue`, queues in a store. */
+/**
+ * Implements `DQueue` and `DPriorityQueue`, queues in a store. `makeQueue.ts` makes this handle, and `QueueTypes.ts`
+ * documents its methods. The keys are in `QueueCells.ts`, and takes that must be acknowledged in `QueueDeliveries.ts`.
+ */
 import * as Arr from "effect/Array"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"

@@ -243,7 +243,8 @@ export const make = <S extends Schema.Constraint, Id = Store>(
 ): DTopic<S["Type"], Id | S["DecodingServices"] | S["EncodingServices"]> => {
   checkFeatures("DTopic.make", options, ["migrations", "timeToLive"])
   const { store, timeToLive = "7 days", value } = options
-  // Which messages a sweep passes as long-lived depends on the handle's time to live (`Retention.ts`).
+  // An eviction skips the messages that expire later than a message published now would (`Retention.ts`). So it needs
+  // the handle's time to live.
   const hooks: Hooks = { evict: eviction(() => retention.evict, { isByTimeToLive: true }) }
   const base = new Collection<S["Type"]>({ ...options, timeToLive, name, kind: "DTopic", value: codecOf(value) }, hooks)
   const retention = new Retention(base)
@@ -360,8 +361,9 @@ class Impl<A> implements DTopic<A, any> {
   }
 
   /**
-   * Returns the cursor of a position. A position may lack its tag, for example if the application has stored it as a
-   * key. It then stands for whichever message has its stamp, so this takes the tag from that message.
+   * Returns the cursor of a position. A position has a stamp and a *tag*, which tells apart the messages of different
+   * stores (`Cursor.ts`). It may lack its tag, for example if the application has stored it as a key. It then stands
+   * for whichever message has its stamp, so this takes the tag from that message.
    */
   #withTag(tx: TxView, position: Stamp): Cursor {
     const stamp = this.#cursorAt(position)
@@ -404,8 +406,8 @@ class Impl<A> implements DTopic<A, any> {
     const { items } = this.#base
     if (cursor <= this.#retention.removedUpTo(tx)) return false
     const [next] = tx.range({ start: items + cursor, end: this.#itemsEnd, limit: 1 })
-    // A sweep may have removed the cursor's message from the middle of the topic. A sweep leaves the last of the
-    // expired messages, so the next message is then an expired one.
+    // An eviction may have removed the cursor's message from the middle of the topic. It leaves the last of the expired
+    // messages, so the next message is then an expired one.
     if (next !== undefined && (next.key === items + cursor || this.#base.isExpired(tx, next.value, next.key)))
       return false
     if (epochOfCursor(cursor) < tx.epoch) return true
@@ -464,7 +466,10 @@ class Impl<A> implements DTopic<A, any> {
       Stream.unwrap
     )
 
-  /** Moves the start of a reader back before the messages that this process has published during the search for it. */
+  /**
+   * Runs the search for the start of a reader that begins "now". If this process publishes during the search, the
+   * result may lie after those messages, and the reader would miss them. So this moves the start back before them.
+   */
   #beforeOwnMessages(search: Effect.Effect<{ cursor: Cursor; epoch: number }, StoreError, any>) {
     return Effect.gen({ self: this }, function* () {
       const { items, store } = this.#base
@@ -529,7 +534,7 @@ class Impl<A> implements DTopic<A, any> {
     return Effect.as(create, this.subscription(name))
   }
 
-  /** Reports tell how far a subscription is usually behind. */
+  /** Records a read and the age of its message, so that reports can tell how far a subscription is usually behind. */
   #countRead(tx: TxView, subscription: string, { tag }: Stamp): void {
     const tally = reporterOf(tx)?.part("take", this.name, subscription)
     tally?.call()

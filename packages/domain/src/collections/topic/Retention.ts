@@ -3,8 +3,8 @@
  *
  * Messages usually expire in the order in which they were published, so they are removed from the front. After the time
  * to live was shortened, the messages at the front are *long-lived*: they expire after later messages. Those later
- * messages would then stay in the store. So a *sweep* passes the long-lived messages, and removes the expired messages
- * behind them.
+ * messages would then stay in the store. So a *sweep*, which here means a walk through the topic, passes the long-lived
+ * messages, and removes the expired messages behind them.
  *
  * A reader learns that it has missed messages when it finds an expired message. So a sweep leaves the last message of
  * each run of expired messages.

@@ -2,6 +2,8 @@
  * Takes, changes and releases locks for the client of a server, under the client's session (`ClientSessions.ts`). All
  * state is in the store, and each function is idempotent for its request id. So any server can continue what another
  * one has begun.
+ *
+ * A *record* is the cleanup action of one request in its session. Its key ends with the request's stamp.
  */
 import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
@@ -159,7 +161,8 @@ export const upgrade = <Id>(
         )
   )
   const others = { id: client.id, holding: client.holding.filter((other) => other !== stamp) }
-  // Another server may have completed the upgrade meanwhile. Then its reservation is gone, but the lock is not.
+  // Another server may have completed the upgrade meanwhile. The upgrade's own record is then gone, which looks like a
+  // lost lock. The second attempt finds out whether the lock is still there.
   return request(
     store,
     tree,
@@ -182,7 +185,8 @@ export const downgrade = <Id>(
       if (abandoned !== undefined) end(tx, session, "lock", abandoned)
       const record = recordIn(tx, Cells.treePrefix(tree), key)
       if (record === undefined) return false
-      // A copy must not undo a later upgrade.
+      // This request was applied before, and the client has sent it again. Applying it twice could undo a later
+      // upgrade.
       if (ClientRequests.find(tx, session, id) !== undefined) return true
       const uncovered = Rules.uncovered(record.nodes, nodes).at(-1)
       if (uncovered !== undefined) throw lockErrors.notCovered(labelOf(tree), uncovered.node)

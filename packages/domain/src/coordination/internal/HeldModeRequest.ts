@@ -1,4 +1,10 @@
-/** A request for a semaphore or for a lock with custom modes, which this process holds in a store, or waits for. */
+/**
+ * A request for a semaphore or for a lock with custom modes, which this process holds in a store, or waits for.
+ * `StoreModeLock.ts` queues the request and then makes this object, which waits for the grant and releases it.
+ *
+ * The *record* of a request is its cleanup action in the session. The *nonce* is a name that the process gives the
+ * request, by which it finds the record if the stamp is unknown.
+ */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Key } from "../../core/keys/Key.ts"
@@ -58,10 +64,13 @@ export abstract class HeldModeRequest<Id> extends HeldRecord<Id> {
   }
 }
 
-/** A request for a semaphore waits in line, as one for a tree lock does. */
+/**
+ * A request for a semaphore. As with a lock on paths, it is granted once enough earlier requests are gone, which needs
+ * no commit.
+ */
 export class HeldPermits<Id> extends HeldModeRequest<Id> {
   private readonly demand: Demand
-  /** Learns whether a read has found nobody ahead. */
+  /** Called after each read of the queue, with whether no other request is ahead. */
   private readonly onLook: (isAlone: boolean) => void
 
   constructor(held: Options<Id>, demand: Demand, onLook: (isAlone: boolean) => void) {

@@ -1,6 +1,6 @@
 /**
- * Semaphores and locks with custom modes between the processes of a store. Each mode has a function that says with which
- * holders it is compatible. A semaphore is such a lock with one mode.
+ * Implements `Coordination.modes` and, through `semaphore.ts`, `Coordination.semaphore`. Each mode has a function that
+ * says with which holders it is compatible. A semaphore is such a lock with one mode.
  *
  * A request is one commit, which also grants it if the queue is empty. Otherwise the request waits as
  * `HeldModeRequest.ts` says. Nothing polls. A release is one commit.
@@ -178,7 +178,8 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
     const { queue, shared, store } = this
     const { client, engine, nonce, session } = requester
     const held = { label: queue.label, store, engine, session, stamp, owner, queue, nonce }
-    // The functions of a client's modes may be answers of that client, which must not decide for others.
+    // A grant may also grant the requests behind it, by the compatibility functions. For a client of a server, these
+    // functions may only replay that client's answers, which must not decide for others.
     if (queue.permits === undefined) return new HeldCustomMode(held, client === undefined)
     const onLook = (isAlone: boolean) => void (isAlone ? shared.delete(engine) : shared.add(engine))
     return new HeldPermits(held, { weight, permits: queue.permits }, onLook)

@@ -1,4 +1,10 @@
-/** Latches, barriers and leader elections between the processes of a store. */
+/**
+ * Implements the latches, barriers and leader elections of `Coordination.ts`. `CoordinationTypes.ts` documents their
+ * methods.
+ *
+ * A latch is a counter of the steps so far. A barrier has a cell for each party that has arrived, which the last party
+ * replaces by a *release* cell. An election is a write lock, and a cell that describes the *term* of the latest leader.
+ */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -92,7 +98,8 @@ export class StoreBarrier<Id> implements Barrier<Id> {
       requestUnderSession<Passage, Failure, Id>(
         store,
         label,
-        // The arrival of a lost session may have counted already.
+        // If the session is lost, the arrival may have counted already. So it fails, and is not repeated in a new
+        // session.
         { restore, patience: "session" },
         (requester) => {
           let passage: Passage | undefined
@@ -225,7 +232,8 @@ export class StoreElection<Id> implements Election<Id> {
           // A client that asks again gets the term that it has begun.
           if (before?.record === held.recordKey) return { number: before.number, leader, token: before.token }
           const { firstToken } = held.session
-          // Later terms than the stored one may be lost. No number is above its token, so the new token is above them all.
+          // If `firstToken` has changed, the store may have lost terms after the stored one, and counting on could
+          // repeat a number. No term's number is above its token, so the new token is a safe number.
           const number = before?.firstToken === firstToken ? before.number + 1 : held.token
           const term: Term = { number, leader, token: held.token }
           tx.set(key, Cells.toValue({ ...term, firstToken, record: held.recordKey, atMillis: tx.nowMillis() }))

@@ -1,9 +1,10 @@
 /**
- * Keeps the many waiters of one process from reading a semaphore's queue all at once. Each would read twice as many
- * requests as there are permits, and later again.
+ * Keeps the many waiters of one process from reading a semaphore's queue all at once (`HeldModeRequest.ts`). Each would
+ * read twice as many requests as there are permits, and later again.
  *
- * A semaphore grants strictly in order. So a request need not read while an earlier request of its own process waits. It
- * watches the one that came somewhat more than its permits before it, which leaves time for the read.
+ * A semaphore grants strictly in order. So a request need not read while an earlier request of its own process waits.
+ * It sleeps until the local request that came `permits + maxReadingAhead` before it has stopped waiting. That is early
+ * enough to finish the read before a permit is free for it.
  */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"

@@ -1,6 +1,10 @@
 /**
- * Requests, grants and releases semaphores and locks with custom modes in a store. Each function is synchronous and is one
- * step of a transaction.
+ * Requests, grants and releases semaphores and locks with custom modes in a store. Each function is synchronous and is
+ * one step of a transaction.
+ *
+ * A request has two cells with the same stamp: its *position* in the queue of the lock, and its *record*, the cleanup
+ * action in its session. The record has a *nonce*, by which a process finds a request whose stamp it never learned.
+ * `StoreModeLock.ts` and `HeldModeRequest.ts` run these steps.
  */
 import { memoize } from "effect/Function"
 import type { Range } from "../../core/commits/Commit.ts"
@@ -27,7 +31,7 @@ import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { oncePerAttempt } from "../../transaction/run/oncePerAttempt.ts"
 import type { NamedStatus } from "../CoordinationTypes.ts"
 
-/** Most waiting requests that a grant takes along. */
+/** Most *followers* of a grant: waiting requests behind it that the same commit grants, too. */
 const maxFollowers = 256
 
 /** The queue of one lock. */

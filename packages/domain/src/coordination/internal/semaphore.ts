@@ -1,4 +1,4 @@
-/** A semaphore is a lock with one mode, in which a request is compatible if its weight fits. */
+/** Implements `Coordination.semaphore`: a lock with one mode, in which a request is compatible if its weight fits. */
 import * as Effect from "effect/Effect"
 import type { Semaphore } from "../CoordinationTypes.ts"
 import { permitModes } from "../../core/locks/ModeRules.ts"

@@ -1,5 +1,6 @@
 /**
- * The fixed windows of rate limits: counters by key (`CounterCells.ts`), whose periods are the windows.
+ * Implements the fixed windows of `WeftRateLimiter.ts`. They are counters by key (`CounterCells.ts`), each with two
+ * cells: the count of tokens, and a *period* that says when the window ends.
  *
  * A request for one token adds 1 to the counter without any read, and the reply has the sum. If that is above the limit,
  * the request is refused, and subtracts its token again.
@@ -22,7 +23,7 @@ import { assume } from "../../transaction/reads/guesses.ts"
 import { withVersion } from "../../transaction/run/withVersion.ts"
 
 interface StoredWindow extends Period {
-  /** The time of the limit at which the window was written. */
+  /** When the window was written, by the fastest clock that has used this limit. */
   readonly atMillis?: number
   /** The tokens that a counter can't hold, such as half a token. */
   readonly rest?: number | undefined
@@ -101,7 +102,8 @@ export class FixedWindows {
     const knownNowMillis = nowMillisAfter(tx, count, known?.period.atMillis)
     const isFull = limit.fullUntilMillis > knownNowMillis
     if (request.tokens !== 1 || request.limit === undefined || isFull) return this.#read(tx, limit, request)
-    // Another process has probably replaced a window that is over, and the commit would conflict.
+    // `assume` saves the read of the window: it guesses that the cell is as this process last saw it. If that window is
+    // over, another process has probably replaced it, and the guess would cost a conflict.
     if (known !== undefined && isOpen(known.period, knownNowMillis, request)) assume(tx, counter.period, known.cell)
     const window = this.#cells.periodOf(tx, counter)
     const nowMillis = nowMillisAfter(tx, count, window?.atMillis)

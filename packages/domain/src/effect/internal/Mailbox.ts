@@ -1,5 +1,7 @@
 /**
- * The maps that contain the requests to the entities of an Effect cluster, and their replies.
+ * The maps that contain the requests to the entities of an Effect cluster, and their replies. `Messages.ts` works on
+ * them. A request is *open* while it has no final reply, and all its chunks are acknowledged. `inbox` here is unrelated
+ * to the inbox of job queues.
  *
  * | map | key | value |
  * | --- | --- | --- |

@@ -1,6 +1,7 @@
 /**
  * Saves the messages of an Effect cluster in a Weft store, and hands them to the runner that owns their shard. Each
- * operation is one transaction.
+ * operation is one transaction. `encodedStorage.ts` gives Effect these operations. A reply is a *chunk* of a stream, or
+ * the *exit* that ends its request.
  */
 import type * as Envelope from "effect/cluster/Envelope"
 import * as MessageStorage from "effect/cluster/MessageStorage"
@@ -33,7 +34,7 @@ type Message = Effect.Success<ReturnType<Encoded["unprocessedMessages"]>>[number
 /** Open requests of one shard that are read at a time. */
 const requestsPerPage = 64
 
-// Nothing else was stored.
+// The cast is right, because only encoded replies are stored in these fields.
 const replyOf = ({ json }: Requests.Json): Reply.Encoded => JSON.parse(json) as Reply.Encoded
 export const envelopeOf = ({ json }: Pick<Requests.Json, "json">) => JSON.parse(json) as Envelope.Encoded
 

@@ -1,4 +1,7 @@
-/** Implements Effect's `MessageStorage`, which keeps the messages of a cluster, on a Weft store. */
+/**
+ * Implements Effect's `MessageStorage`, which keeps the messages of a cluster, for `WeftCluster.ts`. It maps each
+ * method to `Messages.ts` or to the maps of `Mailbox.ts`, and turns their errors into Effect's.
+ */
 import * as ClusterError from "effect/cluster/ClusterError"
 import type * as Envelope from "effect/cluster/Envelope"
 import * as MessageStorage from "effect/cluster/MessageStorage"

@@ -1,4 +1,4 @@
-/** Makes functions that read many entries, or many ranges, of a map in one round trip. */
+/** Makes functions that read many entries, or many ranges, of a map in one round trip. `Mailbox.ts` uses them. */
 import type * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import * as Description from "../../collections/base/Description.ts"

@@ -1,5 +1,5 @@
 /**
- * Runs the handlers with `ClusterSchema.WithTransaction` as transactions of a store.
+ * Runs the handlers with `ClusterSchema.WithTransaction` as transactions of a store, for `WeftCluster.ts`.
  *
  * Effect saves a handler's response inside the transaction. An activity of a workflow turns each failure, defect and
  * suspension into a successful response, so its transaction would commit what the activity has half done. Here the
@@ -58,8 +58,8 @@ const refusePromise = (given: Reply.ReplyWithContext<any>): Reply.ReplyWithConte
 }
 
 /**
- * One attempt. Each has a scope and a list `later` of its own. Otherwise a caller could get the response of an attempt
- * that was not committed.
+ * Runs one attempt of a handler. `later` collects the notifications that Effect sends after the commit. Each attempt
+ * has its own list and scope. Otherwise a caller could get the response of an attempt that was not committed.
  */
 const attemptOf = Effect.fnUntraced(function* <A, E, R>(handler: Effect.Effect<A, E, R>) {
   const saved: Saved = { timers: [] }

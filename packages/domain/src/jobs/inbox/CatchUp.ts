@@ -1,9 +1,10 @@
 /**
  * Makes the calls of a queue see the jobs that SQL has committed, although no worker has relayed them yet.
  *
- * A call *probes* for a row while its first reads are on their way, so an empty inbox costs no further round trip. If a row
- * waits, the transaction ends its attempt, relays the inbox in commits of its own, and starts over. It does so only once,
- * because SQL may add rows all the time. If the call shows jobs to a body, the transaction probes again after that body.
+ * The inbox has a *row* for each such job. A call *probes* for a row, by a read that bypasses all caches, while its
+ * first reads are on their way, so an empty inbox costs no further round trip. If a row waits, the transaction ends its
+ * attempt, relays the inbox in commits of its own, and starts over. It does so only once, because SQL may add rows all
+ * the time. If the call shows jobs to a body, the transaction probes again after that body.
  */
 import * as Effect from "effect/Effect"
 import * as Semaphore from "effect/Semaphore"
@@ -38,6 +39,7 @@ interface Known {
    * - `forbidden`: the transaction can't relay, for example because this process may not write to the queue.
    */
   state: "unknown" | "relayed" | "forbidden"
+  /** How many relays in a row `#probeAgain` has allowed (see `maxFurtherRelays`). */
   furtherRelays: number
   /** The last attempt that has probed again. */
   checkedIn?: TxView
@@ -88,7 +90,10 @@ export class CatchUp implements CatchesUp {
     return result
   }
 
-  /** The body may have seen a later commit of `PostgresTx`, and must then also see the jobs that its SQL has added. */
+  /**
+   * Probes once more after the body. The body may have read a commit of `PostgresTx` that came after the first probe.
+   * The transaction must then also see the jobs that the SQL of that commit has added.
+   */
   #probeAgain(root: TxView, subject: Subject | undefined): void {
     const known = this.#knownTo(root, subject?.queue ?? this.inbox.name)
     if (known.checkedIn !== root && known.state !== "forbidden") {
@@ -129,7 +134,8 @@ export class CatchUp implements CatchesUp {
       onSuccess: () => end("relayed"),
       onFailure: (error) => {
         if (isDenial(error) || error.reason._tag === "SchemaMismatch") return end("forbidden")
-        // The caller would take `CommitUnknown` for the outcome of its own commit.
+        // If a commit of the relay fails with `CommitUnknown`, the caller would think that its own commit may have
+        // taken effect. So that error becomes `Unavailable`.
         const message = `The store did not answer while the inbox of ${JSON.stringify(queue)} was relayed. This call has changed nothing. Try again`
         return Effect.fail(error.mayHaveTakenEffect ? unavailable(message, { cause: error }) : error)
       }

@@ -45,7 +45,7 @@ export interface Row extends Entry {
   readonly job: Result.Result<Job, string>
 }
 
-/** What a worker wants to know of a commit. */
+/** The callbacks by which `Relay.ts` learns what a relay does. */
 export interface Listener {
   /** Called just before jobs that may start are committed. */
   readonly expectJobs?: (() => void) | undefined
@@ -105,7 +105,10 @@ export class Inbox {
     )
   }
 
-  /** Visits the rows that a range has now. A later row could pass one that has appeared on an earlier page meanwhile. */
+  /**
+   * Visits the rows that a range has now. It leaves out rows that come later. Such a row could otherwise overtake an
+   * older row that SQL has committed meanwhile, on a page that was read already.
+   */
   forEachPage(range: Range, visit: (rows: ReadonlyArray<Row>) => Effect.Effect<unknown, StoreError, any>) {
     return Effect.gen({ self: this }, function* () {
       const steps = new StepLimit(maxRows)
@@ -200,7 +203,7 @@ export class Inbox {
     )
   }
 
-  /** Returns the error of the first row that is refused for the first time. */
+  /** The transaction of `relay`. Returns the error of the first row that is refused for the first time. */
   #write(tx: TxView, rows: ReadonlyArray<Row>, listener: Listener | undefined): string | undefined {
     const { cells } = this.#queue
     this.usedIn.add(tx.store)

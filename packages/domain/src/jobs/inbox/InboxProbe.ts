@@ -1,6 +1,7 @@
 /**
- * Lets a transaction *probe* a range for a cell that appeared without a commit (`core/InboxCells.ts`). No cache of the
- * engine would know of such a cell, so a probe goes directly to the store. It is in no read set, and holds for all attempts.
+ * Lets a transaction *probe* a range for a cell that appeared without a commit: a row that SQL has added to an inbox
+ * (`core/InboxCells.ts`). `CatchUp.ts` uses it. No cache of the engine would know of such a cell, so a probe goes
+ * directly to the store. It is in no read set, and holds for all attempts.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -35,7 +36,7 @@ export const allowsOtherCommits = (tx: TxView): boolean =>
 /** Ends the attempt, runs `relay` in transactions of its own, and starts over. */
 export const restartAfter = (tx: TxView, relay: Effect.Effect<void, StoreError, any>): never => {
   const first = Effect.suspend(() => {
-    // Its commits would wait for the keys and the priority of this transaction.
+    // This transaction may hold keys or priority. The commits of the relay would wait for these, so it releases them.
     asAttempt(tx).transaction.contender?.releaseAll()
     return outsideLocks(outsideTransactions(relay))
   })
@@ -86,7 +87,8 @@ export class InboxProbe {
     // A transaction of several operations gathers its reads for one iteration of the event loop (`Fetcher.ts`).
     const sent = transaction.isOneOperation ? read : Effect.andThen(Effect.yieldNow, read)
     engine.fork(Effect.exit(Effect.onExit(sent, end)), true)
-    // Cached reads would need a second round trip for their check.
+    // The probe costs a round trip anyway, so the first reads go to the store with it. If they came from the cache,
+    // checking them would cost a second round trip.
     if (isAsync(root) && root.snapshot.state === "empty") root.snapshot.distrustsCache = true
   }
 
@@ -105,7 +107,8 @@ export class InboxProbe {
     const { ended, exit } = this.#byStart.get(range.start)!
     const { root, transaction } = asAttempt(tx)
     if (exit === undefined) {
-      // All transactions in the queue of a hot key would wait for this round trip, one after the other.
+      // Other transactions may queue for a hot key that this transaction holds. Each would wait for the probes of all
+      // before it, so the keys are released during the probe.
       transaction.contender?.releaseKeys()
       return root.suspend(ended.await)
     }
@@ -115,9 +118,11 @@ export class InboxProbe {
       this.#byStart.delete(range.start)
       throw error
     }
-    // A cell that a commit has moved between the snapshot and the probe would be in neither.
+    // The probe is newer than the snapshot. A relay in between may have turned a row into a job, which neither the
+    // probe nor the snapshot shows. So the snapshot must be checked against the store.
     if (root.version < exit.value.version) {
-      // A held version would fail each check. But it still has the cells that were moved since.
+      // A held snapshot stays old on purpose, so it would fail that check each time. But it still has the rows that
+      // were relayed since, so this looks there.
       if (root.snapshot.state === "held") return root.peek({ ...range, limit: 1 }).length > 0
       root.snapshot.doubt()
     }

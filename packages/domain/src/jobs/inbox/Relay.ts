@@ -1,6 +1,7 @@
 /**
  * *Relays* the rows of a queue's inbox as they come: turns the rows that SQL has added into jobs (`Inbox.ts`). Several
- * such loops would only conflict, so among workers only the scheduler runs one (`Maintenance.ts`).
+ * such loops would only conflict, so among workers only the *scheduler* runs one: the one worker of all processes that
+ * does the queue's timed work (`Maintenance.ts`).
  *
  * The queue refuses a row that does not fit, for example its Schema. A deploy may cure that, so refused rows are tried
  * again every minute.
@@ -76,7 +77,10 @@ export class Relay {
     })
   }
 
-  /** Wakes `run` if a look has found a row. That finds the rows of a restore, and those of which no notification came. */
+  /**
+   * Wakes `run` if the caller's read of `lookRanges` has found a row. `run` otherwise wakes only by notifications, and
+   * would miss the rows of a restore, and rows whose notification was lost.
+   */
   notice(found: Key | undefined): Effect.Effect<void, StoreError, any> {
     if (found === undefined) return Effect.void
     return this.#with((local) =>
@@ -115,7 +119,7 @@ export class Relay {
   during<B, E>(take: (stop: () => void) => Effect.Effect<B, E, any>): Effect.Effect<B, E, any> {
     return Effect.flatMap(this.#inbox.store, ({ engine }: StoreShape) => {
       if (engine.backend.inbox === undefined) return take(() => {})
-      // The take reports an error that lasts.
+      // The relay retries after every error. If an error lasts, the take meets it, too, and reports it.
       const run = engine.outages.retry(this.run(), () => true)
       return Effect.acquireUseRelease(
         Effect.forkChild(Effect.delay(run, takePatienceMillis)),

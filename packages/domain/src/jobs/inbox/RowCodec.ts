@@ -1,4 +1,7 @@
-/** Converts between a job and the JSON of a row of the inbox (`core/InboxCells.ts`). Any program may have written a row. */
+/**
+ * Converts between a job and the JSON of a row of the inbox (`core/InboxCells.ts`). `toSql.ts` encodes, and `Inbox.ts`
+ * decodes. Any program may have written a row, so decoding checks every field.
+ */
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Base64 from "effect/encoding/Base64"
@@ -176,7 +179,8 @@ export class RowCodec<A> {
 
   constructor(schema: Schema.Constraint, migrations: ReadonlyArray<Migration<any, A>> = []) {
     this.#schema = schema
-    // A migration back may drop something. Such a row waits for a worker of the later version.
+    // A `migrationBack` reads the value of a newer release, and may drop some of it. So it is not used for rows, which
+    // wait for a worker of that release instead.
     this.#migrations = migrations.filter(({ isBack }) => isBack !== true)
   }
 

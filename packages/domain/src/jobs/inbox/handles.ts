@@ -1,4 +1,7 @@
-/** Reaches the inbox of a job queue from its public handle. */
+/**
+ * Reaches the inbox of a job queue from its public handle, whose type hides it. Migrations, exports and workflows use
+ * this.
+ */
 import type { CatchUp } from "./CatchUp.ts"
 
 /** Returns `undefined` for any other collection. */

@@ -35,7 +35,7 @@ export const rowOf = (stored: Value): Row => {
   }
 }
 
-/** Deletes a row and its id cell. */
+/** Deletes a row, and the cell by which its job's id finds it. */
 export const deleteRow = (tx: TxView, queue: string, key: Key, id: string): void => {
   tx.delete(key)
   tx.delete(InboxCells.idKey(queue, id, InboxCells.positionOf(queue, key)))

@@ -1,4 +1,6 @@
-/** Makes the SQL statement that adds a job, after the checks that `add` would make. */
+/**
+ * Implements `toSql` of a job queue: makes the SQL statement that adds a job, after the checks that `add` would make.
+ */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
@@ -39,7 +41,8 @@ export const toSql = Effect.fnUntraced(function* <A>(
     const named = { ...options, name: options.name ?? tagOf(value) }
     return encodeOptions(named, trace, newer === undefined ? codec.fingerprint : fingerprintOfRecord(newer), encoded)
   })
-  // The first value registers the Schema. The statement may outlive a transaction around this call, so that commits now.
+  // Encoding the queue's first value registers its Schema in the store. The statement may still run after a transaction
+  // around this call has failed. So `encode` commits in a transaction of its own.
   const json = [yield* codec.encodeValue(base.name, value), yield* outsideTransactions(encode)] as const
   if (json.some((text) => unstorable.test(text)))
     return yield* invalidJobInput(

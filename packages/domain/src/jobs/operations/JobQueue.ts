@@ -1,4 +1,7 @@
-/** The parts of a `DJobs` queue that its operations share. */
+/**
+ * `JobQueue`: the parts of a `DJobs` queue that `JobsImpl.ts` passes to each file of this folder. Also has the
+ * functions by which those files find a job and decode its value.
+ */
 import type * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
@@ -41,8 +44,8 @@ export interface JobQueue<A> extends JobIds {
 }
 
 /**
- * Returns the job with an id that comes from a caller, and not a next job behind it. Throws `StoreError`
- * (`InvalidInput`) if the id is not valid.
+ * Returns the job with an id that comes from a caller. If a second job with this id waits to run after it, this returns
+ * the first. Throws `StoreError` (`InvalidInput`) if the id is not valid.
  */
 export const findJob = ({ cells, ids }: JobIds, tx: TxView, id: string): StoredJob | undefined => {
   ids.encode(cells.jobs, id)

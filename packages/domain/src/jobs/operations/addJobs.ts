@@ -1,4 +1,9 @@
-/** Adds jobs to a `DJobs` queue, and decides what happens if a job with the same id exists. */
+/**
+ * Adds jobs to a `DJobs` queue, and decides what happens if a job with the same id exists.
+ *
+ * This implements `add`, `submit` and `addMany`, and the relay of the inbox uses it, too. A job that is added while its
+ * id runs becomes the *next* job of that id, and starts when the running job is done.
+ */
 import type { Value } from "../../core/values/Value.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { hasInbox } from "../inbox/rows.ts"
@@ -69,7 +74,8 @@ const addDuplicate = (
     throw invalidJobInput(`The job ${JSON.stringify(job.id)} ${what} it. Give that another id`)
   }
   const replaced = (follows ? next : (next ?? before))?.record
-  // A job that has waited for `maxWait` must not lose its place to each further value.
+  // A debounce normally moves the job to its new time. But a job whose `maxWait` is over may be waiting for a worker
+  // already. Each further value would send it to the back again, so such a job keeps its position.
   const hasPlace = state !== "delayed" || isHeld === true
   const isOverdue = next === undefined && hasPlace && (replaced?.dueBy ?? Infinity) <= tx.nowMillis()
   const moves = onDuplicate === "debounce" && !isOverdue
@@ -91,7 +97,7 @@ export const checkOptions = <A>(queue: JobQueue<A>, tx: TxView, options: AddOpti
   return record
 }
 
-/** `tag` is the default of the job's name. */
+/** Adds one job whose value is encoded already. `tag` is the default of the job's name. */
 export const addEncoded = (queue: JobIds, tx: TxView, value: Value, options: AddOptions, tag?: string): Added => {
   const { cells } = queue
   const { id, record } = newJob(tx, options, tag)

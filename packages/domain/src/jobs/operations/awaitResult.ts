@@ -47,7 +47,8 @@ const wait = (queue: JobQueue<any>, tx: TxView, id: string, serial: number): Out
   cells.prefetchId(tx, id, [Outcomes.rangeFrom(cells, id, serial)])
   const kept = Outcomes.get(tx, cells, id, serial)
   if (kept !== undefined) return kept
-  // A take does not change a locator. So if the job has one, it is read alone, and the take does not wake the caller.
+  // A *locator* is the cell under a job's id that says where the job is stored. A worker's take moves the job, but
+  // leaves its locator alone. So if the job has a locator, the wait reads only that, and a take does not wake it.
   const state = cells.locatedState(tx, id)
   const found = state === undefined || isDone({ state }) ? look(queue, tx, id) : (cells.peekSerial(tx, id) ?? serial)
   if (!Outcomes.isSameLine(typeof found === "number" ? found : found.serial, serial)) return gone

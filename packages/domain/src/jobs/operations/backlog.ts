@@ -32,7 +32,10 @@ const maxPriorities = 16
 const maxSlots = 2_048
 const maxGroups = 128
 
-/** Returns since when the oldest job has waited for a slot of its group, or for the group's gate. */
+/**
+ * Returns since when the oldest job has waited for a slot of its group, or for the end of the group's hold or rate
+ * limit.
+ */
 const oldestInGroups = (tx: TxView, cells: JobCells, slots: Range): number => {
   const all = peekWithOwnWrites(tx, slots).map((item) => cells.groups.slotAt(item))
   // A tenant may be paused for weeks. If its jobs counted, they would hide that the other jobs are late.

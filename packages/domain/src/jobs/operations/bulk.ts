@@ -7,9 +7,9 @@
  * and each job that a worker takes drops out of it. So the conflicts of a step come to an end.
  *
  * Cancels and removals go through a list backwards. They then move away from where jobs arrive, and meet the workers
- * only at the end. They also reach a parent before its children, and a group's wait queue before its slots. Retries
- * must keep the order of their jobs, so they go forwards, up to the key that was the last when the call began. A parent
- * that comes before its children is left for another pass through the lists.
+ * only at the end. They also reach a parent before its children, and the blocked jobs of a group before the jobs that
+ * block them. Retries must keep the order of their jobs, so they go forwards, up to the key that was the last when the
+ * call began. A parent that comes before its children is left for another pass through the lists.
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
@@ -157,7 +157,8 @@ class Bulk<A> {
   #hasArrived({ record }: StoredJob, since: number, until: number): boolean {
     const isWithin = (millis: number) => millis > since && millis <= until
     const { added, delayedAt, finished = since, isHeld, ready, retried = -Infinity, state } = record
-    // A job that gets a slot of its group may be held at once, or be taken before this call comes to it.
+    // `isFreed`: the job may have got a slot of its group in this period, and so the right to start. It may be waiting
+    // or active by now, or be *held* by a pause or the rate limit of its group.
     const isFreed = isTaken(state) ? isWithin(ready) : isHeld === true && (delayedAt ?? 0) >= Math.floor(since)
     const mayBeFromBlocked = (record.since ?? record.children) !== undefined
     const isNewlyWaiting =
@@ -296,7 +297,10 @@ class Bulk<A> {
     })
   }
 
-  /** A job may have moved to a list that was read already, for example after a failure. Or a parent was put off. */
+  /**
+   * Whether to go through the lists again. A job may have moved to a list that was read already, for example after a
+   * failure. Or this pass has left a parent for later, because its children had to be retried first.
+   */
   #needsAnotherPass({ changed, changedBefore, putOff }: Cursor): boolean {
     return changed > changedBefore && (putOff > 0 || this.#states.filter((state) => !isDone({ state })).length > 1)
   }

@@ -1,6 +1,7 @@
 /**
- * The caller's side of `retryAll`, `cancelAll` and `removeAll`: checks the filter, and asks for one step after the other.
- * Clients of a server use this too, so it imports nothing of the engine.
+ * The caller's side of `retryAll`, `cancelAll` and `removeAll`: checks the filter, and asks for one step after the
+ * other. A step is one call of `bulk.ts`, which changes some of the jobs. Clients of a server use this too, so it
+ * imports nothing of the engine.
  */
 import * as DateTime from "effect/DateTime"
 import * as Effect from "effect/Effect"

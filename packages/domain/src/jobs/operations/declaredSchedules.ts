@@ -1,6 +1,6 @@
 /**
- * Decides which version of an application's schedules is in force. A *set* is the list of schedules that a process
- * passes to `declareSchedules`.
+ * Implements the transaction of `declareSchedules`, which decides which version of an application's schedules is in
+ * force. A *set* is the list of schedules that a process passes to `declareSchedules`.
  *
  * During a deploy, old and new processes start and restart side by side. If each start wrote its set, the schedules
  * would flap. No clock can tell which set is meant either, because a rollback brings back an older one. So one cell

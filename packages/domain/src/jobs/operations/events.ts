@@ -1,6 +1,7 @@
 /**
- * Derives the events of a job queue from the store's stream of changes, so they cost its writers nothing. A commit shows
- * the entries of jobs before and after, and the failures and outcomes that it has stored.
+ * Implements `events` of a job queue. It derives the events from the store's stream of changes, so they cost its
+ * writers nothing. A commit shows the entries of jobs before and after, and the failures and outcomes that it has
+ * stored.
  */
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
@@ -29,7 +30,7 @@ interface JobChange {
 
 /** What one commit has changed of the jobs with one id. */
 interface IdChange {
-  /** By their serials. */
+  /** By their *serials*: the numbers that tell the jobs of one id apart. */
   readonly jobs: Map<number, JobChange>
   failure?: StoredFailure
   outcome?: Outcomes.Outcome
@@ -95,7 +96,7 @@ const ofRecords = (id: string, change: JobChange, ofId: IdChange): ReadonlyArray
   if (stored === undefined) return lastEvent(before!, change, ofId)
   // A job that became ready may have been taken in the same commit.
   const after: JobRecord = beginsRun === true ? { ...stored, state: "waiting" } : stored
-  // The cast is right, because `changesOf` leaves out `used` records.
+  // The cast is right, because `changesOf` leaves out `used` records, which only reserve the id of a job that is gone.
   const added: Described = { _tag: "Added", state: after.state as Exclude<JobRecord["state"], "used"> }
   if (before === undefined) return [added]
   // An import has replaced the job by another one.
@@ -107,7 +108,10 @@ const ofRecords = (id: string, change: JobChange, ofId: IdChange): ReadonlyArray
   return isSame ? [] : [{ _tag: "Progress", progress: decodeProgress(id, after.progress) }]
 }
 
-/** Orders the jobs of an id. A commit may end one line of serials, and begin another (`outcomes.ts`). */
+/**
+ * Orders the jobs of an id. Normally a newer job has a higher serial. But if the id was free in between, the serials
+ * begin anew at a random number (`outcomes.ts`). The job that this commit has added is then the newer one.
+ */
 const byAge = ([a, one]: readonly [number, JobChange], [b]: readonly [number, JobChange]): number =>
   Outcomes.isSameLine(a, b) ? a - b : one.before === undefined ? 1 : -1
 
@@ -124,7 +128,8 @@ const eventsOf = (id: string, ofId: IdChange): ReadonlyArray<Described> =>
 
 /**
  * Streams the events of a job queue. `Changes.commits` needs a commit to have at most one event for each changed key in
- * `ranges`. That holds here, with the locators. They give no events, but a schedule adds and starts a job in one entry.
+ * `ranges`. A schedule may add and start a job in one commit, which gives two events for one entry. So `ranges` also
+ * has the cells under the ids of jobs (`cells.jobs`), which give no events, but add to the changed keys.
  */
 export const events = (
   { base, catchUp, cells }: JobQueue<any>,

@@ -18,7 +18,8 @@ const countsOf = (tx: TxView, cells: JobCells, group: string) => {
   tx.prefetch([groups.lengthKey(group)], [groups.slotRange(group)])
   const counts = { waiting: 0, delayed: 0, blocked: tx.counter(groups.lengthKey(group)), active: 0 }
   const slots = groups.slotsOf(tx, group)
-  // The store's take does not change a slot. So a job that is no longer in the waiting list is active.
+  // Each job of the group that may start has a *slot*: a cell that says where the job is. A worker's take does not
+  // update that cell. So if a slot says "waiting", and its job is not in the waiting list, the job is active.
   const taken = slots.flatMap(({ id, place }) => (place[0] === "waiting" ? [cells.keyAt(id, place)] : []))
   tx.prefetch(taken, [])
   for (const key of taken) counts[tx.get(key) === undefined ? "active" : "waiting"]++

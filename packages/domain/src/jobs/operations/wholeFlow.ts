@@ -1,6 +1,7 @@
 /**
- * Cancels or retries a job and all jobs below it, which may be in other queues. A flow can exceed one commit, so this
- * first finds its jobs, and then changes them in steps.
+ * Implements `cancelAll` and `retryAll` for a *flow*: a job, the children that it waits for, their children and so on.
+ * These may be in other queues. A flow can exceed one commit, so this first finds its jobs, and then changes them in
+ * steps.
  *
  * The order of the steps keeps every state between them safe. A cancel reaches a parent before its children, or a parent
  * with `onChildFailure: "continue"` would start. A retry reaches the children first, or their parent would start without
@@ -83,7 +84,10 @@ class Flow {
     })
   }
 
-  /** Returns the children that have neither completed nor gone. A child that ends moves ahead, so none is missed. */
+  /**
+   * Returns the children that have neither completed nor gone. The cell of a child that ends during these reads moves
+   * to a higher key, so none is missed.
+   */
   #openChildren(parent: Member) {
     return Effect.gen({ self: this }, function* () {
       const { end, start: prefix } = keysAfter(this.#statesOf(parent).children + encodePart(parent.id))

@@ -1,7 +1,8 @@
 /**
  * The cells that follow from the jobs of a group. A group lets only so many of its jobs run at once: each of these has
- * a *slot*, and the others are in the group's *wait queue*. This has the cells of the slots, and those that count the
- * other jobs. `JobCells` keeps them in step with the jobs. A group without unfinished jobs has none of them.
+ * a *slot*, and the others are in the group's *wait queue*. This file has the cells of the slots, and those that count
+ * the other jobs. It also has the key of each group's *gate*, the cell with its pause and its rate limit. `JobCells`
+ * keeps them in step with the jobs. A group without unfinished jobs has none of them.
  */
 import type { Range } from "../../core/commits/Commit.ts"
 import type { Key } from "../../core/keys/Key.ts"
@@ -40,7 +41,10 @@ export class GroupCells {
   readonly slots: Key
   /** `(name, null, "gate", group)`: the controls of a group, and its latest starts (`gates.ts`). */
   readonly gates: Key
-  /** `(name, null, "lapse", time, group)`: when a gate has nothing left that ends by itself. */
+  /**
+   * `(name, null, "lapse", time, group)`: an index of the gates by when their hold and their recorded starts are over,
+   * so that these can be deleted.
+   */
   readonly lapses: Key
   /** `(name, null, "queued", group)`: the length of a group's wait queue. */
   readonly #lengths: Key

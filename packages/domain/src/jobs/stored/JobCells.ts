@@ -2,8 +2,9 @@
  * Reads and writes the jobs of a `DJobs` queue in the store. The functions are synchronous and run inside a transaction.
  * `JobStates.ts` decides what follows from a change.
  *
- * A job is its entry (`JobKeys.ts`), which has its record and its value. A worker thus gets its jobs with the reply to
- * its take, and the entry's version alone shows that a run still has its job. Two more cells exist only where needed:
+ * A job is one *entry* in the list of its state (`JobKeys.ts`). The entry has the job's value, and its *record*: its
+ * state, priority, times and so on. A worker thus gets its jobs with the reply to its take, and the entry's version
+ * alone shows that a run still has its job. Two more cells exist only where needed:
  *
  * - A *locator* under the job's id says where the entry is. A job that is at the position that its id ends with has
  *   none (`generatedIds.ts`). The store's take changes no locator, so a job that should be waiting may be active.
@@ -150,8 +151,9 @@ export class JobCells extends JobKeys {
   // Finding a job ----------------------------------------------------------------------------------------------------
 
   /**
-   * Returns the job with this id. If a next job has the id, too, this is the job that runs first. `mayBeFirst` says that
-   * the job is probably at its first position, which is then fetched together with the locator.
+   * Returns the job with this id. A second job may have the id, too: its *next* job, which was added during a run. This
+   * returns the job that runs first. `mayBeFirst` says that the job is probably at its *first position*, the position
+   * in the waiting list that its id ends with, which is then fetched together with the locator.
    */
   getJob(tx: TxView, id: string, mayBeFirst = true): StoredJob | undefined {
     const first = this.#firstKey(id)
@@ -357,7 +359,10 @@ export class JobCells extends JobKeys {
     return [...indexes, ...this.counterKeys, ...this.groups.derivedPrefixes]
   }
 
-  /** Adds a stored job to the locators, indexes and counters, after a salvage has emptied these. */
+  /**
+   * Adds a stored job to the locators, indexes and counters, after the repair of a corrupt store has emptied these
+   * (`rebuildDerived.ts`).
+   */
   writeDerived(tx: Writes, job: StoredJob): void {
     if (needsLocator(job)) tx.set(this.#locatorKey(job), jsonValue(placeOf(job.record)))
     if (job.record.schedule !== undefined) tx.set(this.schedules + encodePart(job.id), marker)

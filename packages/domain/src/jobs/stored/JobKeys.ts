@@ -1,6 +1,7 @@
 /**
- * The keys of a `DJobs` queue, and the *entries* of its jobs. A job is one entry, with its record and its value, in the
- * list of its state. The key of the entry follows from the record.
+ * The keys of a `DJobs` queue, and the *entries* of its jobs. A job is one entry, with its value and its *record*
+ * (state, priority, times and so on), in the list of its state. Beside the states there is the list `used`, for jobs
+ * that are gone, but whose id or result is still kept. The key of the entry follows from the record.
  *
  * A take must not conflict, so the store itself moves entries from the waiting list to the active list. The store can't
  * change an entry in that step. So in these two lists the key has the state, the priority, the time and the run, and
@@ -118,8 +119,8 @@ export class JobKeys {
   /** `(name, null, "urgent", priority, time, id)`: an index of the delayed jobs that have a priority (`dueJobs.ts`). */
   readonly urgent: Key
   /**
-   * `(name, null, "failing", failures, id)`: an index of the delayed jobs that have failed. Behind many planned jobs,
-   * nobody would find them.
+   * `(name, null, "failing", failures, id)`: an index of the delayed jobs that have failed. In the delayed list itself,
+   * they would be hard to find among many planned jobs.
    */
   readonly failing: Key
   /** `(name, null, "failing jobs")`: the counter of the cells in `failing`. */

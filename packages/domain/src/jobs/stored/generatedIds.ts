@@ -1,6 +1,7 @@
 /**
- * A generated id ends with the priority and the time of its job, such as `Xk3v9QpL2mAw1f.zh4k2m0a7c1`. These are the
- * job's *first position* in the waiting list. So a job that is still there is found by its id, without a second cell.
+ * Makes and parses the end of the ids that `add` generates for jobs. A generated id ends with the priority and the time
+ * of its job, such as `Xk3v9QpL2mAw1f.zh4k2m0a7c1`. These are the job's *first position* in the waiting list. So a job
+ * that is still there is found by its id, without a second cell.
  */
 
 /** A priority, and the time since which a job can start. The waiting list is sorted by these. */

@@ -1,4 +1,7 @@
-/** Examines and rewrites the old values of jobs. Their records and their positions in the lists stay as they are. */
+/**
+ * The hooks by which `Migrations` checks and rewrites the old values of jobs. A job's state and its position in its
+ * list stay as they are.
+ */
 import type { Collection, Examiner } from "../../collections/base/Collection.ts"
 import { checkRoomToGrow } from "../../transaction/kernel/refusals.ts"
 import type { Item, TxView } from "../../transaction/kernel/TxView.ts"

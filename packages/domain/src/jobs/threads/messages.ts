@@ -1,4 +1,7 @@
-/** What a worker and its threads say to each other. All of it is JSON, so a thread may also be a child process. */
+/**
+ * The messages between a worker and the threads that run its handlers (`JobThreads.ts`). All of them are JSON, so a
+ * thread may also be a child process.
+ */
 import * as Schema from "effect/Schema"
 import * as Description from "../../collections/base/Description.ts"
 import * as JsonCodec from "../../schema/json/JsonCodec.ts"

@@ -1,12 +1,14 @@
 /**
- * Runs many jobs in one call of a handler. Clients of a server use this too, so it imports nothing of the engine.
+ * Implements `batchWorker`: runs many jobs in one call of a handler. Clients of a server use this too, so it imports
+ * nothing of the engine.
  *
  * Each job keeps its own run and its own fiber, which waits for the call. So leases, cancels, limits, groups and the ends
  * of runs know nothing of batches. A job whose fiber is interrupted during the call waits until the call has ended,
  * because the next job of its group must not start beside it. The call is interrupted when all its jobs are.
  *
- * The take has checked the rules of the queue, but a job may then wait for its call. So each job that waits is *rechecked*
- * (`recheckBeforeStart.ts`): soon after its take, which may bring the call forward, and again just before the call.
+ * The take has checked the queue's pause, limits and deadlines, but a job may then wait for its call. So each job that
+ * waits is *rechecked* (`recheckBeforeStart.ts`): soon after its take, which may bring the call forward, and again just
+ * before the call.
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
@@ -48,7 +50,10 @@ interface Member<A, B, Run> {
   recheckedMillis?: number
   dueMillis: number
   readonly timeoutMillis: number
-  /** Those of the job's fiber. The call must not wait for the store after their end, either. */
+  /**
+   * The sessions of the job's fiber. Once they have ended, that fiber stops waiting for the store, and so must the
+   * call.
+   */
   readonly sessions: ReadonlyArray<HolderSession>
   readonly end: (exit: Exit.Exit<B, unknown>) => void
   /** The call that has this job, and how many of its jobs still want their outcome. */
@@ -75,7 +80,10 @@ const outcomeAt = <B>(exit: Exit.Exit<ReadonlyArray<Exit.Exit<B, unknown>>, unkn
 }
 
 export class Batches<A, B, Run extends { readonly id: string }> {
-  /** Each gathered job occupies a slot, and each call `size` slots, even if it is not full. */
+  /**
+   * Limits how many jobs the worker takes. A *gathered* job, which waits for a call, occupies one slot. A call occupies
+   * `size` slots, even if it is not full.
+   */
   readonly slots: SharedSlots
   readonly limits: Limits
   readonly #handler: BatchHandler<A, B, Run, unknown, any>

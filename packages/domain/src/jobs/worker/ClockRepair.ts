@@ -3,10 +3,10 @@
  * schedule, a backoff or a *hold* (a pause of the queue until a time) would otherwise last too long by as much as the
  * clock was ahead: hours, or years.
  *
- * The scheduler makes these repairs. It reads the first delayed job and the queue's controls in each round anyway, so a
- * queue whose clocks are right pays nothing. If that job has a wrong time, the scheduler goes through the delayed list
- * until it finds a page without a wrong time. If the scheduler has seen the time go back, it goes through the whole
- * list.
+ * The *scheduler* makes these repairs: the one worker that does the queue's timed work (`Maintenance.ts`). It reads the
+ * first delayed job and the queue's controls in each round anyway, so a queue whose clocks are right pays nothing. If
+ * that job has a wrong time, the scheduler goes through the delayed list until it finds a page without a wrong time. If
+ * the scheduler has seen the time go back, it goes through the whole list.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -39,7 +39,8 @@ const corrected = (record: JobRecord, now: number): JobRecord | undefined => {
   if (delayedAt > now + maxSkewMillis) return { ...record, ready: ready - (delayedAt - now), delayedAt: now }
   const next = schedule && timeAfter(schedule, now)
   if (next === undefined) return undefined
-  // A clock that is ahead by a moment may have given several times of a frequent schedule their jobs.
+  // A clock that is only slightly ahead may have added the jobs for the next few times of a frequent schedule. Going
+  // back would add them twice, so the comparison allows for `maxSkewMillis`.
   const first = timeAfter(schedule!, now + maxSkewMillis) ?? next
   return unlessFarAhead(schedule!, ready, first) === ready ? undefined : { ...record, ready: next }
 }

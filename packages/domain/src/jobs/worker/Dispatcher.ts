@@ -68,7 +68,7 @@ export interface Dispatched<A, B> {
   readonly cells: JobStates
   readonly limits: JobLimits
   readonly handlers: LeasedHandlers<ActiveJob<A>>
-  /** Set if the worker shares its concurrency with the workers of other stores. */
+  /** Set if the worker shares its concurrency with other workers. It needs one *slot* for each job that it takes. */
   readonly slots: SharedSlots | undefined
   readonly handler: (job: ActiveJob<A>) => Effect.Effect<B, unknown, any>
   /** Decodes the jobs of entries that the store has moved to the active list. */
@@ -90,7 +90,10 @@ interface Round<A, B> {
   /** How many jobs to take. `joinsIdle` says whether the round also joins the idle workers. */
   readonly count: number
   readonly joinsIdle: boolean
-  /** The entries of jobs that were set aside. The round makes them wait, and so takes them. */
+  /**
+   * The entries of jobs that another process could not read, and has *set aside* (`SetAsideJobs.ts`). The round makes
+   * them wait, and so takes them.
+   */
   readonly recalls: ReadonlyArray<Key>
   /** How many handlers were running when the round began. The less busy of two idle workers is woken first. */
   readonly running: number
@@ -239,6 +242,7 @@ export class Dispatcher<A, B> {
     )
   }
 
+  /** The transaction of a round: takes jobs, joins or leaves the idle workers, and completes the succeeded jobs. */
   #write(tx: TxView, round: Round<A, B>): RoundResult<A, B> {
     const { cells, complete, limits } = this.#queue
     const { count, session, succeeded } = round

@@ -4,8 +4,9 @@
  *
  * If every worker did this, all would race for each due job. So one worker of all processes has the role of the
  * *scheduler*. Each new worker takes that role when it starts. The others stand by, and take over if the scheduler
- * stops, dies, or is late. Every worker checks this in *rounds*, with a wait in between. In these, it also looks for
- * jobs that were set aside (`SetAsideJobs.ts`).
+ * stops, dies, or is late. Every worker checks this from time to time. This file calls such a check a *round*, which is
+ * not the round that takes jobs. In it, a worker also looks for jobs that another process could not read, and has *set
+ * aside* (`SetAsideJobs.ts`).
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -121,7 +122,10 @@ export class Maintenance {
     ]
   }
 
-  /** Makes sure that old jobs are removed even if no process uses the queue any more. The newest worker says when. */
+  /**
+   * Makes sure that old jobs are removed even if no process uses the queue any more. It sets a reminder, and stores how
+   * long jobs are kept. So the options of the newest worker count.
+   */
   #remind(tx: TxView): void {
     const { name, store } = this.#base
     sweepLater(tx, store, name)
@@ -171,7 +175,10 @@ export class Maintenance {
     return Effect.map(Effect.forEach(this.#keepCounts, each), (all) => all.includes(true))
   }
 
-  /** Removes the holds and the starts of groups that no longer count. Returns whether more are left to remove. */
+  /**
+   * Removes what has *lapsed* in groups: holds that are over, and starts that no rate limit counts any more. Returns
+   * whether more are left to remove.
+   */
   #removeLapsed(): Effect.Effect<boolean, StoreError, any> {
     return inSmallSteps(maxTimedJobs, (max) =>
       this.#base.operation("keep", (tx) => Gates.removeLapsed(tx, this.#cells, max))

@@ -1,6 +1,9 @@
 /**
- * Runs the option `onDead` of a queue for each recorded death (`stored/states/OnDeadQueue.ts`). One transaction runs it
- * and removes the death. So it takes effect once, and needs no lease.
+ * Runs the option `onDead` of a queue for each *death*: the stored note that a job has become dead
+ * (`stored/states/OnDeadQueue.ts`). The *scheduler* normally does this: the one worker that does the queue's timed work
+ * (`Maintenance.ts`).
+ *
+ * One transaction runs `onDead` and removes the death. So `onDead` takes effect once, and needs no lease.
  */
 import type * as Cause from "effect/Cause"
 import * as Deferred from "effect/Deferred"
@@ -92,8 +95,8 @@ export class OnDead<A> {
   }
 
   /**
-   * A step before a take. A short process may end before a handler that hangs has timed out, and would never get a job. So a
-   * slow step goes on in the background.
+   * Runs a step before the take of `process`. If `onDead` hangs, a short process might end before the timeout, and
+   * never get a job. So a slow step goes on in the background.
    */
   get stepBeforeTake(): Effect.Effect<boolean, StoreError, any> {
     return Effect.gen({ self: this }, function* () {

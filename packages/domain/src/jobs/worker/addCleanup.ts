@@ -1,4 +1,4 @@
-/** Ties the active jobs of a worker to its session. */
+/** Ties the active jobs of a worker to its session, so that other processes requeue them if this process dies. */
 import { existsOf } from "../../core/sessions/SessionCells.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"

@@ -1,4 +1,7 @@
-/** Applies the rules of a queue to a job that a worker has taken, and that waits for the call of its batch. */
+/**
+ * Checks again whether a job may start, for `Batches.ts`. A batch worker takes a job, and may then wait for more jobs
+ * before it calls its handler. Meanwhile the job may be cancelled or miss its deadline, or its queue may be paused.
+ */
 import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { isDecided } from "../stored/JobCells.ts"
 import * as Gates from "../stored/limits/gates.ts"

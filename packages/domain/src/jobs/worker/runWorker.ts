@@ -1,6 +1,10 @@
 /**
  * Runs the jobs of a `DJobs` queue until the worker is interrupted. Several jobs can run at the same time. If the store
  * does not answer, the worker waits and tries again.
+ *
+ * This file has the life of a worker, for `JobsImpl.ts` and for the clients of a server. The caller gives it two parts:
+ * one that takes and runs jobs, and the *scheduler's* part, which does the queue's timed work. After an interruption,
+ * running handlers may go on for a time, the *grace*.
  */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"

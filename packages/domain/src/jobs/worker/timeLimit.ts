@@ -1,4 +1,7 @@
-/** The time limit of a run. Clients of a server use this too, so it imports nothing of the engine. */
+/**
+ * Enforces the `timeout` of a job on its handler. Clients of a server use this too, so it imports nothing of the
+ * engine.
+ */
 import * as Effect from "effect/Effect"
 import { JobTimedOut } from "../types/JobTypes.ts"
 

@@ -1,6 +1,6 @@
 /**
- * Runs work under a held lock, and interrupts it when the lock is lost. Clients of a server use this too, so it imports
- * nothing of the engine.
+ * The base class of a held lock in a store. Runs work under the lock, and interrupts it when the lock is lost. Clients
+ * of a server use this too, so it imports nothing of the engine.
  */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
@@ -38,7 +38,7 @@ export abstract class Guard<R> {
     return this.release
   }
 
-  /** Adds this lock to those that fence the work of a fiber. */
+  /** Adds this lock to the locks that each transaction of a fiber checks when it commits. */
   protected abstract fence<R2>(context: Context.Context<R2>): Context.Context<R2>
 
   /** The nodes that it holds, if it is a tree lock. */
@@ -87,7 +87,8 @@ export abstract class Guard<R> {
   /** Runs the work under the lock, in a fiber of its own that is interrupted if the lock is lost. */
   guard<A, E, R2>(self: Effect.Effect<A, E, R2>): Effect.Effect<A, E | Lock.LockError, R2> {
     return Effect.withFiber((fiber): Effect.Effect<A, E | Lock.LockError, R2> => {
-      // A commit checks only the locks under which its transaction has begun.
+      // A commit checks only the locks under which its transaction has begun. A guard that begins inside a transaction
+      // would protect nothing, so it is refused, unless this lock already guards the fiber.
       const isFenced = fiber.getRef(Lock.Holding).includes(this)
       const refused = isFenced ? undefined : refuseInTransaction(fiber, "The guard of a lock", lockOutside)
       if (refused !== undefined) return refused

@@ -1,6 +1,10 @@
 /**
- * A lock on paths that this process holds in a store, or waits for. Waits for the grant, extends or reduces the lock,
- * and releases it. Numbers in brackets are steps of the algorithm in docs/internals/LOCKS.md.
+ * A lock on paths that this process holds in a store, or waits for. `StoreLock.ts` queues the request and then makes
+ * this object, which waits for the grant, extends or reduces the lock, and releases it. Numbers in brackets are steps
+ * of the algorithm in docs/internals/LOCKS.md.
+ *
+ * The *record* of a request is its cleanup action in the session. A *node* is one of its paths, or an ancestor. An
+ * upgrade first queues a second request for the stronger modes, its *reservation*, and then merges that into the lock.
  */
 import * as Effect from "effect/Effect"
 import { asPatient } from "../../backend/Outages.ts"
@@ -42,7 +46,7 @@ export class HeldLock<Id> extends HeldRecord<Id> {
   nodes: ReadonlyArray<NodeMode>
   /** The record as the request has written it. */
   private readonly requested: Unlock
-  /** Nonce of the latest upgrade. */
+  /** The name of the latest upgrade, which is unique in the session. */
   private latestUpgrade = ""
 
   constructor(target: LockTarget<Id>, session: Sessions.Session, stamp: Key, cleanup: Unlock) {

@@ -1,7 +1,7 @@
 /**
- * The base class of all locks that this process holds in a store. A held lock has a record in the store, under this
- * process's session. Transactions under the lock read the record, so they can't commit once it is gone. Work under the
- * lock is interrupted when it is lost.
+ * The base class of all locks that this process holds in a store. A held lock has a *record* in the store: the cleanup
+ * action that releases it when this process's session ends. Transactions under the lock read the record, so they can't
+ * commit once it is gone. Work under the lock is interrupted when it is lost.
  */
 import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
@@ -43,8 +43,8 @@ type Failure = LockError | StoreError
 type ReadAhead = (tx: TxView) => TicketsAhead | undefined
 
 /**
- * In one iteration of the event loop the engine passes its queued commits to the store's client, which writes them in
- * the next.
+ * Waits until a queued release is on the network. In one iteration of the event loop the engine passes its queued
+ * commits to the store's client, which writes them in the next.
  */
 const untilSent = ({ groupCommit }: Engine): Effect.Effect<void> =>
   groupCommit!.hasUnsent ? Effect.andThen(Effect.yieldNow, Effect.yieldNow) : Effect.yieldNow

@@ -1,4 +1,7 @@
-/** Records what a lock tree or a coordination tool was made with. RPC groups are generated from it. */
+/**
+ * Records what a lock tree or a coordination tool was made with. A server and its clients generate the RPC group of a
+ * handle from this description.
+ */
 import type { Compatible } from "../../core/locks/ModeRules.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import type { PathSchema, RequestOptions } from "../LockTree.ts"

@@ -1,6 +1,6 @@
 /**
- * The option `timeout` of a request for a lock in a store. It counts from the call. Clients of a server use this too, so it
- * imports nothing of the engine.
+ * Enforces the option `timeout` of a request for a lock in a store. The time counts from the call. Clients of a server
+ * use this too, so it imports nothing of the engine.
  */
 import type * as Clock from "effect/Clock"
 import type * as Duration from "effect/Duration"
@@ -29,7 +29,10 @@ export class RequestDeadline {
 
   readonly passed = Effect.suspend(() => Effect.sleep(this.leftMillis))
 
-  /** Calls to the store also get the grace period. Otherwise a free lock could not be had in less than a round trip. */
+  /**
+   * Fails `calls` with `LockTimeout` after the deadline plus a grace period (`commitGraceMillis`), in which the store
+   * may still answer. Without that period, a timeout shorter than a round trip would fail even for a free lock.
+   */
   limitCalls<A, E, R>(calls: Effect.Effect<A, E, R>, grace: Grace): Effect.Effect<A, E | LockError, R> {
     const over = Effect.andThen(this.passed, grace.waitUnlessDown(Effect.never))
     return Effect.raceFirst(calls, Effect.andThen(over, this.fail))

@@ -1,6 +1,6 @@
 /**
- * Resumes waiting fibers from a loop instead of nested calls. A resumed fiber runs on the current stack, and its
- * release resumes the next. With 10,000 waiters this would overflow the stack.
+ * Resumes the fibers that wait for a `LocalLock` from a loop instead of nested calls. A resumed fiber runs on the
+ * current stack, and its release resumes the next. With 10,000 waiters this would overflow the stack.
  */
 export class Trampoline {
   private ready: Array<() => void> = []

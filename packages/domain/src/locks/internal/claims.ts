@@ -1,4 +1,4 @@
-/** Checks the paths of a request for locks in a tree of a store. */
+/** Checks the paths of a request for locks in a tree of a store, for `StoreLock.ts` and for the clients of a server. */
 import * as Schema from "effect/Schema"
 import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"

@@ -1,4 +1,7 @@
-/** Counts the work under a lock for the reports of this process. */
+/**
+ * Wraps `withLock` and `withLockIfFree` of a lock in a store, so that the reports of this process show how often each
+ * was called, failed or skipped, and how long it took.
+ */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"

@@ -1,9 +1,11 @@
 /**
  * Finds deadlocks between the lock requests of a store. Starts at one request and follows the requests that it waits
- * for. These are steps 18 and 19 of docs/internals/LOCKS.md.
+ * for. `HeldLock.ts` calls this when a caller that holds a lock must wait for another. These are steps 18 and 19 of
+ * docs/internals/LOCKS.md.
  *
  * A waiting request has an edge to every request that blocks it. A granted request has an edge to every other request
- * for which its holder is waiting. Those are among the records of the same session.
+ * for which its holder is waiting. These requests are found among the *records* of the same session: the cleanup action
+ * that each request has.
  */
 import type { Range } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"

@@ -2,8 +2,9 @@
  * Requests, grants and releases locks on paths in a store. Each function is synchronous and is one step of a
  * transaction. Numbers in brackets are steps of the algorithm in docs/internals/LOCKS.md.
  *
- * A request consists of a record and of one ticket at each node of its paths. All have the same stamp, the version of
- * the commit that wrote them.
+ * A request consists of a *record*, its cleanup action in the session, and of one ticket at each *node*: each of its
+ * paths and their ancestors. All have the same stamp, the version of the commit that wrote them. An upgrade waits as a
+ * second request, its *reservation*. `StoreLock.ts` and `HeldLock.ts` run these steps.
  */
 import type { Range } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"

@@ -1,6 +1,6 @@
 /**
- * Makes a request that waits in a queue of the store, for example for a lock. It belongs to this process's session. If
- * the caller fails, times out or is interrupted, the request is removed from the queue.
+ * Makes a request that waits in a queue of the store, for a lock, a semaphore or a barrier. The request belongs to this
+ * process's session. If the caller fails, times out or is interrupted, the request is removed from the queue.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -131,7 +131,7 @@ export const limitWait = <E, R>(
 
 /** How a request waits. */
 export interface Waiting {
-  /** That of the caller's `Effect.uninterruptibleMask`. */
+  /** The `restore` of the caller's `Effect.uninterruptibleMask`. */
   readonly restore: Restore
   /**
    * - `bounded`: the caller has set a time limit, or does not wait. An outage fails the request until it is in its queue.
@@ -174,7 +174,7 @@ export const requestUnderSession = <A, E, Id>(
     const { context } = fiber
     const { engine } = Context.getUnsafe(context, store)
     const client = Context.get(context, ClientRequests.Current)
-    // Several servers make requests under a client's session.
+    // Several servers make requests under a client's session, so a number of this engine would not be unique there.
     const nonce = Context.get(context, OfClient) === undefined ? `${engine.uniqueNumber()}` : session.nextSlot()
     const requester: Requester = { engine, session, nonce, stamp: undefined, client }
     // With a deadline, the steps have a fiber of their own. Only its exit names a commit whose outcome is unknown.
@@ -185,7 +185,8 @@ export const requestUnderSession = <A, E, Id>(
         Operation.make(store, `${label}.takeBack`, (tx) => cancelRequest(tx, requester)),
         exitOfSteps ?? exit
       )
-    // A client makes its next request itself.
+    // A request whose session is lost queues again under a new session. A server does not do that for a client, which
+    // makes its next request itself.
     const mustQueueAgain = () => patience === "always" && client === undefined && session.isLost()
     // If the store closes, the next request says so. A request whose commit was in flight then ends with its session.
     const hasLostPosition = (error: E | LockError) =>
@@ -206,7 +207,8 @@ export const requestUnderSession = <A, E, Id>(
         engine.grace
       ) ?? steps
     return Effect.matchCauseEffect(restore(isPatient && engine.sync === undefined ? asPatient(limited) : limited), {
-      // A lost session stays in the store for a while, and may get the grant. The next session releases that.
+      // A lost session stays in the store for a while, and its request may still be granted. Such a grant is worthless,
+      // so the request queues again. The cleanup of the lost session releases the old grant.
       onSuccess: (found): Effect.Effect<A, E | LockError | StoreError, Id> =>
         found === undefined || mustQueueAgain() ? queueAgain() : Effect.succeed(found),
       onFailure: (cause): Effect.Effect<A, E | LockError | StoreError, Id> => {

@@ -1,4 +1,11 @@
-/** Lets coroutines wait for signals, durable sleeps and races. Effect makes a `DurableDeferred` of each. */
+/**
+ * Implements the methods of Effect's `WorkflowEngine` by which a coroutine waits for a signal, a durable sleep or a
+ * race. Effect makes a `DurableDeferred` of each, so the journal names all three as signals. `WeftWorkflow.ts` calls
+ * these functions.
+ *
+ * A *label* is the kind and the name of a journal entry. A *resume* is an operator's request to go on with a failed
+ * execution. It *forgets* the failures that its *repair* lists, so that their work runs again.
+ */
 import * as Cause from "effect/Cause"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
@@ -89,7 +96,9 @@ export const signalItself = Effect.fnUntraced(function* (
     if (race === undefined) run.failures.before(coroutine).at(-1)?.labels.push(label)
     else run.failures.add(label, coroutine.parent ?? coroutine, cause, repair)
   }
-  // Broken code may not come to a compensation inside the race. After a rollback, a replay must still find it.
+  // A replay normally skips a race that has a stored winner. With `mustReplay` it runs the race again, to register the
+  // compensations inside. That is also set if compensations are missing now: a broken deploy may have skipped one
+  // inside the race, and a replay after the rollback must find it.
   const mustReplay =
     race === undefined
       ? coroutine.race === undefined && coroutine.step === undefined && run.state._tag === "running"
@@ -115,7 +124,7 @@ const endOfTime = 8.64e15
 
 export const scheduleClock = Effect.fnUntraced(function* (run: WorkflowRun, clock: DurableClock.DurableClock) {
   const name = keyOf(run, clock.deferred.name)
-  // The wait that follows is refused.
+  // A transaction can't sleep durably. `deferredResult`, which Effect calls next, refuses that.
   if (isInTransaction(yield* Effect.context())) return
   const at = yield* run.guard(now)
   const value = Math.min(Math.ceil(at + Duration.toMillis(clock.duration)), endOfTime)

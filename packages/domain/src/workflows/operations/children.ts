@@ -1,6 +1,10 @@
 /**
- * Starts the work that other workers do for an execution: its children, and its items of a `DurableQueue`. Their last
- * commits send their outcomes as signals. So a replay reads none of them, and they may expire first.
+ * Starts the work that other workers do for an execution: its *children*, which are workflows that it calls, and the
+ * *items* that it puts into a `DurableQueue`. The execution *owns* such work, and can stop it, unless a child is
+ * *detached*.
+ *
+ * The last commit of a child or an item sends its outcome as a signal. So a replay of the owner need not read the child
+ * or the item, which may have expired by then.
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
@@ -87,7 +91,7 @@ export const takeOverItem = Effect.fnUntraced(function* (run: WorkflowRun, item:
   const start = Effect.gen(function* () {
     const [workflowName, executionId] = run.ref
     const token = new DurableDeferred.TokenParsed({ workflowName, executionId, deferredName: name }).asToken
-    // The job of a forgotten item may not have ended yet.
+    // A resume may start an item again while the job of its first start has not ended. So each job gets a random id.
     const id = `${item.id}-${(yield* Random.nextIntBetween(0, 2 ** 48)).toString(36)}`
     yield* item.add(id, Object.assign({}, item.element, { token }))
     yield* run.storage.record("owned", name, { at: yield* now, value: { state: "running", item: [item.queue, id] } })

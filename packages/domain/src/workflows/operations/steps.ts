@@ -1,4 +1,11 @@
-/** Runs the activities of a workflow, each in a fiber of its own, and puts their outcomes into the journal. */
+/**
+ * Runs the activities of a workflow, each in a fiber of its own, and puts their outcomes into the journal.
+ * `WeftWorkflow.ts` calls `runStep` for each activity.
+ *
+ * A *step* is one attempt of an activity. A *plain* step runs first, and its outcome is stored afterwards. A
+ * *transactional* step commits its writes together with its outcome. After an outage, a step has no outcome, and the
+ * execution *stalls*: its job is retried.
+ */
 import * as Cause from "effect/Cause"
 import * as ClusterSchema from "effect/cluster/ClusterSchema"
 import * as Context from "effect/Context"
@@ -85,11 +92,13 @@ const runTransactional = Effect.fnUntraced(function* (step: Step, transactor: Tr
     if (wait.state._tag !== "aborting") wait.state = state
     run.changed()
   }
-  // A lone step takes the changes of the journal along. Before any other, the run has stored them.
+  // If this step is the run's only wait, its commit also stores the unsaved changes of the journal. Otherwise the run
+  // has stored them before the step began.
   const isAlone = !run.hasRivals
-  // The step's code comes first. The reads of the engine would hide that a wait has read nothing, and can never end.
+  // The step's code runs before the engine's own reads. A `Tx.retry` that has read nothing can never end, and is
+  // refused. If the engine had read first, that mistake would go unnoticed.
   const attempt = Effect.gen(function* () {
-    // Its data may come after an interrupt, while another step is still running.
+    // A step that waits for data runs again when the data comes. The execution may have been interrupted by then.
     if (!allowsWork(run, wait)) return yield* Effect.fail(refused)
     enter({ _tag: "running" })
     const entry = yield* probe.step
@@ -107,7 +116,10 @@ const runTransactional = Effect.fnUntraced(function* (step: Step, transactor: Tr
   return stored === undefined ? yield* exit : journal.learn("step", wait.name, stored)
 })
 
-/** The step has taken effect. A stored failure would hide that from its compensation, so the execution waits for a person. */
+/**
+ * Handles a plain step that has succeeded, but whose result can't be stored. The step has taken effect. Storing a
+ * failure instead would keep its compensation from running, so the execution waits for an operator.
+ */
 const unusable = ({ activity, run, wait }: Step, defect: unknown): StepState => {
   // Without a compensation, an interrupt needs no result, and must not run the step again.
   if (wait.compensations.length === 0) run.journal.remove("begun", wait.name, "later")

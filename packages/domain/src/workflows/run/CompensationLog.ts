@@ -1,9 +1,14 @@
 /**
- * Keeps the journal's list of what must be undone, and compares it with the compensations of today's code.
+ * Keeps the journal's list of what must be undone, and compares it with the compensations that the present code
+ * registers. After a deploy, these may differ. Each `WorkflowRun` has one such object.
  *
  * Effect registers a compensation only if its step returns to a fiber that is not interrupted. But a step may succeed
- * after its coroutine has lost a race, or after another coroutine has failed. So inside `withCompensation` an interruption
- * waits until the work has settled, and its compensation is registered.
+ * after its coroutine has lost a race, or after another coroutine has failed. So inside `withCompensation` an
+ * interruption waits until the work has ended, and its compensation is registered.
+ *
+ * A *label* names a step, a child or a queued item in the journal. Its entry in the list is `open` when the work
+ * begins, `owed` once Effect has registered the compensation, and `done` once that has run. A *frame* is what a call of
+ * `withCompensation` leaves on the stack of its fiber.
  */
 import * as Effect from "effect/Effect"
 import * as Scope from "effect/Scope"
@@ -41,6 +46,10 @@ export class CompensationLog {
     return this.around(coroutine).length > coroutine.outerCompensations.length
   }
 
+  /**
+   * Begins to track a frame, if it is one of `withCompensation`. Replaces the frame's callback, by which Effect
+   * registers the compensation, and defers the interruptions of its coroutine.
+   */
   #adopt(frame: Frame, coroutine: Coroutine): Compensation | undefined {
     const run = this.#run
     if (!run.shared.recognizer.isCompensation(frame)) {
@@ -85,6 +94,7 @@ export class CompensationLog {
     )
   }
 
+  /** Notes that the present code has come to a wait inside `withCompensation`. */
   asked({ coroutine, compensations, label }: Wait): void {
     if (compensations.length === 0) return
     this.#reached.add(label)

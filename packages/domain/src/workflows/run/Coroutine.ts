@@ -1,4 +1,10 @@
-/** A fiber of a workflow, and what it owns. */
+/**
+ * What a run knows of one coroutine: its parent, the step and the race that it is in, and the child workflows that it
+ * has started. `Coroutines.ts` makes one for each fiber of the workflow.
+ *
+ * The *function* is the body of the workflow. A *label* names a step, a signal or a child in the journal. The *path* of
+ * a wait lists the labels of the races and steps around it.
+ */
 import * as Effect from "effect/Effect"
 import { type AnyFiber, isInterruptible } from "../../interop/fibers.ts"
 import type { Path } from "../stored/entries.ts"
@@ -30,7 +36,9 @@ export interface OuterStep {
 export interface Race {
   readonly path: Path
   readonly outer: Race | undefined
+  /** How many finalizers the workflow had when the race began. */
   readonly finalizersBefore: number
+  /** Whether each replay must run the race again, instead of returning its stored winner. */
   mustReplay: boolean
 }
 
@@ -83,13 +91,17 @@ export class Coroutine {
     return all
   }
 
-  /** Whether the coroutine would be interrupted by now, had no compensation deferred that, and were it not detached. */
+  /**
+   * Whether the coroutine is as good as interrupted. Its interruption, or that of a coroutine that waits for it, is
+   * deferred until a compensation is registered. Or it is a fork that has outlived its function, finalizer or step.
+   */
   get isDoomed(): boolean {
     if (!isInterruptible(this.fiber)) return false
     if (this.deferred !== undefined) return true
     return this.#isJoined ? this.parent!.isDoomed : this.#root.pollUnsafe() !== undefined
   }
 
+  /** Whether the parent is blocked on the end of this fiber. */
   get #isJoined(): boolean {
     const on = this.parent?.blockedOn
     if (on instanceof Set) return on.has(this.fiber)

@@ -1,9 +1,10 @@
 /**
- * Follows the fibers of a run. The run takes its next event only when all of them are blocked, so the scheduler decides
- * nothing.
+ * Follows the fibers of a run, as their `Supervisor`, and keeps a `Coroutine` for each. The run takes its next event
+ * only when all of them are blocked, so the order of Effect's scheduler has no effect on a replay.
  *
- * A fiber is *absent* while it is blocked on something that the run does not know: a promise, a timer, a semaphore. It may
- * come back at any time. Effect's own digest of a child's id is such a promise.
+ * A fiber is *absent* while it is blocked on something that the run does not know: a promise, a timer, a semaphore. It
+ * may come back at any time. Effect itself waits for such a promise when it hashes the id of a child workflow. The
+ * *function* is the body of the workflow.
  */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
@@ -36,7 +37,10 @@ export class Coroutines implements Supervisor.Supervisor {
   #nextRoot: { readonly step: OuterStep | undefined; coroutine?: Coroutine } | undefined
   /** The coroutines whose interruption is deferred. */
   readonly deferred = new Set<Coroutine>()
-  /** Effect interrupts the losers right after the fiber that has decided has ended. So that end tells their reason. */
+  /**
+   * Why the coroutines that are interrupted next are interrupted. Effect does not say, but it interrupts them right
+   * after the end of the fiber that has won a race or has failed. So the latest end tells the reason.
+   */
   reason: Interruption = "lost"
   /** Whether an absent coroutine of the function has come back since the run's last event. */
   hasReturned = false

@@ -39,8 +39,9 @@ export interface Probe {
 const pageSize = 200
 
 /**
- * A probe may fail at once because its run has released a resource, although the step itself would wait. The two must not
- * alternate at full speed.
+ * The pause before a probe that has failed at once wakes its execution. A probe may fail only because its run has
+ * released a resource. The next run then finds that the step still waits, and starts another probe, so without a pause
+ * this would loop at full speed.
  */
 const afterEarlyFailure = "1 second"
 

@@ -1,5 +1,7 @@
 /**
- * The order in which the waits of an execution have ended. Pure.
+ * Keeps the order in which the waits of an execution have ended, and tells a replay which event comes next
+ * (`nextMove.ts`). Pure. A wait is named by its *path*: the labels of the races and steps around it, and then its own.
+ * A *label* is the kind and the name of a journal entry.
  *
  * Each wait ends by one *event*: the run gives it its outcome, or drops it because its coroutine was interrupted. A
  * replay takes the same events in the same order. So the same coroutines win and lose, and the same compensations are
@@ -26,7 +28,10 @@ const isInsideStep = (path: Path): boolean => path.slice(0, -1).some((part) => p
 
 const gives = (how: HistoryEvent[0]): boolean => how === "given" || how === "late"
 
-/** A forgotten failure no longer interrupts other coroutines. So the drops after it are forgotten, too. */
+/**
+ * Removes the events of the work that a resume has *forgotten*, so that it runs again. A forgotten failure no longer
+ * interrupts other coroutines, so the drops after it are removed, too.
+ */
 const without = (events: ReadonlyArray<HistoryEvent>, labels: ReadonlyArray<string>): Array<HistoryEvent> => {
   const isForgotten = ([how, path]: HistoryEvent) => how !== "asked" && labels.includes(labelIn(path.at(-1)!))
   const first = events.findIndex(isForgotten)
@@ -59,7 +64,8 @@ export class History {
   #add(how: StoredEvent["how"], path: Path): void {
     const state = isInsideStep(path) ? "passed" : "pending"
     const event: StoredEvent = { id: idOf(path), path, how, position: this.#events.length, state }
-    // New code has needed a wait that old code had dropped.
+    // A wait may have two stored events, if new code has needed a wait that old code had dropped. The later event
+    // counts.
     const byId = how === "asked" ? this.#asked : this.#byId
     const replaced = byId.get(event.id)
     if (replaced !== undefined) replaced.state = "taken"

@@ -1,4 +1,8 @@
-/** Decides which children and queued items to stop, because no coroutine of a run needs them any more. */
+/**
+ * Decides which children and queued items to stop, because no coroutine of a run needs them any more. A *child* is a
+ * workflow that the execution has started, and an *item* is what it has put into a `DurableQueue`. This file only marks
+ * such work as *released* in the journal. The run's next commit stops it (`RunStorage.ts`).
+ */
 import type { Entry, Owned } from "../stored/entries.ts"
 import { resultOf } from "../stored/timeline.ts"
 import type { Coroutine, Interruption } from "./Coroutine.ts"

@@ -1,4 +1,7 @@
-/** The states of a run, and what its parts know of it. `WorkflowRun.ts` puts them together. */
+/**
+ * The states of a run, and `RunState`: the interface by which the helpers of a run, such as `RunStorage` and
+ * `OwnedWork`, see it. `WorkflowRun.ts` implements that interface. The *function* is the body of the workflow.
+ */
 import type * as Cause from "effect/Cause"
 import type { WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import type { Recognizer } from "../../interop/compensations.ts"
@@ -52,6 +55,8 @@ export interface RunState {
   readonly waits: ReadonlyMap<string, Wait>
   readonly nowMillis: number
   state: State
+  /** Wakes the run's main loop. */
   changed(): void
+  /** Stops the execution as failed, because its code does something that can't be replayed. Returns `text`. */
   refuse(text: string): string
 }

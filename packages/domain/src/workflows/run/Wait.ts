@@ -1,4 +1,7 @@
-/** Something that a coroutine has asked its run for, and has not got yet. */
+/**
+ * The types of a wait: a step, signal, sleep or child that a coroutine has asked its run for, and has not got yet.
+ * `WorkflowRun.ts` keeps the waits of a run, and `nextMove.ts` decides which to start or end.
+ */
 import type * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { AnyFiber } from "../../interop/fibers.ts"

@@ -1,8 +1,12 @@
 /**
  * One run of an execution, in the process that has its job: a replay of its journal, and then new work.
  *
- * A coroutine that asks for a step, a signal, a sleep or a child only joins the list of waits, and blocks. `drive.ts` starts
- * work and ends the waits, one at a time. So no coroutine sees a suspension until the whole run is closed.
+ * A coroutine that asks for a step, a signal, a sleep or a child only joins the list of waits, and blocks. `drive.ts`
+ * starts work and ends the waits, one at a time. So no coroutine sees a suspension until the whole run is closed.
+ *
+ * The *function* is the body of the workflow. A *label* is the kind and the name of a journal entry. The run *gives* a
+ * wait its outcome, or *drops* the wait if its coroutine is interrupted. A *resume* is an operator's request to go on
+ * with a failed execution.
  */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
@@ -119,7 +123,10 @@ export class WorkflowRun implements RunState {
     return `Execution ${this.ref[1]} of workflow ${JSON.stringify(this.ref[0])}`
   }
 
-  /** Whether the order of events is open: there are several waits, or an absent fiber may come back at any time. */
+  /**
+   * Whether a wait has *rivals*, so that the order of events is open: there are several waits, or an absent fiber may
+   * come back at any time.
+   */
   get hasRivals(): boolean {
     return this.waits.size > 1 || this.coroutines.absent().length > 0
   }
@@ -203,7 +210,10 @@ export class WorkflowRun implements RunState {
     return Effect.logWarning(`${this.label} ${text}`)
   }
 
-  /** A child that starts again must know what belongs to its undoing. */
+  /**
+   * Records that a finalizer of a child has asked for this work. If the parent starts the child again, the child must
+   * forget such work, so that it can be undone again (`reopen.ts`).
+   */
   noteUndoing(label: string): void {
     const { journal, nowMillis: at, state } = this
     if (state._tag === "finalizing" && journal.has("parents") && isWork(label) && !journal.has("undoing", label))
@@ -312,7 +322,8 @@ export class WorkflowRun implements RunState {
     const coroutine = this.coroutineOf(yield* Effect.fiber)
     if (name.includes(prefixes.retry)) this.failures.before(coroutine).at(-1)?.labels.push(label)
     else if (Exit.isSuccess(exit)) this.failures.succeeded(label)
-    // Nobody would send a signal from outside again.
+    // A resume repeats only the execution's own work. It keeps a failed signal from outside, which nobody would send
+    // again.
     else if (isWork(label)) this.failures.add(label, coroutine, exit.cause, entry.repair)
     return exit
   }

@@ -2,7 +2,11 @@
  * Decides what a run does when all its coroutines are blocked. It only reads the run; `drive.ts` makes the move.
  *
  * The first rule that applies counts: repeat the history, settle what is cancelled, give what has come, stop if the
- * execution is interrupted, start work, and else wait or suspend.
+ * execution is interrupted, start work, and else wait or suspend. `decide` has that order.
+ *
+ * The *function* is the body of the workflow. A wait is *cancelled* if its coroutine is interrupted or about to be, and
+ * has *settled* once its work no longer runs. An *arrival* is a signal, the end of a sleep, or the outcome of a child.
+ * A *lone* step ran while the run had no other wait, and so needs no event in the history.
  */
 import * as Latch from "effect/Latch"
 import { isInterruptible } from "../../interop/fibers.ts"
@@ -130,13 +134,19 @@ const start = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undefined =
   return firsts.length === 0 ? undefined : { _tag: "start", waits: firsts }
 }
 
-/** A coroutine that is doomed still gets a success, for its compensation. */
+/**
+ * Returns the move that ends a wait whose outcome is there. A coroutine whose interruption is deferred still gets a
+ * success, so that Effect registers its compensation.
+ */
 const endOf = (wait: Wait, entry: Entry, isLogged: boolean): Move =>
   wait.interruption !== undefined || (isFailure(entry) && isCancelled(wait))
     ? { _tag: "drop", wait, isLogged }
     : { _tag: "give", wait, entry, isLogged }
 
-/** A deferred interruption ends with the last wait below its coroutine, unless a success is on its way to a compensation. */
+/**
+ * Inside `withCompensation`, the interruption of a coroutine is deferred (`CompensationLog.ts`). Returns the move that
+ * lets it through, once no wait is left below that coroutine, and no success is on its way to a compensation.
+ */
 const endDeferral = (run: WorkflowRun): Move | undefined => {
   if (run.coroutines.deferred.size === 0) return undefined
   const hasSuccess = (coroutine: Coroutine) =>
@@ -207,8 +217,9 @@ const giveStep = (run: WorkflowRun, waits: ReadonlyArray<Wait>, isLogged: boolea
 }
 
 /**
- * No coroutine is ready for the next stored event. The one that it is for may be absent, or behind a step that has no
- * event: a lone one, or one that a deploy has added. Later events wait for these, and else the run passes the gap.
+ * Handles a *gap* in a replay: no coroutine is ready for the next stored event. The coroutine that the event is for may
+ * be absent, or behind a step that has no event: a lone one, or one that a deploy has added. Later events wait for
+ * these, and else the run passes the gap.
  */
 const crossGap = (run: WorkflowRun, fresh: ReadonlyArray<Wait>): Move | undefined => {
   const { history } = run
@@ -351,10 +362,16 @@ const stop = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undefined =>
   return waitForAbsent(run) ?? skipNewStep(run, waits) ?? { _tag: last }
 }
 
-/** A timer or a promise ends by itself. A semaphore or a queue may wait for a coroutine that waits for days. */
+/**
+ * Whether an absent coroutine will go on by itself, as after a timer or a promise. A semaphore or a queue may wait for
+ * a coroutine that waits for days.
+ */
 const comesBack = ({ blockedOn }: Coroutine): boolean => blockedOn === undefined || Latch.isLatch(blockedOn)
 
-/** A suspension would wait for an uninterruptible coroutine, after it has ended the coroutine that could wake that one. */
+/**
+ * Whether an absent coroutine keeps the run from suspending. One that goes on by itself does. So does an
+ * uninterruptible one: a suspension would wait for it, after interrupting the coroutine that could wake it.
+ */
 const keepsRun = (coroutine: Coroutine): boolean =>
   coroutine.isAwaited && (comesBack(coroutine) || !isInterruptible(coroutine.fiber))
 

@@ -1,6 +1,6 @@
 /**
- * Takes a run from its start to its `Result`. `runPhases` goes through these phases, and `drive.ts` makes the moves in
- * each:
+ * Takes a run from its start to its `Result`, for `handleJob.ts`. `runPhases` goes through these phases, and `drive.ts`
+ * makes the moves in each:
  * - The workflow's function runs, or is replayed, until it ends.
  * - After a failure, the journal records that the undoing begins, and the run waits until its children have stopped.
  * - The finalizers run, the last one first. After a failure, these include the compensations.

@@ -1,6 +1,9 @@
 /**
- * Keeps the executions of workflows in a store. An execution that has not ended is a journal and exactly one job, and the
- * state of that job is the state of the execution. docs/internals/WORKFLOWS.md has the design.
+ * Keeps the executions of workflows in a store. An execution that has not ended is a journal and exactly one job, and
+ * the state of that job is the state of the execution. Runs, callers and operators change executions through this
+ * class. A `Ref` names an execution by its workflow and id. A *child* is an execution that another one, its *parent*,
+ * has started. Only the parent that is its *owner* may stop it or start it again. docs/internals/WORKFLOWS.md has the
+ * design.
  *
  * This file knows no Schema of a workflow, and loads nothing of `effect/workflow`. So the command line can use it.
  */
@@ -85,9 +88,15 @@ export class Executions {
   readonly journal: DMap.DMap<Key, Entry>
   /** The signals and interrupts that no run has moved to the journal yet. So a run reads and hears only what is new. */
   readonly inbox: DMap.DMap<Key, Entry>
-  /** A copy of each entry of this kind, so that `weft problems` need not read journals. */
+  /**
+   * A copy of each journal entry of the kind `unsettled`, which names work that should have stopped by some time. So
+   * `weft problems` need not read journals.
+   */
   readonly unsettled: DMap.DMap<Ref, Entry>
-  /** Callers wait for these. In the journal, each step of each execution would be reported to their processes. */
+  /**
+   * The results of executions, for which callers wait. If results were in the journal's map, the store would report
+   * each step of each execution to the processes of these callers.
+   */
   readonly results: DMap.DMap<Ref, Entry>
   /** The executions that have a result, in the order in which they expire. */
   readonly ended: DMap.DMap<readonly [workflow: string, at: number, id: string], Ending>
@@ -191,7 +200,8 @@ export class Executions {
         return { cause: [{ defect }] } satisfies Outcome
       }
       if (result !== undefined && earlier) yield* this.#reopen(ref, payload, result, earlier)
-      // This child is that of an earlier execution with the parent's key.
+      // This parent has never started the child. So the result belongs to the child of an earlier execution with the
+      // parent's key, and is deleted.
       else if (result !== undefined) while (yield* this.deleteSome([ref[0], result.at, ref[1]]));
       if (yield* this.start(ref, payload)) return yield* Effect.as(this.#setParents(ref, [parent], parent), undefined)
       if (yield* this.#isAbove(ref, parent)) {

@@ -1,4 +1,8 @@
-/** The journal of an execution as its run sees it: what is stored, and the changes that the next commit takes along. Pure. */
+/**
+ * Holds the journal of an execution in memory for its run: the stored entries, and the changes that are not stored yet.
+ * `RunStorage.ts` commits these changes. An entry has a *kind* and a name (`entries.ts`), which together are its
+ * *label*. The *inbox* of an execution has the signals and interrupts that are not in the journal yet. Pure.
+ */
 import { isAscii } from "../../core/values/ValueCodec.ts"
 import { type Entry, type Kind, labelIn, labelOf, partsOf, type Stored, type HistoryEvent } from "./entries.ts"
 

@@ -1,4 +1,10 @@
-/** The entries of an execution's journal, and their names. Pure. */
+/**
+ * The types of the entries in an execution's journal, and the functions that name them. Pure.
+ *
+ * Each entry has a *kind* and a name, which together are its *label*. `Values` lists the kinds. The *function* is the
+ * body of the workflow. A *resume* is an operator's request to go on with a failed execution. It *forgets* some stored
+ * failures, so that their steps run again.
+ */
 import * as Schema from "effect/Schema"
 import { effectPrefixes } from "../../interop/workflowNames.ts"
 
@@ -60,9 +66,12 @@ export interface Values {
   readonly parents: Parents
   /** Set when a parent starts its child again, until a run has prepared for that (`reopen.ts`). `isUndone`: as a whole. */
   readonly reopened: { readonly isUndone: boolean; readonly round: number }
-  /** The round of a child's idempotency keys. Under the label of a step without its attempt, the round of that step. */
+  /**
+   * The *round* of a child's idempotency keys: a number in these keys that grows when its parent starts it again. Under
+   * the label of a step without its attempt, the round of that step.
+   */
   readonly round: number
-  /** That of the function's last failure, if the execution may go on after it. */
+  /** The `Repair` of the function's last failure, if the execution may go on after it. */
   readonly repair: Repair
   /** In a child, its name is the label of something that a finalizer has asked for. The value is what that one undoes. */
   readonly undoing: string
@@ -74,7 +83,7 @@ export interface Values {
   /** The outcome of a `DurableDeferred`, of a race, or of something owned. */
   readonly signal: Outcome
   readonly owned: Owned
-  /** A child that goes its own way. */
+  /** A child that this execution has started, but does not own, and so never stops. */
   readonly detached: Ref
   /** Its name is the label of what the compensation undoes. */
   readonly compensation: CompensationState
@@ -120,7 +129,7 @@ export const Entry = Schema.Struct({
   value: Schema.Json,
   /** How many milliseconds a step has run before `at`. */
   took: Schema.optionalKey(Schema.Finite),
-  /** That of the failures inside a step or a race that has failed. */
+  /** The `Repair` of the failures inside a step or a race that has failed. */
   repair: Schema.optionalKey(Repair),
   /** The names of the children that a step has started without waiting. The coroutine around the step owns them. */
   children: Schema.optionalKey(Schema.Array(Schema.String)),

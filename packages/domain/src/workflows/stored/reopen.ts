@@ -1,8 +1,10 @@
 /**
- * Prepares the journal of a child that has ended, and that its parent starts again. Pure.
+ * Prepares the journal of a child workflow that has ended, and that its parent starts again, as when an operator
+ * resumes the parent. `handleJob.ts` calls this before the child's next run. Pure.
  *
- * The child forgets its failure, what was undone, and the undoing. It keeps its signals and all other steps. A crash may store
- * only the first of these changes. So they come in an order in which the next run can do the rest.
+ * The child *forgets* its failure, the steps that were undone, and the steps that undid them: their entries are
+ * deleted, so they can run again. It keeps its signals and all other steps. A crash may store only the first of these
+ * changes. So they come in an order in which the next run can do the rest.
  */
 import { choiceOf, isFailure, isTimer, isWork, labelIn, labelOf, partsOf, prefixes, type Repair } from "./entries.ts"
 import type { Journal } from "./Journal.ts"
@@ -30,8 +32,9 @@ const withRelatives = (journal: Journal, labels: ReadonlyArray<string>): Set<str
 }
 
 /**
- * A vendor would answer the old idempotency key of an undone step with the cancelled booking. So the child begins a new round
- * of keys. Each other step that has begun stays in its round, because it may have taken effect.
+ * Gives the undone steps new idempotency keys. If a step has booked something and was undone, the outside service would
+ * answer its old key with the cancelled booking. So the child begins a new *round*, a number that goes into the keys.
+ * Each other step that has begun stays in its round, because it may have taken effect.
  */
 const beginRound = (journal: Journal, undone: ReadonlySet<string>): void => {
   const { at, value } = journal.get("reopened")!

@@ -1,4 +1,8 @@
-/** Turns the journal of an execution into what people want to see: its steps and waits, in the order of time. Pure. */
+/**
+ * Turns the journal of an execution into what people want to see: its steps and waits, in the order of time.
+ * `inspect.ts` shows that time line. Runs also use this file, to name entries in their messages. A *label* is the kind
+ * and the name of an entry. Pure.
+ */
 import type * as Schema from "effect/Schema"
 import {
   type Ending,

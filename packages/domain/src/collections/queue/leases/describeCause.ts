@@ -1,4 +1,7 @@
-/** Says in words why a handler has failed. Clients of a server use this too, so it imports nothing of the engine. */
+/**
+ * Says in words why a handler has failed, for the text that is stored with a queue item, a job or a workflow. Clients
+ * of a server use this too, so it imports nothing of the engine.
+ */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Formatter from "effect/Formatter"

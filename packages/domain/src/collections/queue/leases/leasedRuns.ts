@@ -1,4 +1,8 @@
-/** Runs the handler of a leased item. Clients of a server use this too, so it imports nothing of the engine. */
+/**
+ * Runs the handler of a *leased* item: an item of a queue or a job, which this process has taken under its session. The
+ * handler is interrupted if the session ends. If its caller is interrupted, it may go on for a time, its *grace*.
+ * Clients of a server use this too, so it imports nothing of the engine.
+ */
 import * as Cause from "effect/Cause"
 import type * as Context from "effect/Context"
 import type * as Duration from "effect/Duration"

@@ -1,7 +1,9 @@
 /**
- * Pauses, holds and rate limits of single groups. Workers take jobs without knowing of groups, so these act earlier: a
- * job of a group enters the waiting list only through the group's *gate*. A job that may not start keeps its slot and is
- * *held*. It is blocked during a pause, and else delayed until the gate may open. Then it tries the gate again.
+ * Enforces the pause, the *hold* (a pause until a time) and the rate limit of one group of jobs. Workers take jobs
+ * without knowing of groups, so these controls act earlier: a job of a group enters the waiting list only through the
+ * group's *gate*. A job comes to the gate when it has a *slot*: one of the group's `concurrency` rights to run
+ * (`groups.ts`). If it may not start, it keeps its slot and is *held*. It is blocked during a pause, and else delayed
+ * until the gate may open. Then it tries the gate again.
  *
  * A gate is one cell, which is absent in most groups. Every pass has it in its read set, and a change of the controls
  * takes the group's waiting jobs back (`JobStates.applyGate`). So a pause is exact.
@@ -38,7 +40,10 @@ export const Gate = Schema.Struct({
       times: Schema.Array(Schema.Tuple([Schema.Finite, Schema.Int])).check(Schema.isMinLength(1))
     })
   ),
-  /** The time of the gate's cell in the list of lapses. */
+  /**
+   * The gate's *lapse*: a time by which its hold and its recorded starts are over. An index by that time lets
+   * `removeLapsed` find the gate.
+   */
   lapse: Schema.optional(Schema.Finite),
   /** When the hold or the starts were written. The gate's time is never before this (`nowOf`). */
   written: Schema.optional(Schema.Finite)
@@ -198,7 +203,8 @@ export const recordStart = (tx: TxView, cells: JobCells, run: JobRecord): void =
   const rate = rateOf(gate, group)
   const ageMillis = Math.max(0, tx.nowMillis() - startOf(run))
   if (rate === undefined || ageMillis >= rate.perMillis) return
-  // The process that has let the job pass may have a faster clock. It would take a start by this clock for an old one.
+  // The process that has let the job pass may have a faster clock than this process. A start time by the slower clock
+  // would look old to it, and no longer count. So the start is recorded by the faster clock.
   const written = Math.max(gate.written ?? 0, Math.floor(run.ready))
   const start = nowOf(tx, cells, group.key, { written }) - ageMillis
   const times = [...(gate.starts?.times ?? []), [start, 1] as const].toSorted(([a], [b]) => a - b)

@@ -6,10 +6,11 @@
  * A job keeps its slot until it is done, also between its attempts. Then it hands the slot to the first blocked job, which
  * goes to the end of the waiting list. So groups are served round-robin.
  *
- * A next job joins its group when it is added. If it is next while the job with its id is not done, it has the slot
- * and stays blocked.
+ * A *next* job is one that was added while a job with the same id ran. It joins its group when it is added. If it gets
+ * a slot before that earlier job is done, it keeps the slot and stays blocked.
  *
- * A job with a slot must still pass the group's gate, which pauses it and limits its rate (`gates.ts`).
+ * A job with a slot must still pass the group's gate, which applies the group's pause and rate limit (`gates.ts`). A
+ * job that the gate stops is *held*.
  *
  * `join` reads the end of the group's wait queue, and `leave` reads its beginning. So the two conflict only while that
  * queue is almost empty.

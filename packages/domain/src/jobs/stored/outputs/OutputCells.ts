@@ -1,6 +1,8 @@
 /**
  * Finds the results, the errors or the checkpoints of a job queue in the cells that contain them, for `Migrations`.
  *
+ * A `used` record is what stays of a deleted job. An *outcome* is the cell for a job whose id a newer job has taken.
+ *
  * | output | is in |
  * |---|---|
  * | result | the entry of a completed job, a `used` record, an outcome, and the cell that a parent has for the job |

@@ -1,6 +1,6 @@
 /**
  * Stores the results, the errors or the checkpoints of a job queue. Each of the three is a part of the queue
- * (`ValuePlaces`), so its Schema changes by the rules and with the code of values.
+ * (`ValuePlaces`), so its Schema is registered and migrated by the same code as the Schema of values.
  *
  * An output differs from a value in two ways. It is JSON, because it lies within the JSON of a job or a failure. And it
  * names its Schema by a fingerprint instead of a number. A parent in another queue keeps a copy of a result, and an import

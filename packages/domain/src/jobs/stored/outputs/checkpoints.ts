@@ -1,6 +1,7 @@
 /**
- * Keeps how far the handler of a job has come. A checkpoint is in the job's record, so the entry that fences a run also
- * fences its checkpoints, and a take returns it without a read.
+ * Saves and checks *checkpoints*: what a handler stores with `run.saveCheckpoint`, so that the next run goes on there.
+ * A checkpoint is in the job's own cell. So a run that has lost its job can't save one, and a take returns the
+ * checkpoint without a read.
  */
 import * as Result from "effect/Result"
 import { undecodable } from "../../../backend/errors.ts"
@@ -38,7 +39,8 @@ export const withCheckpoint = <C>(tx: TxView, outputs: Outputs<C> | undefined, k
     throw jobLimitExceeded(subject, "characters", "maxCheckpointCharacters", maxCheckpointCharacters, text.length)
   }
   checkRoomToGrow(tx, key, entryOf({ ...job, record: { ...record, checkpoint } }), maxRecordBytes)
-  // A handler that saves the same checkpoint and then kills its process must not go on for ever.
+  // A new checkpoint shows progress, and so resets the counts of crashes, interruptions and postponements. The same
+  // checkpoint does not. Otherwise a handler that saves it and then kills its process would run for ever.
   const isNew = text !== JSON.stringify(record.checkpoint?.value)
   const interruptions = isNew ? undefined : record.interruptions
   const postponements = isNew ? undefined : record.postponements

@@ -2,6 +2,13 @@
  * Moves the jobs of a `DJobs` queue between their states. A change of one job can affect others: the next job of its
  * group may start, and so may its parents. So every change of state passes through `#enter`, `#end` or `delete`, which
  * tell groups (`groups.ts`) and parents (`flows.ts`). docs/internals/JOBS.md has a diagram of the states.
+ *
+ * A *next* job was added while a job with the same id ran, and starts when that job is done. A *serial* is the number
+ * that tells the jobs of one id apart. A `used` record is what stays of a deleted job whose id or result is still kept.
+ *
+ * A job of a group needs one of the group's *slots* to start, and must then pass the group's *gate*: its pause and rate
+ * limit. A job that the gate stops is *held*. A job is *put off* if its handler has called `run.postpone`, and *set
+ * aside* if it is delayed because a process could not read it.
  */
 import * as Effect from "effect/Effect"
 import { backoffAfterInterruption } from "../../../collections/queue/leases/interruptions.ts"
@@ -129,7 +136,8 @@ export class JobStates extends JobCells {
     const mayWait = job.record.state === "delayed" || job.record.group !== undefined
     const { failure, isPending } = Flows.link(tx, this, job.id, children, mayWait)
     const record = { ...job.record, serial, children: children.jobs.length }
-    // A parent can die before any worker has started.
+    // Normally the first worker tells the store that deaths must be recorded for `onDead`. But a parent can die with
+    // its child before any worker has started, so adding a parent tells the store, too.
     this.onDeadQueue.announce(tx)
     if (failure === undefined) return this.#enter(tx, undefined, { ...job, record }, isPending)
     const dead: JobRecord = { ...record, state: "dead", failure, finished: tx.nowMillis() }
@@ -264,7 +272,8 @@ export class JobStates extends JobCells {
     if (hasNext === true) {
       const outcome = Outcomes.outcomeOf(record)
       Outcomes.keep(tx, this, job.id, cancel === "removed" ? { serial: outcome.serial, state: "gone" } : outcome)
-      // A dead job that is gone can't be retried. So the parents that would wait for that wait for the next job.
+      // A parent normally goes on waiting for a dead child, which may be retried. This job is deleted because a next
+      // job has its id, and can't be retried. So its parents wait for the next job instead.
       this.#startNext(tx, job, { parents })
     } else if (!isKept) this.#keepId(tx, { ...job, record })
     return settled
@@ -529,8 +538,8 @@ export class JobStates extends JobCells {
   }
 
   /**
-   * Whether a schedule must skip its time, because its last job is not done. Reads only that job's locator. Reading
-   * its entry, too, would conflict with the worker that takes the job.
+   * Whether a schedule must skip its time, because its last job is not done. Reads only that job's *locator*, the cell
+   * under its id that says where it is. Reading its entry, too, would conflict with the worker that takes the job.
    */
   #isBusy(tx: TxView, schedule: StoredJob): boolean {
     const last = this.#lastOf(schedule)

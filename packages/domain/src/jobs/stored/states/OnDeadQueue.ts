@@ -1,9 +1,10 @@
 /**
- * The deaths of jobs for which the queue's `onDead` has still to run (`worker/OnDead.ts`).
+ * Stores a *death* for each job that has become dead, until the queue's option `onDead` has run for it
+ * (`worker/OnDead.ts`).
  *
- * A job can die in a process that never made its queue: in the cleanup of a session, or when its child is cancelled. So a
- * cell says that the queue has an `onDead`, and the commit that ends the job records its death. The dead job may be
- * replaced or removed at once, so a death has a copy of its value.
+ * A job can die in a process that never made its queue: in the cleanup of a session, or when its child is cancelled.
+ * That process doesn't know the option. So a cell says that the queue has an `onDead`, and the commit that ends the job
+ * records its death. The dead job may be replaced or removed at once, so a death has a copy of its value.
  */
 import * as Schema from "effect/Schema"
 import type { Key } from "../../../core/keys/Key.ts"

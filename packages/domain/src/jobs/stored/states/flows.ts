@@ -1,5 +1,6 @@
 /**
- * Flows: a job waits for other jobs, its *children*, and gets their results.
+ * Stores *flows*, in which a job waits for other jobs, its *children*, and gets their results. `JobStates.ts` calls
+ * these functions when a parent is added, and when a child ends or is retried.
  *
  * The parent's queue has a cell for each child. That cell is *pending* until the child has ended. Then it is *settled*,
  * and has the child's outcome, so the child itself may be deleted.
@@ -216,7 +217,10 @@ export const settle = (tx: TxView, { name }: JobCells, job: StoredJob, ending: E
   return { settled, parents: waiting.length === 0 ? undefined : waiting }
 }
 
-/** Returns `told` of a job after more parents have got its outcome. It keeps the latest `maxParents`. */
+/**
+ * A job's `told` lists the parents that have got its outcome. Returns that list with more parents. It keeps the latest
+ * `maxParents`.
+ */
 export const toldAfter = ({ told }: JobRecord, added: ReadonlyArray<ParentLink>): Links =>
   joinLinks(
     told,

@@ -1,9 +1,10 @@
 /**
- * Keeps the outcome of a job for those who wait for it, after a newer job has taken its id.
+ * Keeps the outcome of a job for the callers of `awaitResult`, after a newer job has taken its id.
  *
- * If callers keep adding an id, its newest job is never done. So a waiter notes the serial of the job that it means. A
- * job that is replaced leaves no outcome, so the waiter takes the first outcome from that serial on. Each outcome has a
- * cell, which is deleted when it is `maxOutcomes` serials old, or with the last trace of its id.
+ * If callers keep adding an id, its newest job is never done. So a waiter notes the *serial* of the job that it means:
+ * a number that grows with each job of an id. A job that is replaced leaves no outcome, so the waiter takes the first
+ * outcome from that serial on. Each outcome has a cell, which is deleted when it is `maxOutcomes` serials old, or with
+ * the last trace of its id.
  *
  * An id may be added again after its last trace has gone. A late waiter must not take that job for its own. So the jobs
  * that follow each other under an id form a *line*, and each line begins at a random serial.

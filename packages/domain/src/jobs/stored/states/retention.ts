@@ -1,6 +1,7 @@
 /**
- * Removes the finished jobs that were kept long enough. A queue's scheduler does that. It also stores how long it keeps
- * them, so that any process can go on when the queue has no worker any more.
+ * Removes the finished jobs that were kept long enough. A queue's *scheduler* does that: the one worker that does its
+ * timed work (`Maintenance.ts`). The scheduler also stores how long it keeps them, so that any process can go on in a
+ * sweep when the queue has no worker any more.
  */
 import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
 import { encodePart } from "../../../core/keys/KeyCodec.ts"
@@ -32,7 +33,10 @@ export const removeOld = (tx: TxView, cells: JobStates, [state, keepMillis]: Kep
 
 const firstIn = (tx: TxView, start: Key): Key | undefined => tx.peek({ start, end: prefixEnd(start), limit: 1 })[0]?.key
 
-/** Removes old jobs, and holds that have lapsed, unless the queue has a scheduler. Returns when more is due. */
+/**
+ * Removes old jobs, and the holds and recorded starts of groups that are over, unless the queue has a scheduler.
+ * Returns when more is due.
+ */
 export const sweepJobs = (tx: TxView, name: string, max: number): number => {
   const cells = new JobStates(name)
   const laterMillis = tx.nowMillis() + sweepIntervalMillis
@@ -40,7 +44,8 @@ export const sweepJobs = (tx: TxView, name: string, max: number): number => {
   if (cells.schedulerOf(tx) !== undefined) return laterMillis
   const stored = tx.get(retentionKey(name))
   const kept = stored === undefined ? [] : (jsonOf(stored) as ReadonlyArray<Kept>)
-  // A damaged entry may survive its removal. The sweep would then never rest.
+  // A damaged entry may survive its removal, and would be found again without end. So more is due only if the first
+  // entry is really gone.
   const hasMore = (each: Kept) => {
     const first = firstIn(tx, cells.lists[each[0]])
     return first !== undefined && removeOld(tx, cells, each, max) && tx.get(first) === undefined

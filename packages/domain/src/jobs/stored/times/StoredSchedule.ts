@@ -1,4 +1,7 @@
-/** What is stored of a schedule, and the times that follow from it. Times are in milliseconds since 1970. */
+/**
+ * The stored form of a *schedule*, which `repeat` sets to add a job at each of its times, and the functions that
+ * compute these times. Times are in milliseconds since 1970.
+ */
 import * as Cron from "effect/Cron"
 import * as Schema from "effect/Schema"
 import { Overlap } from "../../types/JobSchemas.ts"
@@ -26,7 +29,10 @@ export const StoredSet = Schema.Struct({
   /** The digests of its latest versions. The last one is in force, and has these `ids`. */
   digests: Schema.Array(Schema.String),
   ids: Schema.Array(Schema.String),
-  /** How many challenges there have been, and whether the last one is still open. */
+  /**
+   * How many *challenges* there have been, and whether the last one is still open. By a challenge, a process with an
+   * earlier version of the set asks whether any process still declares the version in force.
+   */
   challenges: Schema.Int,
   isChallenged: Schema.Boolean,
   /** When the set in force has taken effect, or was last challenged. */

@@ -1,4 +1,7 @@
-/** The two times by which a job should start: its deadline (`startWithin`), and the end of a debounce (`maxWait`). */
+/**
+ * Computes and checks the two times by which a job should start. `startBy` is its deadline, from the option
+ * `startWithin`. `dueBy` is the time beyond which no debounce delays it, from the option `maxWait`.
+ */
 import type { JobRecord } from "../JobValue.ts"
 
 /** Whether a job may not start at this time. A job with a checkpoint has begun in time, and goes on. */

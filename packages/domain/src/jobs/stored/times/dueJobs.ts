@@ -1,6 +1,7 @@
 /**
- * Chooses the delayed jobs that one transaction makes ready. The delayed list is sorted by time, so after an outage an
- * urgent job may be behind 100,000 others that are due. An index by priority (`JobKeys.urgentKey`) lets it pass them.
+ * Chooses the delayed jobs that one transaction makes ready, for `JobStates.makeDueJobsReady`. The delayed list is
+ * sorted by time, so after an outage an urgent job may be behind 100,000 others that are due. An index by priority
+ * (`JobKeys.urgentKey`) lets it pass them.
  */
 import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
 import { encodePart } from "../../../core/keys/KeyCodec.ts"
@@ -27,7 +28,8 @@ const growthOf = ({ name }: JobCells, job: StoredJob): number => {
   if (group === undefined && schedule === undefined) return 0
   const cellBytes = 160 + 3 * (name.length + job.id.length + (group?.key.length ?? 0))
   if (schedule !== undefined) return 3 * cellBytes + entryOf(job).size + valueBytes
-  // After a held job, the free slots of its group are filled.
+  // A job that its group's hold or rate limit has delayed also kept the jobs behind it blocked. Up to `concurrency` of
+  // these may become ready with it.
   return isHeld === true ? group!.concurrency * cellBytes : cellBytes
 }
 
