@@ -92,6 +92,7 @@ export class Driver {
   private readonly cycle = (): void => this.runCycle()
   private isTickDue = false
   private isScheduled = false
+  /** True while `performWork` uses the disk. A storage may answer at once, and `reportToCore` must know that. */
   private isWorking = false
   private hasEnded = false
 
@@ -106,7 +107,7 @@ export class Driver {
     this.requests = new OpenRequests(raft.limits?.requestTicks ?? Types.defaultLimits.requestTicks)
     this.results = new Results(options.maxResults ?? 4096, options.maxResultBytes ?? 16 * 1024 * 1024)
     const snapshotCorrupted = restored.snapshot !== undefined && replica === undefined
-    // The node takes messages from now on. Reading its disk may have taken long, and must not count as waiting for them.
+    // Reading the disk may have taken long. That must not count towards the election timeout, so the timers start now.
     this.raft = new Raft(
       { ...raft, now: clock.ticks() },
       snapshotCorrupted ? { ...restored, snapshotCorrupted } : restored
@@ -251,6 +252,10 @@ export class Driver {
     defer(this.cycle)
   }
 
+  /**
+   * Runs one cycle: passes the inputs to the core, and does its work in rounds, until none is left or a limit is
+   * reached.
+   */
   private runCycle(): void {
     if (this.hasEnded) return
     try {
@@ -284,6 +289,7 @@ export class Driver {
     return now
   }
 
+  /** Does the work of one output of the core, in the order that `core/Output.ts` prescribes. */
   private performWork(output: Types.Output): void {
     const { net, probe } = this.options
     if (probe?.ready !== undefined) this.guard(() => probe.ready?.(output))
@@ -370,6 +376,9 @@ export class Driver {
     if (probe?.saving !== undefined) this.guard(() => probe.saving?.(meta, undefined))
   }
 
+  /**
+   * The disk has installed or refused a snapshot from the leader. If it has installed it, restores the state machine.
+   */
   private finishInstall({ meta }: Types.Install, stored: boolean): void {
     const { index } = meta
     if (!stored) return this.reportToCore({ _tag: "InstallFailed", index })
@@ -397,7 +406,7 @@ export class Driver {
       case "Committed": {
         const { index, term } = reply
         const applied = this.results.get(index, term)
-        // The response is no longer stored, after a snapshot or too many later ones. A session returns it again.
+        // The response is no longer stored, after a snapshot or too many later ones. With a session, a retry gets it.
         return applied === undefined ? outcomeUnknown : { _tag: "Applied", index, term, applied }
       }
       case "Superseded":

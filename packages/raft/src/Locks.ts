@@ -13,7 +13,7 @@
  *
  * A lease is the time for which a holder may rely on its locks without renewing them. Each process renews its own locks
  * four times per lease, and looks at the renewals of the others as often. It releases the locks of a holder that it has
- * seen six times in a row without a new renewal, or more often if that one has a longer lease. So the clocks of the
+ * seen six times in a row without a new renewal, or more often if that holder has a longer lease. So the clocks of the
  * machines are never compared, and a process that was paused itself does not take others for gone. A holder counts its
  * lease from before it asked for the renewal, so it stops relying on its locks before others release them.
  */
@@ -218,7 +218,7 @@ export const make = Effect.fnUntraced(function* (
   const holder = newHolder(leaseMillis)
   /** The locks that this process has. */
   const held = new Set<string>()
-  /** Calls that ask for a lock. There may be several for one. */
+  /** The calls of `tryAcquire` that wait for their response. Several may ask for the same lock. */
   const asking = new Set<{ readonly lock: string }>()
   const releases = new OpenReleases()
   /** Until this time, no other process releases the locks of this one. */

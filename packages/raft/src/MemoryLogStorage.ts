@@ -180,6 +180,9 @@ export class MemoryDisk {
 
 type ImageAccess = (image: Images.Image) => FailureReason | undefined | void
 
+/**
+ * One opening of a `MemoryDisk`. It turns each call into a `Job`, which the disk runs at once or at its next `sync`.
+ */
 class Handle implements LogStorage.LogStorage {
   readonly name: string
   readonly durable = false

@@ -210,7 +210,7 @@ const spreadSnapshots = (limits: Partial<Limits>, seed: number): Partial<Limits>
   }
 }
 
-/** True if the node is one of the first members. Only these may start a new cluster. */
+/** True if the node is a *founder*: one of the first members. Only these may start a new cluster. */
 const isFounder = (id: NodeId, members: Options["members"]): members is NonNullable<Options["members"]> =>
   members !== undefined && Object.hasOwn(members, id)
 
@@ -271,7 +271,8 @@ const openResources = Effect.fnUntraced(function* (options: Options, cluster: st
     id,
     cluster,
     identity: () => running.finder?.profile.lineage?.identity,
-    // An only founder that has lost its disk learns of its cluster only from the questions of the others.
+    // The only founder of a cluster may have lost its disk. It then learns of that cluster only when the others ask who
+    // it is. Nodes that are connected don't ask, so it refuses their connections while it starts.
     isStarting: () => isOnlyFounder && running.driver === undefined,
     maxMessageBytes: maxMessageBytes(limits),
     receive: (message) => {
@@ -335,6 +336,7 @@ const meetOthers = Effect.fnUntraced(function* (
   running: Running,
   { stop, warn }: Record<"stop" | "warn", (why: string) => void>
 ) {
+  // A reason to stop that `PeerFinder` has found while the node is still starting.
   let early: string | undefined
   const refuse = (why: string): void => {
     if (running.driver === undefined) return void (early ??= why)
@@ -391,7 +393,7 @@ const open = Effect.fnUntraced(function* (
       stopReason = detailOf(error)
       warn(`it has stopped: ${stopReason}`)
       Deferred.doneUnsafe(stopped, Effect.fail(startError(id, stopReason)))
-      // Otherwise the other nodes would take it for a running one.
+      // Close the connections, or the other nodes would think that this node still runs.
       Effect.runFork(closeScope)
     }
   }

@@ -147,7 +147,7 @@ export const make = Effect.fnUntraced(function* <const Objects extends Definitio
     options.objects,
     ({ start }) => start()
   )
-  // The node would send payloads that it can't read itself.
+  // This thread encodes the payloads. With other objects than the node has, the node could not decode them.
   const other = Object.keys(copies).find((name) => !isSame(copies[name]!.declaration, entryOf(objects, name)))
   if (other !== undefined) {
     const detail = `the thread has no object "${other}", or another one. Give \`make\` and \`serve\` the same objects`
@@ -194,6 +194,7 @@ export const layer = <Id, Objects extends Definitions>(
   options: Options<Objects>
 ): Layer.Layer<Id, RaftError> => Layer.effect(service, make(options))
 
+/** Returns the function by which the thread answers the requests of the program (`replicated/threadMessages.ts`). */
 const answerOf = ({ changes, drop, machine, node, read, send }: Effect.Success<ReturnType<typeof startObjects>>) => {
   const sentStates = new Map<string, unknown>()
   const changedState = (object: string): Results["Read"] => {
@@ -262,7 +263,7 @@ export const serve = async <E>(
           onSuccess: (result) => post({ number, result: result() }),
           onFailure: (error) => post({ number, error: Schema.encodeSync(RaftError)(error) })
         })
-        // Otherwise the caller would wait for ever.
+        // After a defect, the request has no answer, and its caller would wait for ever. So the thread ends.
         fork(Effect.catchDefect(answered, (defect) => Effect.sync(() => resume(Effect.die(defect)))))
       })
     })

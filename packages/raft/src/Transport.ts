@@ -18,7 +18,10 @@ export interface Endpoint {
   readonly cluster: string
   /** The identity of the node's cluster, once it is known. Pass it along with each request. */
   readonly identity: () => number | undefined
-  /** While true, refuse lasting connections, but pass on requests. Nodes that are connected ask no questions. */
+  /**
+   * While true, refuse lasting connections, but pass on requests. A starting node may have to learn of its cluster from
+   * the `Identify` requests of the others, which they don't send to a node that they are connected to.
+   */
   readonly isStarting?: () => boolean
   /** Longest message that the node may send, in bytes. */
   readonly maxMessageBytes: number

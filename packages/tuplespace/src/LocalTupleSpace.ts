@@ -52,6 +52,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
   private readonly listeners = new Set<Listener<T>>()
   private readonly deadLetters: Array<T> = []
   private leased = 0
+  /** How many tuples with a time to live were ever added. While it is 0, no operation reads the clock. */
   private expiringTuples = 0
   /** Callbacks of the takers that got a tuple, to run one after the other. */
   private pendingCallbacks: Array<() => void> = []
@@ -185,7 +186,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     this.leased--
     const returns = entry.returns + (endOfLease(exit) === "released" ? 1 : 0)
     if (isDeadLetter(returns, this.limits.maxReturns)) this.deadLetters.push(entry.tuple)
-    // Otherwise it has expired. A waiting taker must not get it.
+    // A tuple that has expired during its lease does not go back, because a waiting taker would get it.
     else if (entry.expiresAtMillis > now) this.table.requeue(entry, returns)
     this.resumeWaiters()
   }
@@ -195,6 +196,10 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     return this.expiringTuples === 0 ? Effect.succeed(0) : Clock.currentTimeMillis
   }
 
+  /**
+   * Implements `take` and `read`. The fiber must not yield between the removal of a tuple and its return, because an
+   * interruption there would lose the tuple.
+   */
   private match<A>(template: unknown, isTake: boolean, toResult: (entry: Entry<T>) => A): Effect.Effect<A, StoreError> {
     const search = (now: number) => this.matchNow(template, isTake, now, toResult)
     return Effect.withFiber((fiber) => {

@@ -179,7 +179,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
       return this.isBounded ? Effect.tapError(put, (error) => this.removeExpired(error)) : put
     })
 
-  /** Expired tuples may take up the capacity of a full space. */
+  /** If an `out` has found the space full, hurries the search for expired tuples, which may take up its capacity. */
   private removeExpired({ reason }: StoreError): Effect.Effect<void, never, any> {
     const isFull = reason._tag === "LimitExceeded" && reason.limit === "maxTuples"
     return isFull ? this.expirySearch.hurry : Effect.void
@@ -325,7 +325,10 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
       Stream.buffer({ capacity: this.limits.listenerBuffer })
     )
 
-  /** Has no buffer: a server tells its client how far this stream has come, and must have sent all notices before. */
+  /**
+   * The notices of `notify`, each with its position in the stream of changes. It has no buffer: a server tells its
+   * client how far this stream has come, and must have sent all notices before.
+   */
   private notices(template: unknown, options: Changes.Options | undefined) {
     const started = Effect.map(patiently(this.base.store, this.prepare(template)), ({ compiled }) => {
       const stampOf = (key: Key) => decodePart(key, this.cells.keys.tuples.length).part as Stamp
@@ -374,6 +377,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     )
   }
 
+  /** Returns the operations by which a server offers this space to its clients. */
   private forClients(tuple: Schema.Constraint): SpaceForClients<T> {
     const { base, cells } = this
     return {
@@ -430,7 +434,9 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     )
   }
 
-  /** Runs a take or read that may wait: `joined` as part of the caller's transaction if there is one, else `alone`. */
+  /**
+   * Runs a take or read that may wait: `withinTransaction` if the caller has a transaction, else `outsideTransaction`.
+   */
   private waitForMatch<A>(
     template: unknown,
     outsideTransaction: (
@@ -465,6 +471,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     return Effect.as(this.indexes.register(compiled, store), ready)
   }
 
+  /** Returns the watcher of this space in a store: what follows its changes for the waiting takes and reads here. */
   private watcherOf(store: StoreShape): SpaceWatcher.SpaceWatcher<T> {
     let watcher = this.watchers.get(store.engine)
     if (watcher === undefined) {

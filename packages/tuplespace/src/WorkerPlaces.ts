@@ -89,7 +89,7 @@ const makeRuntime = (options: Options | undefined, open: (listener: Listener) =>
               Effect.runForkWith(services)(startOtherWorker(job, decoded.value, channel))
             else ending = decoded.value._tag === "Stopped" ? { _tag: "Done" } : decoded.value
           },
-          // Prefer what the worker reported itself over how its thread or process ended.
+          // Prefer what the worker has reported itself over how its thread or process ended.
           end: (died) => Deferred.doneUnsafe(endedBy, Exit.succeed(ending ?? died))
         }
         const channel = open(listener)

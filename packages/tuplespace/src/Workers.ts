@@ -75,7 +75,8 @@ export const makeIn = <T extends ReadonlyArray<unknown>, R, const W extends Work
     let isClosed = false
     yield* Effect.addFinalizer(() => Effect.sync(() => void (isClosed = true)))
 
-    // The space may be in a store, behind a server or in this process.
+    // The tuple of a failure must outlast an outage. The space may be in a store, behind a server or in this process,
+    // so there may be no engine to retry it, and the supervisor does that itself.
     const outages = new Outages({
       isClosed: () => isClosed,
       closedError,

@@ -80,7 +80,7 @@ export interface Configuration {
 export interface Lineage {
   /** A random integer from 1 to `maxIdentity`. */
   readonly identity: number
-  /** The members at the birth, and before each recovery from a lost majority. */
+  /** The members when the cluster was founded, and before each recovery from a lost majority. */
   readonly founders: ReadonlyArray<NodeId>
   /**
    * The founders that have never had the log of this cluster. An empty disk is new on these, and lost on all others.

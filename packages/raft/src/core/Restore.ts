@@ -1,4 +1,9 @@
-/** Builds the state of a Raft node from the contents of its disk, when the node starts. */
+/**
+ * Builds the state of a Raft node from the contents of its disk, when the node starts.
+ *
+ * Entries that the disk has lost become *holes*: placeholders in the log, which `replication/Repair.ts` fills from
+ * other nodes. The constructor of `Raft` calls `restore`.
+ */
 import {
   Configurations,
   decodeConfiguration,
@@ -13,7 +18,10 @@ import { resetElectionTimer } from "./election/Role.ts"
 import { State } from "./State.ts"
 import { RECOVER_UNKNOWN, type RaftOptions, type Restored } from "./Types.ts"
 
-/** `recoverTo` marks a node that is joining. Even with a bootstrap configuration it must not start a new cluster. */
+/**
+ * True if the disk was never used. A node that has begun to join has only `recoverTo` on its disk. It does not count as
+ * empty, because it must not start a new cluster, even with a bootstrap configuration.
+ */
 const isEmpty = (restored: Restored): boolean =>
   restored.hardState.term === 0 &&
   restored.hardState.recoverTo === 0 &&
@@ -77,7 +85,9 @@ const startFromDisk = (s: State, restored: Restored): void => {
   s.isRepairing = s.holes.length > 0
 }
 
-/** Beside a corrupted snapshot, the old entries may be all that is left of the data. */
+/**
+ * Drops the entries that the snapshot covers. If the snapshot is corrupted, they stay: they may be the only data left.
+ */
 const dropOldEntries = (s: State): void => {
   const index = s.snapshot?.index ?? 0
   if (s.needsSnapshot || s.log.compactedTo >= index) return

@@ -4,6 +4,9 @@
  *
  * Invariants: applied <= commit <= log.lastIndex; snapshot.index <= applied; durable <= log.lastIndex. Term, commit and
  * applied never decrease (only entries above commit are truncated).
+ *
+ * Times are in ticks of the node's clock (`now`). A *cycle* is one run of the driver: it passes in all inputs that have
+ * arrived, and then takes the output.
  */
 import { Configurations, emptyConfiguration } from "./membership/Configurations.ts"
 import { defaultLimits, type Limits, type RaftOptions } from "./Config.ts"
@@ -120,6 +123,7 @@ export class State {
   vote: NodeId | undefined = undefined
   role: Role = "follower"
   leader: NodeId | undefined = undefined
+  /** The time at which this node campaigns, unless it hears from a leader first. */
   electionAt = 0
   /** The timeout drawn for this term, in ticks. */
   electionTimeout = 0
@@ -158,6 +162,7 @@ export class State {
   change: { readonly requestId: number; readonly index: Index } | undefined = undefined
 
   // Persistence.ts
+  /** Term, vote or `recoverTo` have changed, and were not given to the disk yet. */
   isHardStateDirty = false
   /** Commit index as last given to the disk. A newer one is included in the next write. */
   commitStored: Index = 0
@@ -173,18 +178,21 @@ export class State {
   repairedEntries: Array<Entry> = []
   /** The next write drops the log up to this index; 0: nothing. */
   compactPending: Index = 0
+  /** Numbers of writes: the last one given to the disk, the last with a new term or vote, and the last durable one. */
   lastWrite = 0
   lastHardStateWrite = 0
   persistedWrite = 0
   /** Clock when the last write became durable. */
   persistedAt = -Infinity
   readonly writes = new Fifo<WriteInFlight>()
+  /** Messages that may be sent only when the log, or else term and vote, are durable. */
   readonly heldForLog = new Fifo<HeldMessage>()
   readonly heldForHardState = new Fifo<HeldMessage>()
   /** Messages of this cycle that wait for its write. */
   readonly newForLog = new Outbox<Message>()
   readonly newForHardState = new Outbox<Message>()
   diskHung = false
+  /** The disk has failed. The node takes no further part. */
   failed = false
 
   // Requests.ts, ReadIndex.ts, Transfer.ts
@@ -206,6 +214,7 @@ export class State {
   /** Follower: batches of reads that the leader has not answered yet. */
   readonly batches = new Map<number, { readonly reads: ReadonlyArray<number>; readonly until: number }>()
   lastBatch = 0
+  /** Leader: the transfer of leadership in progress. `sent`: the target was asked to campaign. */
   transfer:
     | { readonly to: NodeId; readonly requestIds: Array<number>; readonly until: number; sent: boolean }
     | undefined = undefined
@@ -216,6 +225,7 @@ export class State {
 
   // Compaction.ts, SnapshotSend.ts, SnapshotReceive.ts
   snapshot: SnapshotMeta | undefined = undefined
+  /** Index of the snapshot that the driver was asked to make; 0: none. */
   requestedSnapshot: Index = 0
   /** After a failure, no other snapshot is requested before this clock time. */
   snapshotNotBefore = -Infinity
@@ -240,6 +250,7 @@ export class State {
   recoverTo: Index = 0
   /** Term of the leader that set `recoverTo`. */
   recoverTerm: Term = 0
+  /** When to ask the members for lost entries next, how often that was in vain, and whether this was reported. */
   repairAskAt = 0
   repairRounds = 0
   repairReported = false

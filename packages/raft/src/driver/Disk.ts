@@ -171,6 +171,7 @@ export class Disk {
     storeFrom(0)
   }
 
+  /** Makes the snapshot whose chunks `save` has stored the current one. */
   private adopt(meta: SnapshotMeta, isOver: () => boolean): void {
     this.storage.adopt(meta, (result) => {
       if (this.hasEndedAfter(result) || isOver()) return

@@ -25,7 +25,10 @@ const Remove = Schema.TaggedStruct("Remove", { id: Schema.String })
 
 const Transfer = Schema.TaggedStruct("Transfer", { to: Schema.optionalKey(Schema.String) })
 
-/** Any member answers this one itself, as soon as it has applied everything that was committed before. */
+/**
+ * For `RaftNode.awaitAll`. Any member answers this request itself, as soon as it has applied everything that was
+ * committed before.
+ */
 const CatchUp = Schema.TaggedStruct("CatchUp", {})
 
 /** What a node says about itself. */
@@ -52,7 +55,7 @@ const Profile = Schema.Struct({
 })
 export type Profile = typeof Profile.Type
 
-/** Any node answers this one itself with its own profile, also to a node of another cluster. */
+/** Asks a node who it is. Any node answers with its own profile, also to a node of another cluster. */
 const Identify = Schema.TaggedStruct("Identify", { profile: Profile })
 
 export const AdminRequest = Schema.Union([Join, Remove, Transfer, CatchUp, Identify])

@@ -1,6 +1,6 @@
 /**
- * Passes the requests of an application to its Raft node, as effects. They wait for a leader, can be interrupted, and
- * fail with a `RaftError`.
+ * Implements the requests of `RaftNode`, such as `propose` and `read`. It turns the callbacks of the driver into
+ * effects, which wait for a leader, can be interrupted, and fail with a `RaftError`.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"

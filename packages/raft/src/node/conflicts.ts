@@ -2,6 +2,10 @@
  * Decides from what other Raft nodes have said about themselves whether this one may run, and says what the operator must
  * do if not. The protocol core ignores nodes of other clusters (`Identity.ts`). These rules explain why, and stop the node
  * that is in the wrong place before it serves its data. Pure.
+ *
+ * `PeerFinder.ts` asks the other nodes, and calls `refusalOf` with their answers. A node's `lineage` has the identity
+ * of its cluster, and the identities from before each recovery. An empty node has none. A node *abstains* if it casts
+ * no vote until a leader has sent it the log.
  */
 import { majority } from "../core/election/Quorum.ts"
 import { formatIdentity } from "../core/membership/Identity.ts"
@@ -14,6 +18,7 @@ export interface Sighting extends Profile {
   readonly via?: "members" | "join" | undefined
 }
 
+/** All that the rules look at. */
 export interface View {
   readonly self: Profile
   readonly others: ReadonlyArray<Sighting>
@@ -69,13 +74,15 @@ export const superseded = (self: Profile, other: Profile): string | undefined =>
 const outnumbering = ({ isStarting, members, others, self }: View): ReadonlyArray<Sighting> => {
   const foreign = others.filter((other) => isForeign(self, other))
   const own = others.filter((other) => isSameCluster(self, other))
+  // Most addresses of the option `members` lead to another cluster.
   const inMembers = foreign.filter(({ via }) => via === "members")
   if (inMembers.length >= majority(Object.keys(members).length)) return inMembers
+  // This node has no leader but itself, and the options lead to more foreign nodes with a leader than to its own.
   const ownGiven = own.filter(({ address, id, via }) => via !== undefined || members[id] === address)
   const leading = foreign.filter(({ hasLeader, via }) => via === "join" && hasLeader)
   const isAlone = self.voters.length === 1 && self.voters[0] === self.id
   if ((isAlone || !self.hasLeader) && leading.length > ownGiven.length) return leading
-  // Its own cluster would let this node serve, but runs elsewhere than the options say.
+  // The options lead only to another cluster. This node could serve with its own, but probably has the wrong log.
   const given = foreign.filter(({ via }) => via !== undefined)
   if (isStarting && given.length > 0 && ownGiven.length === 0 && (isAlone || own.length > 0)) return given
   // The only founder has lost its disk and begun anew, while the nodes that joined it go on.

@@ -1,11 +1,15 @@
 /**
- * The part of the replicated state that says which commands the log may contain. Each node announces its declaration
- * when it starts. The cluster has adopted one of them, and no node sends a command that needs more.
+ * The part of the replicated state that says which commands the log may contain. It keeps a rolling upgrade safe: a
+ * node with a new release must not send a command that an older node can't apply.
+ *
+ * A *declaration* describes the objects of one release, with the Schemas of their states and commands
+ * (`Declaration.ts`). A *notice* is a log entry that Weft itself writes. Each node announces its declaration in a
+ * notice when it starts. The cluster has adopted one declaration, and no node sends a command that needs more.
  *
  * The cluster adopts a wider declaration only when a command needs it, and only if it suits every member. Until then, a
  * node may return to its old release.
  *
- * A node needs only the objects that have had commands. If it announces that it lacks another one, the cluster's
+ * A node needs only the objects that have had commands. If it announces that it lacks an unused object, the cluster's
  * declaration loses that object. So no later command can stop the node.
  */
 import { randomUUID } from "node:crypto"
@@ -40,12 +44,16 @@ export class Agreement {
   readonly run = randomUUID()
   /** The objects that have had a command since they were added or dropped. The others have their initial state. */
   used = new Set<string>()
-  /** Not set before the first command. */
+  /** The declaration that the cluster has adopted. Not set before the first command. */
   agreed: Declaration | undefined = undefined
   /** Whether the cluster has adopted the declaration of this process. */
   isOwnAgreed = false
+  /** The last declaration that each node has announced. */
   announced = new Map<NodeId, Declaration>()
-  /** Counts the changes, so that a decision has no effect if a member has meanwhile started with another release. */
+  /**
+   * Counts the changes. An `Adopt` notice names the revision that its sender has seen. So it has no effect if a member
+   * has meanwhile started with another release.
+   */
   private revision = 0
 
   constructor(own: Declaration) {

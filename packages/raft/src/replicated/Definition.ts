@@ -154,7 +154,10 @@ export const byteCodec = <A>(schema: Codec<A>): ByteCodec<A> => {
   return { encode: Schema.encodeSync(codec), decode: Schema.decodeUnknownSync(codec) }
 }
 
-/** Tries again without any checks, because those that decide between the members of a union may all refuse a value. */
+/**
+ * `withoutChecks` keeps the checks that decide between the members of a union, and all of these may refuse a value. The
+ * returned function then tries again without any check.
+ */
 const orUnchecked =
   <From, To>(convert: (input: From, options?: { readonly disableChecks: boolean }) => To) =>
   (input: From): To => {

@@ -1,7 +1,7 @@
 /**
- * An immutable map. `with` and `without` return a changed copy, which shares most of its memory with the original.
- * Entries are in the order in which their keys were added, like those of a `Map`, so all replicas have the same order.
- * Keys are equal if their contents are.
+ * An immutable map, for the states of replicated objects such as `Objects.dict`. `with` and `without` return a changed
+ * copy, which shares most of its memory with the original. Entries are in the order in which their keys were added,
+ * like those of a `Map`, so all replicas have the same order. Keys are equal if their contents are.
  *
  * Cost: O(log n) for a key, O(n) for all entries.
  */
@@ -9,12 +9,16 @@ import * as HashMap from "effect/HashMap"
 import * as Option from "effect/Option"
 import { typeId } from "../core/typeId.ts"
 
+/** The value of a key, and the key's position in the order of insertion. */
 interface Slot<V> {
   readonly position: number
   readonly value: V
 }
 
-/** Gaps that removed keys may leave between the others, besides as many as there are keys. */
+/**
+ * A removed key leaves a gap in the positions, which iteration must skip. The map is rebuilt when the gaps exceed the
+ * number of keys by this much.
+ */
 const MAX_GAPS = 32
 
 export class PersistentMap<K, V> implements ReadonlyMap<K, V> {

@@ -1,7 +1,8 @@
 /**
- * Describes a Schema as data, so that the nodes of a cluster can compare their Schemas. A shape has what decides the bytes
- * of a value in `SchemaBinary`, and those of Effect's own checks that `withoutChecks` has left. The code of a
- * transformation or of a custom check is not in it.
+ * Describes a Schema as data, so that the nodes of a cluster can compare their Schemas. This data is its *shape*.
+ * `conflict` says whether a new release may replace a shape, and `unknownPart` whether an older release could read a
+ * given value. A shape has what decides the bytes of a value in `SchemaBinary`, and those of Effect's own checks that
+ * `withoutChecks` has left. The code of a transformation or of a custom check is not in it.
  *
  * `@weft/domain` has richer shapes for stored values. This package does not depend on it, and needs only three changes:
  * an optional field, a literal and a member of a union may be added.
@@ -13,7 +14,10 @@ import * as Predicate from "effect/Predicate"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 
-/** `t` is the kind of a node. A `ref` stands for the node at that depth on the way from the root. */
+/**
+ * `t` is the kind of a node. `coded` is a transformation, and `declared` a `Schema.declare` or a class. A `ref` stands
+ * for the node at that depth on the way from the root.
+ */
 export type Shape = (
   | { readonly t: "leaf"; readonly name: string }
   | { readonly t: "literal"; readonly name: string }

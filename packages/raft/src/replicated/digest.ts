@@ -1,6 +1,7 @@
 /**
- * Computes the digest of a state: 32 bits that are equal for equal states. It works in short steps, so that the node can
- * do other work in between.
+ * Computes the digest of a state: 32 bits that are equal for equal states. The nodes compare their digests to find a
+ * state that has diverged (`DigestChecks.ts`). The computation works in short steps, so that the node can do other work
+ * in between.
  *
  * The digest is the sum of a hash for each value in the state, which also depends on the value's position. So the order
  * of a hash map or of a record's keys does not matter.
@@ -33,6 +34,7 @@ type Guide = SchemaAST.AST | undefined
 
 type Fields = Readonly<Record<PropertyKey, unknown>>
 
+/** A value inside the state, its Schema, and a hash of the path to it. */
 type Part = readonly [value: unknown, guide: Guide, position: number]
 
 /** Each `yield` returns the digest of its part. */
@@ -120,7 +122,7 @@ class Digester {
     this.seen = seen
   }
 
-  /** Uses no recursion, because a state may be deep. */
+  /** Adds up the hashes of all parts, and yields after each step. Uses no recursion, because a state may be deep. */
   *sum(parts: Parts): Digesting {
     const open = [{ parts, sumBefore: 0 }]
     let [sum, work, ofLastPart] = [0, 0, 0]
@@ -149,7 +151,7 @@ class Digester {
     this.seen?.add(value)
     if (guide === undefined) this.around.add(value)
     const [first, second] = guide?._tag === "Declaration" ? guide.typeParameters : []
-    // The other fields of a class are its own affair: caches, or what the constructor of a newer release derives.
+    // Of a class, only the declared fields count. The others may be caches, or be derived by a newer constructor.
     if (guide !== undefined && structOf(guide) !== undefined) yield* declaredFieldsOf(value as Fields, first, position)
     else if (isMap(value)) for (const [key, part] of value) yield [part, second, mix(position, yield [key, first, 0])]
     else if (isSet(value)) yield* unordered(value, first, position)

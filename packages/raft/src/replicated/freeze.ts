@@ -127,7 +127,7 @@ const freezeOne = (object: object): boolean => {
           ? dateRefusals
           : undefined
   if (methods !== undefined) {
-    // Its owner may have frozen it with its methods intact.
+    // The application may have frozen the object itself. Then its methods can't be replaced any more.
     if (!Object.isExtensible(object)) return Object.keys(methods).every((name) => dataOf(object, name) === refuse)
     Object.defineProperties(object, methods)
   }

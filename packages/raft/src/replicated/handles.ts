@@ -1,4 +1,8 @@
-/** Makes the functions by which a program uses replicated objects. Their node may run in another thread. */
+/**
+ * Makes the handles by which a program uses replicated objects: a function for each command, `read` and `changes`. A
+ * handle encodes the payload, passes it to the node, and decodes the outcome. `Replicated.ts` and `ReplicatedThread.ts`
+ * both use it, so the node may run in another thread.
+ */
 import * as Effect from "effect/Effect"
 import * as Record from "effect/Record"
 import type * as Stream from "effect/Stream"
@@ -51,6 +55,7 @@ export const handlesOf = (objects: Definitions, node: ObjectsNode): Readonly<Rec
 const encoder = new TextEncoder()
 const decoder = new TextDecoder()
 
+/** Returns the function of one command. `since`: the code version that the command needs. */
 const callOf = (name: string, command: Command, since: number, node: ObjectsNode, mode: Mode) => {
   const { error, payload, success } = commandCodecs(command, byteCodec)
   const lossy = command.payload !== undefined && mayLose(command.payload.ast) ? command.payload.ast : undefined

@@ -1,5 +1,6 @@
 /**
- * Finds the part of a value that would not read back as it was written. Most Schemas keep all their values. These don't:
+ * Finds the part of a payload or a state that would not read back as it was written. Such a value is refused, because
+ * the nodes that decode it would have other data than its writer. Most Schemas keep all their values. These don't:
  *
  * - A record drops the keys that its Schema rejects.
  * - `Unknown` and `Any` are stored as JSON, which turns a `Date` into a string and `NaN` into `null`.

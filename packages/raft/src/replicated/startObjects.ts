@@ -1,4 +1,8 @@
-/** Starts a node whose state machine has replicated objects, and sends encoded commands through it. */
+/**
+ * Starts a node whose state machine has replicated objects, and sends encoded commands through it. `Replicated.make`
+ * and `ReplicatedThread.serve` call it. Before it returns, the node has applied its log, checked the resulting state,
+ * and told the cluster which objects its release has.
+ */
 import * as Effect from "effect/Effect"
 import * as Queue from "effect/Queue"
 import * as Stream from "effect/Stream"
@@ -31,7 +35,7 @@ export interface MakeOptions<Objects extends Definitions> extends Omit<RaftNode.
 /** When a command returns. These are the members of `Replicated`. */
 export type Mode = "objects" | "all" | "bestEffort"
 
-/** Entries of `all` that wait at the same time, because each opens a connection to every voter. */
+/** The most log entries of the mode `all` that wait at the same time. Each opens a connection to every voter. */
 const MAX_ENTRIES_TO_ALL = 8
 
 const noBytes = new Uint8Array(0)
@@ -47,7 +51,7 @@ export const startObjects = Effect.fnUntraced(function* (options: MakeOptions<De
   const { machine, supports } = machineOf(options)
   const { agreement, checks, instances } = machine
   const bare = yield* RaftNode.make({ ...options, leaderWaitMillis, machine, supports })
-  // A release without the object could not apply its old commands, so they must leave the log.
+  // After a `drop`, the next release may lack the object, and could not apply its old commands. So compact the log.
   machine.onDrop = () => bare.driver.hint({ _tag: "Compact" })
   const status = Effect.map(bare.status, (known) =>
     checks.problem === undefined ? known : { ...known, problems: [...known.problems, checks.problem] }
@@ -86,7 +90,7 @@ export const startObjects = Effect.fnUntraced(function* (options: MakeOptions<De
         )
         return Queue.into(Effect.all([requireRight, watch, node.stopped], { discard: true }), queue)
       },
-      // Each state in the buffer may have a copy of its own of a large array.
+      // Keep only the newest state. Each buffered state could hold its own copy of a large array.
       { bufferSize: 1, strategy: "sliding" }
     )
   return {

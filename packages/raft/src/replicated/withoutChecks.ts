@@ -73,7 +73,8 @@ const decides = (union: SchemaAST.Union, at: number): boolean =>
   [decoded, encoded].some((side) => {
     const own = alternativesOf(union.types[at]!, side)
     return union.types.some((type, other) => {
-      // An earlier member goes first anyway. But if both have one node, `SchemaBinary` must see that it is the same.
+      // An earlier member of the union is tried first, so this member can't take its values. But if both members
+      // contain the very same AST node, `SchemaBinary` must still see one node, so this member is not copied.
       const isAhead = other < at && union.options?.mode !== "oneOf"
       const meets = (b: AST) => own.some((a) => (isAhead ? a === b : !areDisjoint(a, b, side)))
       return other !== at && alternativesOf(type, side).some(meets)

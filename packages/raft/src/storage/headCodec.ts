@@ -8,7 +8,10 @@
 import { crc32 } from "node:zlib"
 import type { CorruptedRange, HardState, Index, Term } from "../core/Types.ts"
 
-/** Number of truncations in the head. Older ones are merged, which may report too much as lost, never too little. */
+/**
+ * How many truncations of the log the head lists, for `firstLostIndex`. Older ones are merged, which may report too
+ * much as lost, never too little.
+ */
 const maxTruncations = 16
 
 export interface Head {

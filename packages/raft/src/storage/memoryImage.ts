@@ -1,4 +1,7 @@
-/** The data on a `MemoryDisk`, and how the writes of a Raft node change it. It survives a simulated crash. */
+/**
+ * The data on a `MemoryDisk`, and how the writes of a Raft node change it. It survives a simulated crash. Only
+ * `MemoryLogStorage.ts` uses it. A *work* is one atomic write that the Raft core asks for (`PersistWork`).
+ */
 import type { Entry, HardState, Index, PersistWork, Restored, SnapshotMeta } from "../core/Types.ts"
 import type { Stage } from "../LogStorage.ts"
 import * as Extents from "./logExtent.ts"
@@ -11,6 +14,7 @@ export interface StoredSnapshot {
 /** Everything that survives a crash. Only `entries` is changed in place: `entries[i]` has index `offset + i`. */
 export interface Image {
   hardState: HardState
+  /** The first and last index of the log, the index of its snapshot, and its corrupted ranges. */
   extent: Extents.ExtentFields
   offset: Index
   entries: Array<Entry>

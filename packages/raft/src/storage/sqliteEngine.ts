@@ -49,6 +49,7 @@ const sql = {
   newRow: "SELECT coalesce(max(id), 0) + 1 AS id FROM snapshot"
 }
 
+/** A snapshot whose chunks are still being stored, and its id in the table `snapshot`. */
 interface StagedRow extends Extents.StagedSnapshot {
   readonly row: number
 }
@@ -78,14 +79,17 @@ export const openEngine = (
 export class SqliteEngine {
   private readonly staged: Record<Stage, StagedRow | undefined>
   readonly #database: DatabasePort
-  /** The file with the head of the last acknowledged write (`sqliteFile.ts`). */
+  /** The *mark*: a second file, with the head of the last acknowledged write (`sqliteFile.ts`). */
   readonly #mark: Mark
   readonly #statements = new Map<string, StatementPort>()
+  /** Which indexes the log has, and which of them are corrupted. It decides which writes are refused. */
   readonly #extent: Extents.LogExtent
   /** What the file contains besides entries and snapshots. */
   #head: Head
   #current: { readonly row: number; readonly index: Types.Index; readonly bytes: number } | undefined
+  /** The file may have obsolete rows. Each write then deletes a few of them. */
   #isDeletionDue = true
+  /** An estimate of the bytes in SQLite's write-ahead log since the last checkpoint. */
   #walBytes = 0
 
   constructor({ corrupted, database, head, mark, currentSnapshot, staged }: OpenedLog) {

@@ -1,6 +1,9 @@
 /**
  * Opens the SQLite file of a Raft log when its node starts: creates it if it is new, reads all of it, repairs what it
  * can without losing anything, and reports the corruption. Synchronous I/O; throws `Failure`.
+ *
+ * The *head* is the row with term, vote, and the first and last index. The *mark* is a second file with a copy of the
+ * last acknowledged head, which shows whether the log has lost writes. `sqliteFile.ts` describes both.
  */
 import { randomUUID } from "node:crypto"
 import * as fs from "node:fs"

@@ -1,5 +1,7 @@
 /**
- * Reads the whole SQLite file of a Raft log when it is opened, and determines which parts are readable. Never writes.
+ * Reads the whole SQLite file of a Raft log when it is opened, and determines which parts are readable. Never writes:
+ * `sqliteOpen.ts` calls `scan`, and makes the repairs. A *batch* is a row with consecutive entries. The *head* is the
+ * row with term, vote, and the first and last index.
  *
  * Possible corruption, from least to most severe:
  * - A record or a batch header has a wrong checksum. That range is corrupted.
@@ -155,8 +157,8 @@ const readEntries = (reader: Reader, head: Head, rebuilt: boolean) => {
   const batches = rows.map(({ body, first }) => ({ first, decoded: decodeBatch(body, first) }))
   const newest = batches.at(-1)
   const end = newest === undefined ? head.first - 1 : newest.first + (newest.decoded?.count ?? 1) - 1
-  // Without the head, the rows and the snapshot show where the log begins and ends. The mark corrects the end if it has
-  // a newer write.
+  // Without the head, the rows and the snapshot show where the log begins and ends. `sqliteOpen.ts` corrects the end if
+  // the file `<path>-mark` shows a newer write.
   const begin = Math.min(rows[0]?.first ?? Infinity, head.snapshot.index + 1)
   const first = rebuilt ? Math.max(head.first, begin) : head.first
   const last = rebuilt ? Math.max(end, first - 1, head.snapshot.index) : head.last

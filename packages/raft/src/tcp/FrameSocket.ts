@@ -31,8 +31,10 @@ export class FrameSocket {
   private queuedBytes = 0
   /** Keep-alives since something has arrived. */
   private silence = 0
+  /** The handshake is complete. */
   private isTrusted = false
   private isClosing = false
+  /** The other end has broken the protocol. `listener.closed` gets this, and `why`. */
   private wasWrong = false
   private why = "the other node closed the connection"
 

@@ -152,7 +152,8 @@ export class Peer {
 
   /** Returns false if the message cannot be sent now, because there is no connection or too much is waiting. */
   send(message: Message): boolean {
-    // A follower that has heard a heartbeat forwards at once. Nobody sends a lost reply again, so it takes any connection.
+    // A follower forwards commands as soon as it has heard a heartbeat, perhaps before the leader's data connection to
+    // it is ready. A lost reply is never sent again, so the reply then takes the control connection.
     const isDiverted = message._tag === "ForwardReply" && !this.data.isReady
     const connection = hasData(message) && !isDiverted ? this.data : this.control
     if (!connection.isReady) return false

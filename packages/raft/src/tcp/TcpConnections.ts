@@ -1,6 +1,7 @@
 /**
- * The TCP connections through which a Raft node sends messages and requests to the other nodes. The node has opened them,
- * except for those that take its replies to appends: the sender of the appends has opened these.
+ * The TCP connections through which a Raft node sends messages and requests to the other nodes. This is the
+ * `Connections` of `TcpTransport`. It keeps a `Peer` for each member, and opens a short connection for each request.
+ * Only replies to appends go back through a connection that the other node has opened.
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
@@ -77,7 +78,7 @@ export class TcpConnections implements Connections {
     const peer = this.peers.get(message.to)
     if (message._tag === "AppendReply") {
       const reply = this.replyConnections.get(message.to)
-      // Not if another process uses the name of that node.
+      // Use that connection only if the member's own process has opened it, and not another one with the same name.
       if (reply !== undefined && reply.runId === peer?.runId)
         return reply.connection.send(encodeMessageParts(message, headBytes), this.options.maxQueueBytes)
     }

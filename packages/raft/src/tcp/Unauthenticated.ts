@@ -1,6 +1,7 @@
 /**
  * Bounds the connections of a port that have not authenticated yet, in number and in time. They must not keep the real
  * clients out. So a new connection is never refused: the oldest one of the address with the most is closed instead.
+ * Both `TcpTransport` and the ports of a Weft server use this.
  */
 import type { Socket } from "node:net"
 
@@ -18,7 +19,7 @@ interface Pending {
   readonly timer: NodeJS.Timeout
 }
 
-/** Node takes a longer delay for 1 ms. */
+/** The longest delay of `setTimeout`. With a longer one, Node fires the timer after 1 ms. */
 const maxTimerMillis = 2 ** 31 - 1
 
 type Name = string | Socket
@@ -45,7 +46,7 @@ export class Unauthenticated {
   add(socket: Socket): void {
     const { handshakeMillis, maxConnections } = this.#options
     const address = socket.remoteAddress ?? (socket.localAddress === undefined ? "" : undefined)
-    // It has left already.
+    // The client has closed the connection already.
     if (address === undefined || socket.destroyed) return void socket.destroy()
     if (this.#size >= maxConnections) this.#closeOne()
     const name = nameOf(socket)

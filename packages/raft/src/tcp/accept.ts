@@ -1,4 +1,9 @@
-/** Accepts a TCP connection from another Raft node, and receives its messages and requests. */
+/**
+ * Accepts a TCP connection from another Raft node, and receives its messages and requests.
+ *
+ * `TcpTransport` calls `accept` for each new socket. The first frame is the other node's `Hello` (`handshake.ts`). An
+ * *impostor* is a process that has the name of a member, but is not the process at that member's address.
+ */
 import type { Socket } from "node:net"
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
@@ -10,6 +15,7 @@ import { BadFrame, withHead } from "./frames.ts"
 import { FrameSocket } from "./FrameSocket.ts"
 import { decodeHello, encodeWelcome, type Hello, refusalOf } from "./handshake.ts"
 
+/** What `accept` needs of the node that listens. `runId` is a random number of this run of the node. */
 export interface Acceptor {
   readonly endpoint: Endpoint
   readonly runId: number

@@ -57,7 +57,7 @@ export class Announcer {
 
   /** `key`: derived from the password and the cluster's name. */
   constructor(key: Buffer, address: string) {
-    // TLS uses the key itself.
+    // TLS uses the given key, so derive another one for this purpose.
     this.key = createHmac("sha256", key).update("weft raft multicast").digest()
     this.address = address
   }

@@ -1,4 +1,7 @@
-/** Reads the certificates in a PEM string, as far as a change of authorities needs it. */
+/**
+ * Compares lists of certificate authorities in PEM format. A process that gets new certificates uses this to find out
+ * whether it has stopped trusting an authority, and so must close its connections.
+ */
 
 /** Returns each certificate, without white space. */
 export const certificatesIn = (pem: string): ReadonlyArray<string> =>

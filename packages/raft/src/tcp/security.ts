@@ -73,7 +73,7 @@ export const secretsProblem = ({ certificates, password }: Secrets): string | un
   if (password !== undefined && certificates !== undefined) return "use either a password or certificates"
   const passwords = password === undefined ? undefined : [password].flat().map(Redacted.value)
   if (passwords?.length === 0 || passwords?.includes("") === true) return "the password is empty"
-  // Node would then trust all public authorities.
+  // Without an authority, Node would trust all public ones.
   if (certificates !== undefined && certificatesIn(certificates.authority).length === 0)
     return "`certificates.authority` is empty"
   return undefined

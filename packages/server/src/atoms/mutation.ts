@@ -1,6 +1,9 @@
 /**
- * The atom that calls a function. `Atom.fn` would interrupt a call when the next one begins. With `concurrent`, it would
- * show the result of the oldest call (`findings/effect-atom-concurrent-result.sh`).
+ * Makes the atom by which a page calls a function of the server. Each write to the atom is one call, whose optimistic
+ * updates show in the live queries until the real change arrives (`view.ts`).
+ *
+ * Effect's `Atom.fn` does not fit. It would interrupt a call when the next one begins. With `concurrent`, it would show
+ * the result of the oldest call (`findings/effect-atom-concurrent-result.sh`).
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -15,7 +18,7 @@ import type { CallOptions } from "../collections/serverFunction.ts"
 import { offerOutcome } from "./ownOutcome.ts"
 import type { Client, Result, Updates, View } from "./view.ts"
 
-/** The calls of one atom that overlap. */
+/** Combines the overlapping calls of one atom into one result: the first failure, or else that of the newest call. */
 class Calls<A> {
   #started = 0
   #open = 0
@@ -57,7 +60,7 @@ export const mutationAtom = <P, A, E>(
 ) => {
   const send = (called: ReturnType<typeof call>, payload: P, key: string | undefined, client: Client) => {
     const { context, counts, live, pending } = client
-    // After a double click, only one of the calls takes effect.
+    // After a double click, two calls have one idempotency key. Only one takes effect, so only one shows its updates.
     const isRepeat = key !== undefined && [...pending].some((other) => other.handle === call && other.key === key)
     const box = { updates: (isRepeat ? undefined : optimistic?.(payload)) ?? {}, hasFailed: false, handle: call, key }
     pending.add(box)
@@ -79,7 +82,7 @@ export const mutationAtom = <P, A, E>(
     const calls = before?.hasClient === false ? before.calls : new Calls<A>()
     return { calls, hasClient: get(view.client)._tag === "Success", registry: get.registry }
   })
-  /** A write returns nothing, so it leaves its call here. */
+  /** A write to an atom returns nothing. So it leaves the fiber of its call here, for `promise` and `promiseExit`. */
   let lastCall: Fiber.Fiber<A, unknown>
   const status = Atom.writable(
     (get) => get(state).calls.result,

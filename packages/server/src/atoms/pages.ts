@@ -1,4 +1,7 @@
-/** The atom of a list with "load more". `Paging` decides which pages it has, and this file subscribes to them. */
+/**
+ * The atom of a list with "load more". Each page is a live query for a *span*: a part of the list, given by cursors.
+ * `Paging` decides which spans the list has. This file subscribes to them, and joins their results.
+ */
 import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import * as AsyncResult from "effect/reactivity/AsyncResult"
@@ -27,9 +30,15 @@ class Pager<A> {
   #list: Paging.List<A> = Paging.initial
   /** What the user sees. */
   #shown: Loaded<A> | undefined
-  /** Whether the list has begun again, and is still shorter than `#shown`. */
+  /**
+   * Whether the list is loading again from its first page, after the server has refused a cursor, and is still shorter
+   * than `#shown`.
+   */
   #isReloading = false
-  /** The key of the page for which it has begun again. If that page fails once more, its cursors were not the cause. */
+  /**
+   * The key of the page whose cursor the server has refused. If that page fails once more, its cursors were not the
+   * cause.
+   */
   #refusedKey: string | undefined
   readonly #pages = new Map<Paging.Span, OpenPage<A>>()
   readonly #live: LiveClient
@@ -58,6 +67,10 @@ class Pager<A> {
     }
   }
 
+  /**
+   * Returns the list at a snapshot of the live queries, and opens or closes pages as `Paging` asks. A page is *blocked*
+   * if it was loaded before, but has no result in this snapshot.
+   */
   read(snapshot: Snapshot): Result<Loaded<A>> {
     const { spans } = this.#list
     this.keep(spans)

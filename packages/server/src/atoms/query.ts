@@ -1,4 +1,7 @@
-/** The atom of one live query. */
+/**
+ * Makes the atom of one live query. While the current snapshot has no result for it, the atom shows the last one as
+ * `waiting`.
+ */
 import * as AsyncResult from "effect/reactivity/AsyncResult"
 import type * as Atom from "effect/reactivity/Atom"
 import type { LiveQuery } from "../Live.ts"

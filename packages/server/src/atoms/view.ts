@@ -1,5 +1,6 @@
 /**
- * What a page shows: the snapshot of a client's live queries, and the optimistic updates that the snapshot still lacks.
+ * Keeps what a web page shows, for all atoms of one runtime: the snapshot of a client's live queries, and the
+ * optimistic updates that the snapshot still lacks.
  *
  * Both are in one atom, so an update ends in the same step in which its real change arrives. That atom changes only in a
  * batch. Outside of one, Effect would show an atom that reads two queries the new result of one with the old result of the
@@ -22,7 +23,9 @@ export type Updates = Readonly<Record<PropertyKey, Update | undefined>>
 
 export type Result<A> = AsyncResult.AsyncResult<A, unknown>
 
-/** Two calls may have the same updates, so each has an object of its own. */
+/**
+ * A call of a function with its optimistic updates. Two calls may have the same updates, so each has its own object.
+ */
 interface Call {
   readonly updates: Updates
   readonly hasFailed: boolean
@@ -105,7 +108,7 @@ export const viewOf = (runtime: Atom.AtomRuntime<Remote, StoreError>): View => {
       const ended = real.equals(AsyncResult.waiting(before), result)
         ? earlier.filter(({ hasFailed }) => !hasFailed)
         : []
-      // A snapshot may include a call before its failure is known.
+      // A call may leave `pending` before its failure is known. So look again after each failure, to drop its update.
       if (result.waiting) get(failures)
       return [result, [...new Set([...ended, ...pending])]]
     })
@@ -142,7 +145,8 @@ export const follow = <S, A>(
     AsyncResult.map(get(view.client), ({ live }) => ({ live, source: open(live, get) }))
   )
   const result = Atom.readable((get): Result<A> => {
-    // During a refresh of the runtime, this atom may still have the previous user's snapshot. So it is only the signal.
+    // During a refresh of the runtime, this atom may still have the previous user's snapshot. So it only triggers the
+    // read, which takes the snapshot from the client.
     get(view.snapshot)
     return AsyncResult.flatMap(get(opened), ({ live, source }) => read(source, live.snapshot()))
   })

@@ -67,7 +67,10 @@ const sessionOf = (key: Key, prefix: Key): string | undefined => {
 /** Whether a cell is a ticket: the position of a request in the queue of a lock or a semaphore. */
 export const isTicket = (key: Key): boolean => key.startsWith(locks) || key.startsWith(modeLocks)
 
-/** If a key is among the records of requests that have tickets, returns their session, prefix and kind of action. */
+/**
+ * Each request for a lock or a semaphore has a *record*: the cleanup action that removes its tickets. If a key is such
+ * a record, returns their session, prefix and kind of action.
+ */
 export const recordAt = (key: Key) => {
   const sid = sessionOf(key, cleanup)
   if (sid === undefined) return undefined
@@ -141,6 +144,7 @@ export class Access {
     return undefined
   }
 
+  /** Whether a write outside of `#writable` is one of those that the table at the top allows. */
   #mayWriteSystemCell(write: Write): boolean {
     switch (write._tag) {
       case "Set":
@@ -163,7 +167,10 @@ export class Access {
     }
   }
 
-  /** The history names the user beside its transactions, but not beside queues and keys. So these must be its own. */
+  /**
+   * Whether the user may append this report of its statistics. Operators see which user has reported a transaction, but
+   * not who has reported on a queue or a key. So a user may report only on those that it may use itself.
+   */
   #mayReport(value: Value): boolean {
     const report = this.#mayOpenSessions && value.size <= Stats.maxBytes ? Stats.fromValue(value) : undefined
     const isOwnQueue = (name: string) => name.isWellFormed() && isCovered(this.#writable, keysBelow(encode([name])))
@@ -174,7 +181,10 @@ export class Access {
     return report?.stats.every(isOwn) === true
   }
 
-  /** The server reads many reminders at once, and then sweeps their subjects with its own rights. */
+  /**
+   * Whether the user may set this reminder. The server reads many reminders at once, so each must be small. It sweeps
+   * the named collection with its own rights, so the user must have the right to write that collection.
+   */
   #mayRemind(key: Key, value: Value): boolean {
     const [, , millis, name, ...rest] = partsOf(key) ?? []
     const isWellFormed = typeof millis === "number" && typeof name === "string" && rest.length === 0

@@ -1,4 +1,7 @@
-/** The collections of rights and of the audit log. `../Rights.ts` has the part that users see. */
+/**
+ * Defines the two collections in which a server keeps the rights of its users and its audit log. `../Rights.ts` exports
+ * the public part.
+ */
 import * as Schema from "effect/Schema"
 import { auditLog } from "@weft/domain/core/SystemKeys"
 import * as DMap from "@weft/domain/DMap"

@@ -1,4 +1,7 @@
-/** The end users of an application: who they are by its own login, and which rights that gives them. */
+/**
+ * The types of an application's own login. It turns the request of a WebSocket into the `Identity` of an end user, and
+ * that into rights. `logIn.ts` runs it.
+ */
 import type * as Effect from "effect/Effect"
 import type { Rights } from "./needs.ts"
 
@@ -23,6 +26,7 @@ export interface Request {
   readonly url: string
 }
 
+/** The functions of a login. `authenticate` returns `undefined` for a caller who has not logged in. */
 export interface Implementation<out R> {
   readonly authenticate: (request: Request) => Effect.Effect<Identity | undefined, unknown, R>
   /** Whether clients without a login may connect. */

@@ -1,4 +1,7 @@
-/** The rights of a user, what calls need, and whether the one covers the other. Pure. */
+/**
+ * Defines the rights of a user, and the *needs* of a call: the rights that it requires. Decides whether rights cover a
+ * need, and words the error if not. Pure: `permitted.ts` reads the rights from the store.
+ */
 import * as Schema from "effect/Schema"
 import type { Part } from "@weft/domain/core/keys/Key"
 
@@ -68,7 +71,10 @@ export const defaultTree = "default"
 const matches = (right: string, name: string): boolean =>
   right.endsWith("*") ? name.startsWith(right.slice(0, -1)) : name === right
 
-/** A right may be built from a user's name. So `.` and `..` are not resolved, and a right with them covers no lock. */
+/**
+ * Splits the path of a right. An application may build that path from a name that a user has chosen. So `.` and `..`
+ * are not resolved, and a right with them covers no lock.
+ */
 export const stepsOf = (path: string): ReadonlyArray<string> => path.split("/").filter((step) => step !== "")
 
 /** Whether the rights cover what a call needs. */

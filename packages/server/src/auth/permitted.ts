@@ -16,6 +16,7 @@ import { rights } from "./Rights.ts"
 
 export type { Need } from "./needs.ts"
 
+/** What a typed call uses, and how. It decides which right the call needs, and when that is checked. */
 export interface Target {
   /** Default: `collection`. */
   readonly kind?: "collection" | "coordination" | "function" | undefined
@@ -174,7 +175,8 @@ export const permittedStream = <A>(
   const needs = needsOf(target)
   if (caller._tag === "Administrator" || isGranted(caller, needs)) return stream
   const allowed = check(caller, needs)
-  // An element may come before the interruption. A query has read the right with its result.
+  // An element may arrive after the right is lost, but before the interruption. So check again for each chunk. A live
+  // query needs no such check, because it has read the right in the transaction of its result.
   const checked =
     target.kind === "function" ? stream : Stream.mapArrayEffect(stream, (elements) => Effect.as(allowed, elements))
   return Stream.unwrap(Effect.as(allowed, Stream.interruptWhen(checked, lossOfRight(caller, needs))))

@@ -15,7 +15,10 @@ import { reportDenial } from "./withRefusals.ts"
 /** Whether the caller may use more of the store than the server's record. A user still needs its rights. */
 export const ReachesRawStore = Context.Reference<boolean>("@weft/server/ReachesRawStore", { defaultValue: () => false })
 
-/** A server without tokens gives an anonymous caller the identity of an administrator, so the identity is not enough. */
+/**
+ * Computes `ReachesRawStore` for a connection. The identity `undefined` is the administrator. A server without tokens
+ * gives it to every caller, so it counts only if the server has an administrator's token or certificate.
+ */
 export const reachesRawStore = (
   { admin, rawStore, token }: Identities & { readonly rawStore?: boolean | undefined },
   identity: Identity

@@ -1,4 +1,7 @@
-/** Counts everything that a server refuses, and logs some of it. */
+/**
+ * Tells operators of the clients, calls and logins that a server refuses. Each refusal counts in a metric, some are
+ * logged, and refused calls also go into the reports in the store.
+ */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Metric from "effect/Metric"
@@ -21,7 +24,10 @@ export const RefusalsStore = Context.Reference<Store.Shape | undefined>("@weft/s
   defaultValue: () => undefined
 })
 
-/** Anybody can connect and fail to log in, so only calls count. A message may quote data, so only the caller is stored. */
+/**
+ * Adds a refusal to the reports in the store. Anybody can connect and fail to log in, so only calls count. A message
+ * may quote data, so only the caller is stored.
+ */
 const report = ({ reason, what, who = "" }: Refusal): Effect.Effect<void> =>
   Effect.map(RefusalsStore, (store) => {
     const tally = what === "call" ? store?.engine.reporter?.tally("refusal", reason) : undefined

@@ -1,4 +1,7 @@
-/** Finds the settings of a server that would let the wrong client in, or that would have no effect. */
+/**
+ * Checks the tokens and other options of a server before it starts. Refuses those that would let the wrong client in,
+ * or that would have no effect.
+ */
 import * as Effect from "effect/Effect"
 import * as Redacted from "effect/Redacted"
 import { denied } from "@weft/domain/internal/errors"

@@ -44,8 +44,9 @@ const endForbidden = Effect.fnUntraced(function* (all: ReadonlyMap<string, Right
       if (user === undefined || isEndUser(Cells.clientUserOf(sid))) continue
       const entry = all.get(user) ?? noRights
       if (!known.has(user)) known.set(user, new Access(user, entry))
+      // A user of the raw store writes its actions itself. For a client of typed calls, the server has written them.
       if (Cells.userOf(sid) === undefined ? mayHold(entry, value) : known.get(user)!.mayLeave(key, value)) continue
-      // The user may have got the right since `all` was read. The next round looks again then.
+      // The user may have got the right since `all` was read. Then `enforceRights` starts over.
       if (!Equal.equals(yield* rightsOfAll, all)) return
       yield* Effect.catchCause(endSessionWith(Store, key), (cause) =>
         Effect.logWarning(`User ${JSON.stringify(user)} has lost a right, but what it held can't be given back`, cause)
@@ -58,6 +59,7 @@ const endForbidden = Effect.fnUntraced(function* (all: ReadonlyMap<string, Right
 
 const rightsOfAll = Effect.map(rights.entries(), (entries) => new Map(entries))
 
+/** Ends the forbidden sessions, and then waits until any right changes. */
 const enforceRights = Effect.flatMap(rightsOfAll, (all) =>
   Effect.andThen(
     endForbidden(all),

@@ -1,4 +1,7 @@
-/** Logs warnings of what clients can cause at any speed, but not each time. */
+/**
+ * Limits a warning to one in 10 seconds. It is for events that clients can cause at any rate, which would flood the
+ * log.
+ */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import { monotonicMillis } from "@weft/domain/internal"

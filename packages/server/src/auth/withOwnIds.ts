@@ -12,7 +12,7 @@ import { recentKeysOf, type ServedStore } from "./ServedStore.ts"
 
 /** Returns the store with client ids of its own for `user`. The user does not notice it. */
 export const withOwnIds = (backend: Backend["Service"], user: string): ServedStore => {
-  // All servers of a store must use the same, because a client may retry a commit at another one.
+  // All servers of a store must compute the same prefix, because a client may retry a commit at another one.
   const prefix = createHash("sha256").update(user).digest().toString("latin1", 0, 16)
   const toStored = <Id extends Pick<CommitId, "client">>(id: Id): Id => ({ ...id, client: prefix + id.client })
   const toGiven = (change: Change): Change =>

@@ -1,4 +1,6 @@
-/** Reports each read and commit that a user's rights do not allow. */
+/**
+ * Wraps the raw store of a user, and reports each read and commit that the user's rights do not allow (`refusals.ts`).
+ */
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import type { Backend } from "@weft/domain/Backend"
@@ -10,7 +12,10 @@ import type { Refused } from "./refusals.ts"
 
 type Denial = Extract<Reply, { readonly _tag: "Refused" }>
 
-/** A process does not know that its user may only read, so its report is no attempt to get past the rights. */
+/**
+ * Whether a commit was denied, and is worth a report. Each process writes its statistics to the store, and does not
+ * know if its user may only read. That is no attempt to get past the rights, so it is left out.
+ */
 const isDeniedCommit = (reply: Reply): reply is Denial =>
   reply._tag === "Refused" && reply.reason === "Denied" && reply.key?.startsWith(shared.reports) !== true
 

@@ -1,5 +1,6 @@
 /**
- * Restricts a store to what one user may read and write.
+ * Restricts a store to what one user may read and write. A server wraps the raw store in this for each user.
+ * `Access.ts` decides on single keys. This file keeps those decisions right while the user's rights change.
  *
  * - **A commit** also checks that the user's rights are unchanged since the server looked. So a right that was taken
  *   away ends with the next commit, whatever runs at the same time.
@@ -46,7 +47,7 @@ export const withRights = (backend: Backend["Service"], store: Store.Shape, user
   const rightsKey = encode([rights.name, true, user])
   let known = unknownRights(user)
 
-  // The web page reads from within its own transactions.
+  // Reads the present rights. The web page calls this store from within transactions, which this read must not join.
   const latest = Effect.map(rights.getVersioned(user), (found) => {
     const version = Option.isSome(found) ? found.value.version : 0
     if (version !== known.version) {
@@ -61,15 +62,16 @@ export const withRights = (backend: Backend["Service"], store: Store.Shape, user
 
   const read: Backend["Service"]["read"] = (request) =>
     Effect.gen(function* () {
-      // The store does no work for a read that is denied anyway.
+      // Check before the read, too, so that the store does no work for a read that is denied anyway.
       const deniedKey =
         known.access.unreadableKey(request) === undefined ? undefined : (yield* latest).access.unreadableKey(request)
       if (deniedKey !== undefined) return yield* Effect.fail(StoreError.make(denied(user, deniedKey)))
-      // Others wait for a turn, so it needs the present rights. A user without them still gets its read.
+      // A turn makes other writers wait, so check it against the present rights. A user without the right gets no turn,
+      // but still gets its read.
       const turn = request.turn && ((yield* latest).access.mayTakeTurn(request.turn) ? request.turn : undefined)
       const reply = yield* backend.read({ ...request, turn, keys: [...request.keys, rightsKey] })
       const cells = reply.cells.slice(0, -1)
-      // A reply for an older version has older rights.
+      // The read has fetched the rights, too. If it was at an older version, they may be outdated, so read them again.
       const isSame = request.at === undefined && (reply.cells.at(-1)?.version ?? 0) === known.version
       const { access } = isSame ? known : yield* latest
       if ((reply.cells.at(-1)?.version ?? 0) === known.version) known.sameUpTo = Math.max(known.sameUpTo, reply.version)
@@ -96,6 +98,10 @@ export const withRights = (backend: Backend["Service"], store: Store.Shape, user
       return replies.map((reply, i) => answer(requests[i]!, reply, verdicts[i]!))
     })
 
+  /**
+   * Returns the reply that the user gets for a commit. A conflict on the rights shows that `known` is outdated. Its key
+   * is left out, because the user has not read it.
+   */
   const answer = ({ id }: CommitRequest, reply: Reply, verdict: Verdict): Reply => {
     if (verdict._tag !== "Allowed") {
       // Without a conflict, this may be a copy of a commit that took effect when the user still had the right.
@@ -153,6 +159,7 @@ const beyondLimit = ({ limit, max, message }: StoreError.Overloaded): Reply => (
   exceeded: { limit, max, actual: max + 1 }
 })
 
+/** Returns the keys of recent commits that the user may read. Returns no commit if the rights may have changed. */
 const readableKeys = (
   backend: Backend["Service"],
   rightsKey: Key,
@@ -171,6 +178,7 @@ const readableKeys = (
   return commits.slice(from - first).map((keys) => keys.filter((key) => access.mayRead(key)))
 }
 
+/** Returns `changes` for the user. Each stream also follows the user's rights, and begins anew when they change. */
 const readableChanges = (
   backend: Backend["Service"],
   user: string,
@@ -196,8 +204,8 @@ const readableChanges = (
           if (isOfRights) met = change.version
           return !isOfRights || change.version <= version
         }
-        // A snapshot undoes reads by this stream, and the waiter for a lock follows its queue by it. Both would take the
-        // changes that the rights have hidden for none.
+        // Earlier rights may have hidden changes since `from`. A client that keeps a snapshot or follows the queue of a
+        // lock by this stream would conclude that nothing has changed. So the stream begins with a gap.
         const isIncomplete =
           request.onlyReadable === true && ((request.values !== false && stored === 0) || version > from)
         const gaps: ReadonlyArray<Change> = isIncomplete ? [{ _tag: "Gap", from, to: from, reason: "epoch" }] : []

@@ -1,4 +1,7 @@
-/** A client process of a fault run, as the process that causes the faults sees it. */
+/**
+ * Starts one client process of a fault run (`clientWorker.ts`), sends it commands, and keeps its responses.
+ * `stackChaos.ts` uses it in the process that causes the faults.
+ */
 import { type ChildProcess, fork } from "node:child_process"
 import * as path from "node:path"
 import type { Command, Told } from "./clientWorker.ts"

@@ -1,7 +1,8 @@
 /**
- * A client process of a fault run: `clientWorker.ts NAME URL SEED SCHEME [LEASE]`. It has a client of the whole store, and
- * a typed one whose address has that scheme. Each holds a lock, works and places orders until the process is killed. For
- * each fault, it opens two more of each kind whose first server is the one that fails: one before, one after.
+ * A client process of a fault run (`stackChaos.ts`): `clientWorker.ts NAME URL SEED SCHEME [LEASE]`. It has a client of
+ * the whole store, and a typed one whose address has that scheme. Each holds a lock, works and places orders until the
+ * process is killed. For each fault, it opens two more of each kind whose first server is the one that fails: one
+ * before, one after.
  */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
@@ -67,7 +68,11 @@ const placeOrder = Effect.fnUntraced(function* ({ kind, place }: Application, cl
   yield* tell({ _tag: "Placed", order, millis: performance.now() - since, client, kind })
 })
 
-/** `fault` ends when the fault has happened. It runs when the old clients hold their locks. */
+/**
+ * Measures one fault. Of each kind, it opens an *old* client before the fault, which holds a lock, and a *new* one
+ * after it. Each then places one order. `fault` runs when the old clients hold their locks, and ends when the fault has
+ * happened.
+ */
 const visit = Effect.fnUntraced(function* (url: string, fault: Effect.Effect<unknown>) {
   const probed = yield* Deferred.make<number>()
   const latches = applications.map(() => Latch.makeUnsafe())
@@ -118,7 +123,7 @@ const main = Effect.gen(function* () {
   yield* Effect.catchCause(Effect.raceFirst(run, together(applications.map(({ work }) => use(work)))), report)
 })
 
-/** The run ends then, and kills this process. */
+/** Tells the parent process of a failure. The parent then ends the run, and kills this process. */
 const report = (cause: Cause.Cause<unknown>) =>
   Effect.andThen(tell({ _tag: "Failed", message: Cause.pretty(cause).split("\n")[0]! }), Effect.never)
 

@@ -1,4 +1,7 @@
-/** The faults that a cluster must hide from its clients. Each hits one server, and returns how to end it. */
+/**
+ * The faults that `stackChaos.ts` causes, and that a cluster must hide from its clients. Each function hits one server,
+ * and returns the function that ends the fault.
+ */
 import { type Cluster, clients, type Member, separate } from "@weft/backends/testing/RaftChaos"
 
 type Fault = (cluster: Cluster, victim: Member) => Promise<() => void> | (() => void)

@@ -1,4 +1,7 @@
-/** Compares what the store of a fault run has in the end with the orders that its clients were told are done. */
+/**
+ * Checks the result of a fault run (`stackChaos.ts`). It compares the counters that the store has in the end with the
+ * orders that the clients were told are done. `workload.ts` writes these counters.
+ */
 
 /** A client of the whole store, or one with typed handles. */
 export type ClientKind = "store" | "typed"
@@ -24,7 +27,7 @@ export const differences = (
   orders: ReadonlyArray<Order>,
   counts: ReadonlyArray<readonly [key: string, count: number]>
 ): ReadonlyArray<string> => {
-  // The first leader must lead to the end.
+  // Each winner of the clients' election adds 1 to `terms`. No fault may cost the first winner its leadership.
   const expected = new Map([["terms", 1]])
   for (const order of orders) {
     const { amount, from, id, to } = order

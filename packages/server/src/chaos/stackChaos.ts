@@ -1,7 +1,8 @@
 /**
- * Runs servers and client processes with default settings, while one server after the other fails. Checks that nothing
- * is lost or doubled, that no call fails and no lock is lost, and that old and new clients go on during each fault.
- * Half of the clients use the whole store, and half typed handles.
+ * The *fault run* of `weft chaos`. Runs a Raft cluster of servers and some client processes with default settings,
+ * while one server after the other fails. Checks that nothing is lost or doubled, that no call fails and no lock is
+ * lost, and that clients go on during each fault, whether they have connected before it (old) or after it (new). Half
+ * of the clients use the whole store, and half typed handles.
  */
 import { pathToFileURL } from "node:url"
 import * as Struct from "effect/Struct"

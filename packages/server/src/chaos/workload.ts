@@ -1,6 +1,7 @@
 /**
- * The application of a fault run. An order is a transfer between accounts that also adds a job, a message and a tuple.
- * Whichever process handles one of these counts it. In the end, everything must have been counted once.
+ * The application that the clients of a fault run execute (`clientWorker.ts`). An order is a transfer between accounts
+ * that also adds a job, a message and a tuple. Whichever process handles one of these counts it. In the end, everything
+ * must have been counted once.
  *
  * It exists twice, on the same data: for a client of the whole store, and for a client with typed handles.
  */

@@ -1,4 +1,8 @@
-/** What a client knows of its servers. Weft's own transports provide it (`failover.ts`). Others have only the default. */
+/**
+ * The service by which the calls and live queries of a client learn the state of their connection, and ask for another
+ * server. Weft's own transports provide it (`transport/failover.ts`). With any other transport, the default below
+ * applies, which always claims to be connected.
+ */
 import * as Context from "effect/Context"
 import type * as Effect from "effect/Effect"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -12,11 +16,14 @@ export interface Servers {
   readonly reportsConnections: boolean
   /** Whether the present server has said that it has lost its store. */
   readonly hasLostStore: () => boolean
-  /** Each of these is called when the server has said that, or taken it back. */
+  /** Each of these is called when `hasLostStore` has changed. */
   readonly onStoreNotice: Set<() => void>
   /** `false` only if nothing can be sent now. */
   readonly isConnected: () => boolean
-  /** Why there is no connection, unless by a fault: the error with which a server has refused it, or the next connection is ready. */
+  /**
+   * Why there is no connection, if the cause is no fault of the network. An error: a server has refused the client.
+   * `"moving"`: the client is changing to another connection, which is ready.
+   */
   readonly interruption: () => StoreError | "moving" | undefined
   /** Says that a call waits for a connection, so the next attempt must come soon. */
   readonly hurry: () => void

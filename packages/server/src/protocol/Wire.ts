@@ -33,8 +33,8 @@ type Typed<A> = Schema.Constraint & { readonly Type: A }
 export const wire = <A>(schema: Schema.Constraint): Wire<A> => schema as unknown as Wire<A> // one name for what `Schema.*` builds
 
 /**
- * The beginning of a key as one string, so that a bigint stays a bigint and bytes stay bytes. A page without ranges
- * needs no codec of keys, and a bundler leaves that out only if this is a function.
+ * The beginning of a key as one string, so that a bigint stays a bigint and bytes stay bytes. This is a function, so
+ * that a bundler can leave the codec of keys out of a page that uses no ranges.
  *
  * The first parts of a tuple may have types that only their Schema can encode, such as times. They are sent as JSON, which
  * begins with a character that no encoded key does.

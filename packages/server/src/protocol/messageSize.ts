@@ -1,6 +1,7 @@
 /**
- * Keeps calls and answers below the length of a message. The other side can't read a longer one. The connection would
- * break, with all its calls, waits and leases, and again each time the call is retried.
+ * Keeps calls and responses within the maximum length of a message, on clients and servers. The other side can't read a
+ * longer one. The connection would break, with all its calls, waits and leases, and again each time the call is
+ * retried.
  */
 import * as Exit from "effect/Exit"
 import { hasProperty } from "effect/Predicate"
@@ -100,7 +101,10 @@ export const limitMessages = (serialization: RpcSerialization["Service"]): RpcSe
     ...serialization,
     makeUnsafe: (options) => {
       const parser = serialization.makeUnsafe(options)
-      /** Streams that have ended here with an error. Their server still waits for the client to take the part. */
+      /**
+       * Streams whose part was too long, and was replaced by an error. Their handlers still wait for the client to
+       * acknowledge that part. So the next `decode` adds an `Interrupt` for each.
+       */
       let ended: Array<unknown> = []
       return {
         decode: (data) => {

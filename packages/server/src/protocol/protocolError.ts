@@ -1,6 +1,7 @@
 /**
- * Makes the error that a client gets if it and the server have different versions or collections. `effect/rpc` reports
- * an unknown call, a wrong payload or an unreadable response as a defect. Callers get a typed error instead.
+ * Defines the errors that a typed call can have besides those that it declares. Also makes the error that a client gets
+ * if it and the server have different versions or collections. `effect/rpc` reports an unknown call, a wrong payload or
+ * an unreadable response as a defect. Callers get a typed error instead.
  */
 import type * as Cause from "effect/Cause"
 import * as Schema from "effect/Schema"
@@ -73,7 +74,7 @@ const atResult = /\n\s+at \["value"\]/
 export const isUnreadableResult = (defect: unknown): boolean =>
   Schema.isSchemaError(defect) && atResult.test(defect.message)
 
-/** Whether `protocolError` has made an error of such a defect, for which Effect has no code. */
+/** Whether `protocolError` has made this error of an unreadable result, for which Effect has no code. */
 export const isOfUnreadableResult = ({ reason }: StoreError): boolean =>
   reason._tag === "Denied" && atResult.test(reason.message)
 

@@ -1,4 +1,8 @@
-/** Runs the operations of the tables in `collections/` on a server: with rights, limits and deduplication. */
+/**
+ * Makes the RPC handlers for the typed calls of a server. A *member* is one entry of the server's record, such as a map
+ * or a function. Each operation in a member's table (`collections/`) gets a handler, which runs it with rights, limits
+ * and deduplication, and in the order of its pipeline.
+ */
 import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 import { identity } from "effect/Function"
@@ -42,7 +46,10 @@ import { atStore } from "./storeRefusal.ts"
 
 /** Options of a server of collections. */
 export interface ServerOptions extends WorkLimits, MemoryLimits {
-  /** Makes each call one of nobody, unless your transport runs it by `login.as`. Without this, no right is checked there. */
+  /**
+   * Runs each call for a caller who has not logged in, unless your transport runs it by `login.as`. Without this
+   * option, no right is checked on your transport.
+   */
   readonly login?: AnyLogin | undefined
 }
 
@@ -55,6 +62,7 @@ interface Others {
   readonly live: LiveQueries
 }
 
+/** One call of a member. The operation gets it as its `ServerCall`, which is all that it may ask of the server. */
 class MemberCall implements ServerCall {
   readonly #member: Member
   readonly #others: Others
@@ -183,6 +191,11 @@ const wrapperOf = (
   return mode === "wait" ? (run) => dryRun(run, label, store) : identity
 }
 
+/**
+ * Returns the handler of one operation. From the outside in, a call passes: the guard with its limits, the check that
+ * it has reached the right store, its session and locks, the reporting of errors, the order of its pipeline,
+ * deduplication, and the check of its right.
+ */
 const handlerOf = (guard: Guards, others: Others, label: string, member: Member, operation: Operation) => {
   const { isUpkeep, mode, right = writes(mode) ? "write" : "read", runs } = operation
   const { stores } = others

@@ -1,6 +1,6 @@
 /**
- * A tuple space in memory: it keeps tuples, and the takes and reads that wait for them. It is synchronous, so a waiting
- * call passes a callback, `deliver`.
+ * The data structure of `LocalTupleSpace`: it keeps tuples, and the takes and reads that wait for them. It is
+ * synchronous, so a waiting call passes a callback, `deliver`.
  *
  * A new tuple first goes to every waiting reader that it matches, then to the taker that has waited longest. It is kept
  * only if there is no such taker. A take gets the oldest match. A returned tuple keeps its age. So no kept tuple ever

@@ -2,9 +2,10 @@
  * What a process knows of a space from its change feed: all tickets, and the new tuples that these match. From that the
  * process tells without a read which taker is due which tuple (step 11 in docs/internals/TUPLES.md).
  *
+ * A *pair* is a ticket with the tuple that it is due. `WaitingTakes.ts` feeds this class, and asks it for the pairs.
  * The process does not know the tuples from before it followed. Such a tuple can only serve a ticket earlier than
- * `pairs` assumes. So a pair is right if no ticket with another template competes for it, and if its taker has found
- * no such tuple itself.
+ * `pairs` assumes. So a pair is right if no ticket with another template competes for it, and if its taker has found no
+ * such tuple itself.
  */
 import type { Cell } from "@weft/domain/core/commits/Commit"
 import type { Key } from "@weft/domain/core/keys/Key"
@@ -31,7 +32,7 @@ export interface FollowedPair<T> {
   readonly isCertain: boolean
 }
 
-/** The tickets with equal templates. */
+/** A *line* is here the queue of all tickets with equal templates. */
 interface Line {
   readonly template: Compiled
   /** By their keys, in the order of their arrival. */
@@ -51,7 +52,10 @@ interface Cursor {
 export class FollowedSpace<T extends ReadonlyArray<unknown>> {
   readonly #templates: Templates
   readonly #tickets = new Map<Key, FollowedTicket>()
-  /** The lines by their mask, their class and their template as text. No map is empty. */
+  /**
+   * The lines by their mask (which fields of the template have plain values), their class (these values) and their
+   * template as text. No map is empty.
+   */
   readonly #lines = new Map<number, Map<Key, Map<string, Line>>>()
   /** Tickets with a template that this process can't match. */
   readonly #privateTickets = new Map<Key, Cell>()
@@ -73,7 +77,10 @@ export class FollowedSpace<T extends ReadonlyArray<unknown>> {
     this.#tickets.set(key, ticket)
   }
 
-  /** Notes that this process serves a ticket now. A client that comes from another server may have a private template. */
+  /**
+   * Notes that this process serves a ticket now, and so can match its template. A client may come from another server
+   * with a private template, which only the process that serves the take can match.
+   */
   adoptTicket(key: Key): void {
     const cell = this.#privateTickets.get(key)
     if (this.#privateTickets.delete(key)) this.addTicket(key, cell!)
@@ -129,7 +136,10 @@ export class FollowedSpace<T extends ReadonlyArray<unknown>> {
     return pairs
   }
 
-  /** Returns the lines that match a tuple, and that with the earliest free ticket. A predicate that throws before it fails its take. */
+  /**
+   * Returns the lines that match a tuple, and as `first` the line with the earliest ticket that has no tuple yet. If
+   * the predicate of a still earlier ticket throws, the take of that ticket fails.
+   */
   #competitorsFor(tuple: T, cursors: Map<Line, Cursor>) {
     const matching: Array<Cursor> = []
     const failing: Array<readonly [FollowedTicket, PredicateFailed]> = []

@@ -63,15 +63,15 @@ export class MaskRegistry {
   }
 
   /**
-   * Like `read`, without a round trip, for a transaction of its own that writes. The read cache would not keep the masks
-   * for long beside busy writers.
+   * Like `read`, but assumes that the masks are as last read, which the commit checks. It saves a round trip, because
+   * beside busy writers the read cache does not keep the masks for long. Only for a transaction of its own that writes.
    */
   guess(tx: TxView, arity: number): IndexedMasks {
     const cached = this.#arity(arity)
     return masksIn(cached, cached.cells.guess(tx))
   }
 
-  /** Returns the position of a tuple in each index. Tuples with the same values there have the same position. */
+  /** Returns the *class* of a tuple in each index: the prefix that it shares with tuples of the same indexed values. */
   classesOf(tx: TxView, tuple: ReadonlyArray<unknown>): ReadonlyArray<Key> {
     return classesOf(tuple, this.read(tx, tuple.length).masks)
   }

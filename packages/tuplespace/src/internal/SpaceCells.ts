@@ -2,6 +2,10 @@
  * Reads and changes the stored data of a tuple space: its tuples, their index entries, and the tickets of waiting
  * takers. Each method runs within one transaction. Numbers in brackets are steps of the algorithm in
  * docs/internals/TUPLES.md.
+ *
+ * The *arity* of a tuple is its number of fields. A *mask* says by which fields an index finds tuples. A *class* is an
+ * arity, a mask and the values in those fields: the key prefix of the index entries and tickets that have them
+ * (`SpaceKeys.ts`). A tuple is *awaited* if a ticket matches it. A *nonce* names one take.
  */
 import * as Result from "effect/Result"
 import {
@@ -168,7 +172,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     }
   }
 
-  /** Tuples that expire within the same second share a search. */
+  /** Schedules the search that removes expired tuples. Tuples that expire within the same second share a search. */
   #scheduleSearch(tx: TxView, expiry: number, cause: "ownWrite" | "foreignWrite"): void {
     const { expiring } = this.base
     if (expiring !== undefined) scheduleEviction(tx, expiring, Math.ceil(expiry / 1000) * 1000, cause)
@@ -230,7 +234,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
   }
 
   #evict(tx: TxView, found: Found<T>): void {
-    // If the engine could not undo this, it would not undo a take in the same transaction either.
+    // The engine undoes an interrupted take only if it can undo all writes of its transaction, so also this one.
     this.#remove(tx, found, this.#registry.read(tx, found.tuple.length), "engine")
     this.#capacity.release(tx)
   }
@@ -269,6 +273,9 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     return this.#takeOut(tx, found, "", indexed, by)
   }
 
+  /**
+   * Removes a tuple and its index entries, and returns what would requeue it. The tuple keeps its share of capacity.
+   */
   #takeOut(tx: TxView, found: Found<T>, nonce: string, indexed: IndexedMasks, by: RequeuedBy): Taken<T> {
     const { index, masks } = this.#remove(tx, found, indexed, by)
     reporterOf(tx)?.part("take", this.base.name, tupleName(found.tuple)).call()
@@ -286,7 +293,10 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     return { tuple: found.tuple, value: found.value, restore }
   }
 
-  /** Moves a tuple to the tuples in flight, until `cleanupKey` is settled. */
+  /**
+   * Leases a tuple: moves it to the tuples in flight, and writes the cleanup action that requeues it. `settle` ends
+   * that.
+   */
   handOver(tx: TxView, found: Found<T>, cleanupKey: Key, nonce: string): void {
     tx.set(cleanupKey, SessionCells.cleanupValue(this.#putInFlight(tx, found, nonce)))
   }
@@ -393,7 +403,10 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     return found.map((each) => this.#take(tx, each, indexed, "caller"))
   }
 
-  /** Fetches all ranges that the template determines in one trip. */
+  /**
+   * Returns up to `max` oldest matches, and stops at the first one that a ticket matches. Fetches all ranges that the
+   * template determines in one round trip.
+   */
   #oldestUpToAwaited(
     tx: TxView,
     template: Compiled,
@@ -411,7 +424,8 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     const isReady = isReadyIn(indexed, mask)
     if (!isReady && indexed.masks.includes(mask)) this.onIncomplete?.(tx.store, template)
     const entries = isReady ? ownEntries : rangeOf(this.keys.entries + arityClass, 1)
-    // With these masks a matching tuple is in the template's own classes. Otherwise look its classes up.
+    // If the arity has no index but the template's own, each ticket that could match is in the ranges just fetched.
+    // Otherwise other classes may have such tickets, and these depend on the tuple.
     const isOfTemplate = indexed.masks.length === tickets.length && (mask === 0 || indexed.masks[1] === mask)
     let isAnyWaiting: boolean | undefined
     const isAwaited = (fit: Found<T>): boolean => {
@@ -430,7 +444,10 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     return matchTakers.oldestUnawaited(this.matches(tx, template, expired), this.#awaitedInOrder(tx, templates))
   }
 
-  /** Returns a test for tuples, oldest first. A ticket holds back only one. Otherwise a busy space would seem empty. */
+  /**
+   * Returns a function that tells whether a taker is due a tuple. Call it with the tuples oldest first. Each ticket
+   * then holds back only one tuple. Otherwise a busy space would seem empty.
+   */
   #awaitedInOrder(tx: TxView, templates: Templates, served = new Set<Key>()): (fit: Found<T>) => boolean {
     return ({ tuple }) => {
       const ticket = this.firstWaiter(tx, tuple, templates, served)

@@ -1,4 +1,7 @@
-/** What a server needs to offer a space in a store to its clients. `clientTakes.ts` has the takes. */
+/**
+ * The interface by which a server offers a space in a store to its clients. `StoreTupleSpace.ts` attaches one to each
+ * handle, and the server finds it by `forClients`. `clientTakes.ts` implements its takes.
+ */
 import type * as Effect from "effect/Effect"
 import type * as Option from "effect/Option"
 import type * as Schema from "effect/Schema"

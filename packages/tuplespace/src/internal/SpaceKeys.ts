@@ -12,7 +12,8 @@
  * | capacity | `(null, "capacity", shard)` | the counters of `ShardedCapacity`, from which the number of tuples follows |
  *
  * The arity is the number of fields of a tuple. A mask says in which fields an index or template has plain values, the
- * literals.
+ * literals. Arity, mask and literals together are a *class*: the common prefix of the index entries, or of the tickets,
+ * that have them.
  */
 import type { Collection } from "@weft/domain/extension"
 import { masksPrefix } from "@weft/domain/internal"

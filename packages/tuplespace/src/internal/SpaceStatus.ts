@@ -38,7 +38,10 @@ export const get = (name: string): Effect.Effect<SpaceStatus, StoreError, Store>
 export const hasTakers = (name: string): Effect.Effect<boolean, StoreError, Store> =>
   Operation.make(Store, `${name}.status`, (tx) => tx.peek(rangeOf(keysOf(name).tickets, 1)).length > 0)
 
-/** Returns the stamps of some tuples that begin with `first`. Finds none if no template has ever had a value there. */
+/**
+ * Returns the stamps of some tuples that begin with `first`. It uses the indexes that cover the first field, whose
+ * masks are odd. So it finds none if no template has ever had a value there.
+ */
 const stampsBy = (tx: TxView, keys: SpaceKeys, first: string, limit: number): ReadonlyArray<Key> => {
   const ranges = tx
     .peek(rangeOf(keys.masks))

@@ -78,7 +78,10 @@ export const takeCleanupOf = (cleanup: CleanupAction | undefined): TakeCleanup =
 /** Why a waiting take fails: a predicate threw, or its process can't read a tuple that may match. */
 export type TakeFailure = Template.PredicateFailed | StoreError
 
-/** Compiled templates by nonce: those of this process as given, and those of others from their data. */
+/**
+ * Gives the compiled template of a ticket. It keeps those of this process's takes by their nonces, and compiles those
+ * of other processes from the ticket's data. It also collects the failures of this process's takes.
+ */
 export class Templates {
   private readonly ownTemplates = new Map<string, Template.Compiled>()
   private readonly failures = new Map<string, TakeFailure>()
@@ -87,7 +90,10 @@ export class Templates {
   /** What the sessions begin with whose tickets this process respects. */
   private readonly sessionPrefix: string
 
-  /** `user`: `Capabilities.user`. Such a process can't check the tickets of other users, so it treats them as private. */
+  /**
+   * `user`: `Capabilities.user`. The process of a server's user can't check the tickets of other users, so it ignores
+   * them, like those whose template it can't match.
+   */
   constructor(predicates: Template.Predicates, user?: string) {
     this.sessionPrefix = ownPrefix(user)
     this.predicates = predicates

@@ -60,6 +60,7 @@ export type TakingOperation<A> = <B extends ReadonlyArray<A> | undefined>(
 
 /** What this process knows of a template for which it competes with others. */
 interface Contention {
+  /** Allotments in a row that had no other taker ahead. */
   lonelyAllotments: number
   /** Number of tickets that the last allotment found. */
   tickets: number
@@ -113,6 +114,10 @@ export class TupleAllotments<T extends ReadonlyArray<unknown>> {
     return operation?.(label, run) ?? this.#cells.base.operation(label, run)
   }
 
+  /**
+   * Makes one allotment: appends a ticket for each wanted tuple, and collects the tuples. A failure cancels the
+   * tickets.
+   */
   #allot<A>(request: TakeRequest<T, A>, takers: Takers<T>, contention: Contention): Taking<A> {
     const cells = this.#cells
     const { base } = cells
@@ -160,6 +165,7 @@ export class TupleAllotments<T extends ReadonlyArray<unknown>> {
     })
   }
 
+  /** Removes the tickets of an allotment, and takes the tuple of each that has one, unless the session has ended. */
   #settle<A>(tx: TxView, allotment: Allotment<T, A>, tuples: ReadonlyMap<Key, Found<T>>): ReadonlyArray<A> {
     const { nonce, request, session, stamps } = allotment
     const isOpen = Sessions.exists(tx, session)

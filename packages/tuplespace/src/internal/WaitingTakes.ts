@@ -1,6 +1,8 @@
 /**
  * The takes of one process that wait in one space. Decides when a take is offered a tuple, and when it must look at the
  * store (steps 11 and 12 in docs/internals/TUPLES.md). Does no I/O: `SpaceWatcher.ts` brings the changes and the looks.
+ * The *feed* is the store's stream of changes. A *look* is a read that finds out from the store itself which tuple a
+ * ticket is due. A *pair* is a ticket with that tuple.
  *
  * | state | meaning | what follows |
  * | --- | --- | --- |
@@ -107,7 +109,7 @@ export class WaitingTakes<T extends ReadonlyArray<unknown>> {
     }
     for (const key of changed) this.#followed.remove(key)
     for (const tuple of added) this.#followed.addTuple(tuple)
-    // A new ticket is behind all others.
+    // A commit that only adds tickets frees no tuple, because a new ticket is behind all others.
     if (changed.length === 0 && tickets.every(({ after }) => after !== undefined)) return
     this.#changes++
     for (const take of this.#behind) this.#enter(take, "due")
@@ -149,7 +151,10 @@ export class WaitingTakes<T extends ReadonlyArray<unknown>> {
     }
   }
 
-  /** A take has got nothing, so `pairs` has all its matches. The process keeps these only once it has seen the ticket. */
+  /**
+   * Whether the feed has shown all matches of a take that has got nothing in a look. Earlier takers are due all these
+   * matches, so they are in `pairs`. `#followed` keeps them only once it has seen the take's ticket.
+   */
   #knowsMatches({ key, template }: Take, pairs: ReadonlyArray<Pair<T>>): boolean {
     const hasTicket = this.#followed.has(key)
     return pairs.every(

@@ -1,7 +1,7 @@
 /**
- * The steps of an allotment, each within one transaction (step 19 in docs/internals/TUPLES.md). Takers with equal templates
- * get the matches in the order of their tickets. So the taker with n tickets ahead of it gets match n + 1, and needn't
- * wait until the others have taken theirs.
+ * The steps of an allotment for `TupleAllotments.ts`, each within one transaction (step 19 in
+ * docs/internals/TUPLES.md). Takers with equal templates get the matches in the order of their tickets. So the taker
+ * with n tickets ahead of it gets match n + 1, and needn't wait until the others have taken theirs.
  */
 import { isExpiredNow, type TxView } from "@weft/domain/extension"
 import { type Key, prefixEnd, successor } from "@weft/domain/core/keys/Key"
@@ -13,7 +13,10 @@ import type { Found } from "./SpaceTypes.ts"
 import { type FoundTicket, matchesTicket } from "./TakerQueue.ts"
 import { fromValue, type Templates } from "./TakerTickets.ts"
 
-/** Most tickets that an allotment reads of its own class, and of the masks on each side of its own. */
+/**
+ * Most tickets that an allotment reads in each of three ranges: those with its own indexed values, and those of the
+ * indexes that sort before and after its own.
+ */
 const maxTickets = 4_096
 /** Most tickets that a take counts to decide on an allotment. */
 const maxCompared = 64
@@ -40,8 +43,8 @@ export const ticketsOf = <T extends ReadonlyArray<unknown>>({ cells, compiled }:
   cells.keys.tickets + templateClass(compiled, true)
 
 /**
- * Returns whether the template has tickets, and matches beyond theirs. An allotment would get one then. `max` matches are in
- * memory. Adds nothing to the read set.
+ * Returns whether the template has tickets, and more matches than tickets. An allotment would then get a tuple. The
+ * caller has read the first `max` matches, so the first test needs no round trip. Adds nothing to the read set.
  */
 export const isBusy = <T extends ReadonlyArray<unknown>>(tx: TxView, takers: Takers<T>, max: number): boolean => {
   const [tickets, entries] = [ticketsOf(takers), entriesOf(takers)]

@@ -2,6 +2,10 @@
  * Takes and reads of a tuple space in a store that wait for a tuple. An interruption at any point loses no tuple: the
  * taker's ticket is removed, and a tuple that it was given goes back to its old position. Numbers in brackets are steps
  * of the algorithm in docs/internals/TUPLES.md.
+ *
+ * `StoreTupleSpace.ts` calls `take`, `takeLeased` and `read` outside of transactions. Takes run uninterruptibly, and
+ * wrap only their waits in `restore`. A ticket is *due* a tuple when that is its oldest match which no earlier ticket
+ * gets. The process's `watcher` follows the store, and then *offers* the tuple to the take.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -237,7 +241,8 @@ const waitInQueue = <T extends ReadonlyArray<unknown>, A>(
         return Effect.void
       const { id } = session
       const cancel = (tx: TxView): void => {
-        // The response to its commit may be lost. A search reads all takes of this process.
+        // Without `keys`, the ticket may be stored all the same, if the response to its commit was lost. Only then
+        // search by the nonce, which reads all takes of this process.
         if (keys === undefined) cells.cancelByNonce(tx, id, nonce)
         else cells.settle(tx, keys.cleanupKey, "cancelled")
       }
@@ -266,7 +271,8 @@ export const takeWhenDue = <T extends ReadonlyArray<unknown>, A>(
   const takeOffered = ({ ticketCell, tupleCell, tupleKey }: Offer) =>
     operation("receive", (tx) => {
       if (ticketCell !== undefined && tupleCell !== undefined) {
-        // One commit has written the ticket and its cleanup action.
+        // The offer has the cells, so the take needs no read. The cleanup action has the ticket's version, because one
+        // commit has written both.
         const cleanup = cleanupValue({ kind: "ticket", prefix: ticketKey.slice(0, -stampLength), nonce })
         assume(tx, cleanupKey, { value: cleanup, version: ticketCell.version })
         assume(tx, ticketKey, ticketCell)
@@ -305,7 +311,7 @@ export const takeLeased = <T extends ReadonlyArray<unknown>>(
       )
       const readTuple = cells.base.operation("lease", (tx) => cells.receivedTuple(tx, cleanupKey))
       const receivedTuple = yield* orRequeue(cells, cleanupKey, restore(readTuple))
-      // An interruption that was noticed too late closes the scope.
+      // This also covers an interruption that comes too late for `orRequeue`, because that closes the scope.
       yield* Effect.addFinalizer((exit) =>
         requeueLater(cells, (tx) => void cells.settle(tx, cleanupKey, endOfLease(exit)))
       )

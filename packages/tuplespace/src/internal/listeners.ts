@@ -12,7 +12,7 @@ export interface Listener<T> {
   readonly template: Compiled
   /** Its last slot is for the number of missed tuples. */
   readonly queue: Queue.Queue<Notice<T>>
-  /** The last notice in a full queue. It counts until the listener gets it. */
+  /** The last notice in a full queue. Its `count` rises with each missed tuple, until the listener gets it. */
   missed: { readonly _tag: "Missed"; count: number } | undefined
 }
 

@@ -29,7 +29,8 @@ export const plan = <T extends ReadonlyArray<unknown>>(
     first: ({ tuple }, except) => cells.firstWaiter(tx, tuple, templates, except)
   }
   const firstEntry = (ofClass: Key) => rangeOf(cells.keys.entries + ofClass, 1)
-  // What `SpaceCells.matches` reads first, for all in one trip. That is the class of the ticket, unless an index is new.
+  // Fetch what `SpaceCells.matches` reads first, for all tickets in one round trip. A ticket's key has the prefix of
+  // its index entries (its class), unless an index is new. The second prefetch covers that case.
   tx.prefetch(
     keys,
     keys.map((key) => firstEntry(key.slice(cells.keys.tickets.length, -stampLength)))
@@ -72,8 +73,9 @@ function* matchesOf<T extends ReadonlyArray<unknown>>(
 }
 
 /**
- * [16] Removes those of the tickets that no session would remove, since each would hold back a tuple for ever. A salvage
- * may have lost the session, and whoever may write to the space can make up a ticket. Returns the keys that are gone.
+ * [16] Removes those of the tickets that no session would remove, since each would hold back a tuple for ever. The
+ * salvage of a damaged store may have lost the session, and whoever may write to the space can make up a ticket.
+ * Returns the keys that are gone.
  */
 export const removeOrphans = (tx: TxView, tickets: ReadonlyArray<FoundTicket>): ReadonlyArray<Key> => {
   const cleanupKeyOf = ({ record, stamp }: FoundTicket) => takesPrefix(record.sid) + stamp

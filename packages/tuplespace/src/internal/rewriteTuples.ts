@@ -23,7 +23,7 @@ export const prepareRewrite = (cells: SpaceCells<any>, tx: TxView, items: Readon
     const after = entriesOf(base.values.decodeIgnoringSchema(base.codec!, next, key), key)
     const removed = before.filter((entry) => !after.includes(entry))
     const added = after.filter((entry) => !before.includes(entry))
-    // The cleanup action of its session has the entries under which it would come back.
+    // A leased tuple would come back under the index entries that its cleanup action lists, so these must not change.
     if (key.startsWith(keys.inFlight) && removed.length + added.length > 0) throw leased(key)
     return { key, next, removed, added }
   })

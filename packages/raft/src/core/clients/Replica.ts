@@ -1,7 +1,7 @@
 /**
  * Applies committed log entries to the user's state machine. Adds client sessions, which make it safe to retry a
- * command (Raft thesis, 6.3), code versions, and commands that are split over several entries. It depends on the
- * entries only, so it is the same on all nodes.
+ * command (Raft thesis, 6.3), code versions, and commands that are split over several entries. The driver calls it. Its
+ * state depends on the entries only, so it is the same on all nodes.
  *
  * Guarantees:
  * - A command of a session takes effect at most once, however often it is in the log.
@@ -58,7 +58,7 @@ export interface ReplicaOptions {
   readonly limits?: Partial<Pick<Limits, "maxSessions" | "maxSessionResults" | "maxSessionBytes">>
 }
 
-/** Anything but bytes would stop every node, or give them different snapshots. */
+/** Makes a command fail if its result is not bytes. Such a result would stop every node, or make snapshots differ. */
 const requireBytes = (result: unknown): Uint8Array => {
   if (isBytes(result)) return result
   throw new TypeError("the state machine returned something that is not a Uint8Array")
@@ -93,6 +93,7 @@ export class Replica {
   private sessionTable = new Map<number, Session>()
   /** Bytes of the results of all sessions. */
   private resultBytes = 0
+  /** The entries so far of a long command. Its last entry, of the kind `command`, has not been applied yet. */
   private parts: Array<Entry> = []
   private appliedIndex: Index = 0
   private codeVersion = 0
@@ -192,6 +193,7 @@ export class Replica {
     return { _tag: "SessionsExpired", count }
   }
 
+  /** Runs a command, unless its session has a result for it already, has ended, or has too many results. */
   private applyCommand(entry: Entry, parts: ReadonlyArray<Entry>): Applied {
     if (entry.session === 0) return this.answer(this.runCommand(entry, parts), false)
     const session = this.sessionTable.get(entry.session)

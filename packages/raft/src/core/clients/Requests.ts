@@ -2,6 +2,9 @@
  * Tracks the requests of this node's clients, from the proposal to the reply. A waiting request is identified by index
  * AND term, so another leader's entry at the same index does not answer it. A truncated entry is not lost yet, because
  * a later leader may still have it. So the response waits until its index or an entry of a later term is committed.
+ *
+ * The leader appends a proposal to its log. A follower *forwards* it to the leader, learns its index from the reply,
+ * and then waits for that entry like the leader does.
  */
 import { decodeNumber, encodeConfiguration } from "../membership/Configurations.ts"
 import { isWellFormed } from "../encoding/EntryCodec.ts"

@@ -126,7 +126,10 @@ export const receiveVoteReply = (s: State, message: VoteReply): void => {
   concludeElection(s)
 }
 
-/** The leader transfers leadership: campaign at once, without pre-vote. Voters ignore their promise to it (3.10). */
+/**
+ * The leader transfers leadership: campaign at once, without pre-vote. Voters then vote although they have just heard
+ * from that leader (3.10).
+ */
 export const receiveTimeoutNow = (s: State, message: TimeoutNow): void => {
   if (message.term !== s.term || s.role === "leader" || !Role.mayCampaign(s)) return
   requestVotes(s, true)

@@ -142,7 +142,10 @@ interface Written {
   readonly bytes: Uint8Array
 }
 
-/** The rest of it is for the next `PartsWriter`, because new memory for each would cost more than all the writing. */
+/**
+ * The buffer that all `PartsWriter`s share. Each continues where the last one has stopped, because allocating a buffer
+ * for each message would cost more than writing it.
+ */
 const shared: { bytes: Uint8Array; used: number; written: Written | undefined } = {
   bytes: new Uint8Array(0),
   used: 0,
@@ -155,6 +158,7 @@ const sharedBytes = 64 * 1024
  * you create the next.
  */
 export class PartsWriter extends Writer {
+  /** The parts that are complete. The current part begins at `from` in `bytes`. */
   private readonly earlier: Array<Uint8Array> = []
   private from: number
   private written = shared.written

@@ -36,7 +36,7 @@ const MESSAGE_SIZE_HINT = 128
 /** Bit of the first byte: the name of a cluster follows. */
 const HAS_CLUSTER = 128
 
-/** Bit of the first byte: a stamp follows, after the name. */
+/** Bit of the first byte: `Message.stamp`, which has the identity of the cluster, follows after the name. */
 const HAS_STAMP = 64
 
 export const encodeMessage = (message: Message): Uint8Array => {

@@ -23,7 +23,10 @@ export const areDifferent = (a: number | undefined, b: number | undefined): bool
 /** An identity as people see it. */
 export const formatIdentity = (identity: number): string => identity.toString(16).padStart(12, "0")
 
-/** `Message.stamp` is `identity * 4 + stage`. */
+/**
+ * Each message carries its sender's identity in `Message.stamp`, as `identity * 4 + stage`. The *stage* is one of the
+ * four values below, and says how certain the identity is. (This is not the stamp of a store's keys.)
+ */
 const stages = 4
 const proposed = 0
 const settled = 1
@@ -36,14 +39,17 @@ const foundingStamp = (s: State): number => hashOfVoters(s.configurations.inForc
 
 const asksForVote = ({ _tag }: Message): boolean => _tag === "Vote" || _tag === "PreVote"
 
-/** The lineage in force, if its identity can no longer change. */
+/** Returns the identity and the founders in force (`Lineage`), if the identity can no longer change. */
 export const settledLineage = (s: State): Lineage | undefined => {
   const { configuration, index } = s.configurations.inForce
   const { lineage } = configuration
   return lineage !== undefined && (lineage.absent !== undefined || index <= s.commit) ? lineage : undefined
 }
 
-/** Leader: settles a committed identity, and later records each absent node that has got the log. */
+/**
+ * Leader: settles a committed identity, and later records each *absent* node that has got the log. A founder is absent
+ * as long as it has never had the log. Only then is an empty disk on it new, and not lost.
+ */
 export const recordPresence = (s: State): void => {
   const { configuration, index } = s.configurations.inForce
   const { lineage } = configuration
@@ -57,7 +63,9 @@ export const recordPresence = (s: State): void => {
   if (absent.length !== lineage.absent?.length) appendAndUse(s, { ...configuration, lineage: { ...lineage, absent } })
 }
 
-/** Adds the cluster's name and identity. Until they are returned, nobody else has the messages, so they need no copy. */
+/**
+ * Adds the cluster's name and identity. It changes the messages in place, because the core has not returned them yet.
+ */
 export const stampMessages = (s: State, messages: ReadonlyArray<Message>): ReadonlyArray<Message> => {
   const { cluster } = s
   if (cluster !== undefined) for (const message of messages) (message as { cluster?: string }).cluster = cluster
@@ -102,7 +110,8 @@ export const admit = (s: State, message: Message): boolean => {
   if (Math.floor(stamp / stages) === own) return true
   if (settledLineage(s) !== undefined) return stage === proposed && isHarmless(message)
   if (stage === settledWithReceiver) abstain(s)
-  // This node's proposal has lost. Its term alone need not show that, because it may come from another cluster.
+  // A leader has another identity than the one proposed in this node's log, so that proposal has lost. Raft's
+  // comparison of terms may not remove its entry, because two clusters can have the same terms. So truncate it here.
   const isOverruled = own !== 0 && stamp !== 0 && isFromLeader(message) && message.term >= s.term
   if (!isOverruled || s.holes.length > 0 || s.installing !== undefined) return true
   becomeFollower(s, message.term, message.from)

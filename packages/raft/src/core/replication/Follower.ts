@@ -2,7 +2,8 @@
  * Handles what a follower receives from its leader: log entries and heartbeats (Raft paper, figure 2).
  *
  * Only a conflict of terms truncates the log: a log that is longer than the leader's message is not wrong. Entries that
- * the disk has lost are neither a match nor a conflict. The leader's entries replace them (`Repair.ts`).
+ * the disk has lost are neither a match nor a conflict. They are a *hole* in the log, which the leader's entries fill
+ * (`Repair.ts`).
  */
 import { commitTo } from "./Commit.ts"
 import { decodeConfiguration } from "../membership/Configurations.ts"
@@ -70,6 +71,7 @@ const refuseForSnapshot = (s: State, message: Append | Heartbeat): void => {
   })
 }
 
+/** Handles AppendEntries: refuses it if the log does not match at `prevIndex`, else stores its entries and commits. */
 export const receiveAppend = (s: State, message: Append): void => {
   if (s.installing !== undefined) return
   if (s.needsSnapshot) return refuseForSnapshot(s, message)

@@ -3,7 +3,8 @@
  * tracker; Raft thesis, 10.2.1.)
  *
  * - `probe`: the leader does not know up to where the logs agree. One append is in flight at a time.
- * - `replicate`: the logs agree up to `match`. Appends are sent without waiting for responses, within the window.
+ * - `replicate`: the logs agree up to `match`. Appends are sent without waiting for responses, within the *window*: the
+ *   limit of appends and bytes in flight.
  * - `snapshot`: the peer needs entries that the leader has dropped. It gets chunks of a snapshot and no appends.
  *
  * Invariant: match < next.

@@ -2,6 +2,9 @@
  * Sends the leader's log entries to the other nodes, and handles their responses (Raft paper, 5.3; thesis, 10.2). The
  * leader first processes everything that has arrived, then builds the appends for all of it. It sends them without
  * waiting for earlier answers, within a limit of messages and bytes per peer.
+ *
+ * A *peer* is another member, with what the leader knows of it (`Progress.ts`). A *probe* is a single append that finds
+ * out up to where the two logs agree.
  */
 import { advanceCommit } from "./Commit.ts"
 import { ENTRY_OVERHEAD_BYTES, TERM_UNKNOWN } from "./Log.ts"
@@ -116,7 +119,8 @@ export const receiveAppendReply = (s: State, message: AppendReply): void => {
     peer.becomeProbe(peer.match + 1)
   if (!hasAdvanced) return
   if (advanceCommit(s) || s.transfer !== undefined) continueTransfer(s)
-  // With three nodes, every second response is of this kind. It leaves nothing to send.
+  // The response commits nothing new, and the peer was sent the whole log. So there is nothing to send. With three
+  // nodes, every second response is like that.
   else if (wasReplicating && peer.next > s.log.lastIndex) s.isReplicationDue = wasDue
 }
 

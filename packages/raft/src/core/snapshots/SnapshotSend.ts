@@ -48,7 +48,7 @@ const resendFrom = (s: State, transfer: SnapshotTransfer, offset: number): void 
   transfer.progressAt = s.now
 }
 
-/** The newest snapshot is corrupted. Another one needs a later entry. */
+/** The leader can't read its newest snapshot, so the peer must get a newer one. That needs a later entry in the log. */
 const replaceUnreadable = (s: State, peer: Progress, index: Index): void => {
   peer.minSnapshotIndex = index + 1
   if (s.log.lastIndex === index && s.transfer === undefined) appendNoop(s)
@@ -66,7 +66,7 @@ export const sendChunk = (s: State, input: ChunkRead): void => {
     s.isReplicationDue = true
     return
   }
-  // Chunks that were read before a repetition come too early now.
+  // The transfer has gone back to resend chunks since this one was asked for. It will be read again when it is due.
   if (transfer.sentOffset !== input.offset) return
   const { meta, sentOffset: offset } = transfer
   transfer.sentOffset += input.data.length

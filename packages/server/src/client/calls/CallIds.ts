@@ -16,7 +16,10 @@ export const RandomNames = Context.Reference<() => string>("@weft/server/RandomN
   defaultValue: () => randomName
 })
 
-/** Numbers the calls of one client. As many series are open as calls were ever in flight at once. */
+/**
+ * Numbers the calls of one client. A new call continues the series of a call that has ended, or else begins a new one.
+ * So there are as many series as calls were ever in flight at once.
+ */
 export class CallIds {
   readonly #ended: Array<CallId> = []
   readonly #randomName: () => string

@@ -19,11 +19,12 @@ const quietMillis = 1000
 
 export class SendWindow {
   #maxBytes = minBytes
-  /** Bytes that were sent, that a probe follows, and that have arrived. */
+  /** Positions in the bytes sent so far: their end, where the last probe was sent, and how far they have arrived. */
   #sent = 0
   #probed = 0
   #arrived = 0
   #fastestMillis = Number.POSITIVE_INFINITY
+  /** Whether `hasRoom` has found the window full since the last probe has ended. */
   #wasFull = false
   #fullAtMillis = 0
 

@@ -1,4 +1,7 @@
-/** What a page sees of the live queries of a client. `Live.ts` exports the public ones of these types. */
+/**
+ * The types by which a page uses live queries: a query with its payload, the snapshot with all results, and the client
+ * that keeps them. `LiveQueries.ts` implements them, and `Live.ts` exports the public ones.
+ */
 import type * as Effect from "effect/Effect"
 import type * as Exit from "effect/Exit"
 import type { StoreError } from "@weft/domain/StoreError"

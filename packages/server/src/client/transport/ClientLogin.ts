@@ -50,14 +50,17 @@ export class ClientLogin {
       if (login === undefined) return Effect.void
       this.#first ??= login
       this.#maxRequestBytes = login.maxRequestBytes
-      // The first attempts to several servers overlap.
+      // The first attempts to several servers overlap, so none of them could name a user for the server to check.
       return login.user === this.#first.user
         ? Effect.void
         : Effect.fail(new Unavailable({ message: "the user has changed" }))
     })
   }
 
-  /** Refuses a call for which the server would close the connection, and again for each retry. */
+  /**
+   * Refuses a call beyond the server's `maxRequestBytes` before it is sent. The server would close the connection for
+   * it, and again for each retry.
+   */
   readonly layerLimit: Layer.Layer<RpcSerialization, never, RpcSerialization> = Layer.effect(
     RpcSerialization,
     Effect.map(RpcSerialization, (serialization) => ({
@@ -89,7 +92,10 @@ const minLeadMillis = 250
 /** Until so little time is left, the client waits for streams that would fail with their connection. */
 const urgentMillis = 4000
 
-/** Returns a connection that expires later than the present one. Never ends if there is none in time. */
+/**
+ * Renews the login: shortly before it expires, dials until it has a connection that expires later, and returns that.
+ * Never ends if there is none in time.
+ */
 export const renewed = Effect.fnUntraced(function* <L extends Link>(
   present: Connection<L>,
   dial: Effect.Effect<Connection<L>, Error>,
@@ -98,7 +104,7 @@ export const renewed = Effect.fnUntraced(function* <L extends Link>(
   const { atMillis, inMillis } = present.login!.expiry!
   const clock = yield* Clock.Clock
   const endMillis = steadyMillis(clock) + inMillis
-  // After a restart of the server, many logins expire together.
+  // After a restart of the server, many logins expire together. A random share spreads their renewals.
   let lead = Math.min(maxLeadMillis, inMillis / 2) * (0.75 + (yield* Random.next) / 4)
   for (; lead >= minLeadMillis; lead /= 2) {
     yield* Effect.sleep(endMillis - lead - steadyMillis(clock))

@@ -1,4 +1,7 @@
-/** Reaches servers by WebSockets, in a browser or in Node. */
+/**
+ * Connects a client to a server by a WebSocket, in a browser or in Node, and does the handshake. `failover.ts` takes
+ * this `Transport`, and decides when to connect and to which server.
+ */
 import * as Array from "effect/Array"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -32,6 +35,7 @@ export const OpenWebSocket = Context.Reference<(url: string) => AnyWebSocket>("@
 
 const encoder = new TextEncoder()
 
+/** Wraps a WebSocket in the members of a Node socket that the client uses. It keeps messages until they are pulled. */
 export class WebSocketLink implements Link {
   bytesRead = 0
   bytesWritten = 0
@@ -50,7 +54,7 @@ export class WebSocketLink implements Link {
       this.#received.push(bytes)
       this.#changed.openUnsafe()
     })
-    // Browsers don't tell why.
+    // Browsers don't tell why a WebSocket has failed.
     const unknown = "the WebSocket failed. Check the address, the certificate, and the origins that the server allows"
     webSocket.addEventListener("error", ({ error, message }) =>
       this.destroy(certificateError(error) ?? new Error(message || unknown))
@@ -118,6 +122,7 @@ export class WebSocketLink implements Link {
   )
 }
 
+/** Returns the socket for `effect/rpc`. Each new reader opens a connection, and writes wait until there is one. */
 const socketOf = (open: Effect.Effect<WebSocketLink, Socket.SocketError, Scope.Scope>): Socket.Socket => {
   const isOpen = Latch.makeUnsafe()
   let current: WebSocketLink

@@ -4,8 +4,8 @@
  * A client numbers its calls within a series. It begins the next call of a series when it no longer needs the outcome of
  * the last one. So a server keeps only one outcome for each series.
  *
- * Servers forget outcomes, and a client can't tell how long it has slept. So an id also says when the call began, by the
- * server's clock. A server does not run a copy that is so old that it may have forgotten another one.
+ * Servers forget outcomes, and a client can't tell how long it has slept. So an id also says when the call began, by
+ * the server's clock. A server does not run a copy that is so old that the outcome of an earlier copy may be forgotten.
  */
 import * as Effect from "effect/Effect"
 import type { Headers } from "effect/http/Headers"
@@ -83,8 +83,9 @@ export const clockSkew = (atMillis: number, nowMillis: number): ClockSkew => {
 }
 
 /**
- * Whether a refusal says nothing of the other copies of a call, which may have run, or may still run. After a lost copy,
- * the outcome is then unknown. A lost session or lock stops all copies, and the take of a call that `waits` is requeued.
+ * Whether a server has refused only this copy of a call. An earlier copy whose response was lost may then have run, or
+ * may still run, so the outcome is unknown. That is not so after a lost session or lock, which stops all copies, nor
+ * for a call that `waits`, whose take is requeued.
  */
 export const speaksOfOneCopy = (error: unknown, waits: boolean): boolean =>
   !waits && isDenial(error) && !hasNoSession(error)

@@ -1,4 +1,7 @@
-/** Estimates the memory of a decoded payload, whatever serialization has carried it. */
+/**
+ * Estimates the memory of a decoded payload, whatever serialization has carried it. The limits in bytes count calls and
+ * results by this.
+ */
 
 /** Bytes of a number, and of a string beside its characters. An object takes twice as many. */
 const valueBytes = 16

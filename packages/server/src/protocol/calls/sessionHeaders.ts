@@ -31,7 +31,10 @@ export const FencesHeader = Schema.fromJsonString(Schema.Array(Fence))
 /** `Store.key`, for a client that loads no engine. */
 export const defaultStoreKey = "@weft/Store/default"
 
-/** The member whose calls open, renew and close the sessions in a store. No record has a member of this name. */
+/**
+ * The name under which a server offers the calls that open, renew and close the sessions in a store. It stands beside
+ * the names in the application's record, and equals none of them.
+ */
 export const sessionsTag = (store: string): string => `sessions of ${store}`
 
 /** Whether a call did nothing, because the store does not have its session. */

@@ -1,6 +1,7 @@
 /**
- * A client and a server may be of different releases of an application. So the client sends the signatures of its functions
- * and queries, and the server compares them with its own. docs/internals/RPC.md has the design.
+ * A client and a server may be of different releases of an application. So the client sends the signatures of its
+ * functions and queries, and the server compares them with its own. A *signature* describes the Schemas of a payload, a
+ * result and an error. docs/internals/RPC.md has the design.
  */
 import * as Schema from "effect/Schema"
 import { murmur3 } from "@weft/domain/core/keys/murmur3"
@@ -8,10 +9,14 @@ import { type Shape, toSend as shapeOf } from "@weft/domain/core/values/Shape"
 import { schemaMismatch } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 
-/** The member whose call compares the digests of signatures. No record has a member of this name. */
+/**
+ * The name under which a server offers the call that compares the digests of signatures. No name in a record equals it.
+ */
 export const signaturesTag = "signatures of the record"
 
-/** Has the text of the client's signature, until the client knows that its server accepts that. */
+/**
+ * A call has the text of its signature in this header, until the client knows that its server accepts the signature.
+ */
 export const signatureHeader = "weft-signature"
 
 /** What the text of a signature has, as JSON. */

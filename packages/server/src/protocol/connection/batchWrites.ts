@@ -14,7 +14,10 @@ export const batchWrites = (socket: Socket.Socket, stream: () => Connection | un
   let corked: Duplex | undefined
   let lastBytesRead: number | undefined
   let sentSinceRead = 0
-  /** Counts a message. Returns whether it is the first since bytes have arrived, and the one before was the only one, too. */
+  /**
+   * Counts a message, and returns whether the two sides seem to exchange single messages. That is so if this message is
+   * the first since bytes have arrived, and only one was sent between the two arrivals before.
+   */
   const isAlone = ({ bytesRead }: Connection): boolean => {
     const sentBefore = sentSinceRead
     sentSinceRead = bytesRead === lastBytesRead ? sentBefore + 1 : 1

@@ -91,7 +91,10 @@ export const introduceOver = (
     return verdict
   })
 
-/** A server of `effect/rpc` takes the first line for a call that it does not know. No retry would change that. */
+/**
+ * The error for a plain server of `effect/rpc`, which takes the first line for an unknown call and answers with a
+ * defect. No retry would change that, so this is a final refusal.
+ */
 const plainRpc = (): StoreError.Reason =>
   new StoreError.Denied({
     message:
@@ -122,7 +125,10 @@ const proofOf = (token: Redacted.Redacted, challenge: string): Effect.Effect<str
       })
   })
 
-/** That is no sign of another protocol: a visitor may leave a page at any time, and a server may stop. */
+/**
+ * The error for a connection that has ended during the handshake. Unlike `noWeft`, it is no sign of another protocol: a
+ * visitor may leave a page at any time, and a server may stop.
+ */
 export const endedEarly = (why: string): StoreError.Reason =>
   new StoreError.Unavailable({
     code: "HandshakeEnded",

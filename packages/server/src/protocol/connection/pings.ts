@@ -12,7 +12,7 @@ export interface StoreNotice extends Ping {
   readonly hasLostStore: boolean
 }
 
-/** A ping or its response in a format. Other messages are written whole, so this can be written at any time. */
+/** Encodes a ping or its response. Other messages are written whole, so the result can be written at any time. */
 export const frameOf = (
   message: Ping | Pong | StoreNotice,
   serialization: Layer.Layer<RpcSerialization>

@@ -1,6 +1,7 @@
 /**
- * Parts of a stream that the client does not acknowledge. `effect/rpc` waits for an acknowledgement after each part. With
- * 1,000 subscribers of one live query, reading these and passing each frame through its layers took most of the server's time.
+ * Sends and receives *pushes*: parts of a stream that the client does not acknowledge. Live queries use them.
+ * `effect/rpc` waits for an acknowledgement after each part. With 1,000 subscribers of one live query, reading these
+ * and passing each frame through its layers took most of the server's time.
  *
  * So on Weft's own WebSockets, a server writes most frames itself, as a `Push`. The others go the usual way. Their
  * acknowledgements bound what a slow client has not read.
@@ -13,7 +14,10 @@ import { maxChunkBytes } from "./webSocketFrames.ts"
 /** Pushes between two acknowledgements. */
 export const maxPushes = 64
 
-/** Their characters together. Each takes at most 3 bytes, so a push is always one WebSocket message. */
+/**
+ * The most characters of these pushes together. A character takes at most 3 bytes, so a push is always one WebSocket
+ * message.
+ */
 const maxPushedLength = Math.floor(maxChunkBytes / 3)
 
 type RequestId = ResponseChunkEncoded["requestId"]
@@ -38,6 +42,7 @@ type Protocol = RpcClient.Protocol["Service"]
 
 /** Gives each push to the client as an ordinary part, and drops its acknowledgement. */
 export const receivingPushes = (protocol: Protocol): Protocol => {
+  // For each stream, how many acknowledgements the client is about to send for pushes. These are dropped.
   const unwanted = new Map<RequestId, number>()
   return {
     ...protocol,

@@ -1,8 +1,10 @@
 /**
- * The results of typed calls have no version, so their client could not tell an older copy of the store from the store.
- * Weft's own servers therefore send the version of `Store` along with a response, whenever it has changed.
+ * Tells the client of typed calls the version of the server's store. The results of such calls have no version, so
+ * after a failover the client could not notice a server with an older copy of the store. Weft's own servers therefore
+ * send a *notice* with the version of `Store` along with a response, whenever that version has changed.
  *
- * In JSON it is a further field. The binary format has none, so there it precedes the response, as that of no call.
+ * In JSON, the notice is a further field of the response. The binary format has no room for one. There it precedes the
+ * response, as the `Exit` of a call that does not exist, whose id is `version@time`.
  */
 import * as Effect from "effect/Effect"
 import type { FromServerEncoded } from "effect/rpc/RpcMessage"

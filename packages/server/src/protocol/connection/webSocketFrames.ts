@@ -1,6 +1,7 @@
 /**
- * A WebSocket carries a stream of bytes, as TCP does: first the handshake, then the messages of `effect/rpc`. These are
- * lines of JSON, because the binary format would add 22 kB to a page.
+ * Cuts the traffic of a WebSocket into messages, and parses it again, for clients and servers. A WebSocket carries a
+ * stream of bytes, as TCP does: first the handshake, then the messages of `effect/rpc`. These are lines of JSON,
+ * because the binary format would add 22 kB to a page.
  */
 import * as Layer from "effect/Layer"
 import * as RpcSerialization from "effect/rpc/RpcSerialization"
@@ -10,8 +11,8 @@ import { limitMessages, maxFrameBytes } from "../messageSize.ts"
 export const maxChunkBytes = 64 * 1024
 
 /**
- * Most bytes of a message with a part of a response. A browser shows only whole messages, so on a slow line a longer one
- * would look like silence. A line of 160 kbit/s carries one within the second that a client waits by default.
+ * Most bytes of a message with a part of a response. A browser shows only whole messages, so on a slow link a longer
+ * one would look like silence. A link of 160 kbit/s carries one within the second that a client waits by default.
  */
 export const maxResponseChunkBytes = 16 * 1024
 
@@ -22,7 +23,9 @@ export function* chunksOf<B extends ArrayBufferLike>(
   for (let start = 0; start < bytes.length; start += maxBytes) yield bytes.subarray(start, start + maxBytes)
 }
 
-/** Gives the parser a long line at once. It would search all that it has for each chunk. */
+/**
+ * Collects chunks until a line is complete. Otherwise the parser would search all of a long line again for each chunk.
+ */
 const inWholeLines = (parser: RpcSerialization.Parser): RpcSerialization.Parser => {
   const decoder = new TextDecoder()
   let pending = ""

@@ -5,7 +5,7 @@
 import * as Schema from "effect/Schema"
 import { Name } from "../calls/sessionHeaders.ts"
 
-/** The member whose calls carry the live queries of a store. No record has a member of this name. */
+/** The name under which a server offers the calls for the live queries of a store. No name in a record equals it. */
 export const liveTag = (store: string): string => `live queries of ${store}`
 
 /** Live queries that a client may have in one store. */
@@ -26,7 +26,10 @@ const Wanted = Schema.Struct({
   payload: Schema.String,
   /** As `signatureHeader`. It also applies to the later queries of its message that have this tag. */
   signature: Schema.optionalKey(Schema.String),
-  /** The `textHash` of a result from an earlier stream, salted by the name of this one. The server does not send it again. */
+  /**
+   * The `textHash` of a result from an earlier stream, salted by the name of this stream. If the result is still the
+   * same, the server does not send it again.
+   */
   has: Schema.optionalKey(Schema.String.check(Schema.isMaxLength(64)))
 })
 export type Wanted = typeof Wanted.Type
@@ -39,6 +42,7 @@ const common = {
   answered: Numbers
 }
 
+/** The payload by which a client opens its stream of frames. */
 export const Opening = Schema.Struct({
   ...common,
   /** The version of the client's last frame, or -1. */
@@ -46,6 +50,7 @@ export const Opening = Schema.Struct({
 })
 export type Opening = typeof Opening.Type
 
+/** The payload by which a client adds queries to its open stream, removes some, or names calls for it to report. */
 export const Change = Schema.Struct({ ...common, removed: Numbers })
 export type Change = typeof Change.Type
 

@@ -1,6 +1,6 @@
 /**
- * What a page and a server say about mutations. Those of one store form one pipeline (`callOrder.ts`), the page's queue.
- * docs/internals/LIVE.md has the design.
+ * What a page and a server say about mutations. A page's mutations in one store form one pipeline (`callOrder.ts`), the
+ * page's queue. docs/internals/LIVE.md has the design.
  */
 
 /** A mutation that was sent longer ago than this never runs, because the store may have forgotten it. In milliseconds. */
@@ -24,7 +24,7 @@ export interface Progress {
 export const includes = ({ last, waiting }: Progress, number: number): boolean =>
   number <= last && !waiting.includes(number)
 
-/** The live query of a queue's `Progress`. Its payload is `{ pipeline }`. No record has a member of this name. */
+/** The live query of a queue's `Progress`. Its payload is `{ pipeline }`. No name in a record equals this one. */
 export const progressTag = (store: string): string => `mutations of ${store}`
 
 export const isProgressTag = (tag: string): boolean => tag.startsWith(progressTag(""))

@@ -1,7 +1,8 @@
 /**
- * Returns the length of a text and a hash of 64 bits. A page must name the results that it has while it opens a stream,
- * and Web Crypto is asynchronous, and missing without HTTPS. This hash is no cryptographic one. So `salt` must be random,
- * and unknown to the writers of the text.
+ * Returns the length of a text and a hash of 64 bits. When a page opens a stream of live queries again, it names the
+ * results that it has by this, so that the server need not resend them. Web Crypto won't do, because it is
+ * asynchronous, and missing without HTTPS. This hash is not cryptographic. So `salt` must be random, and unknown to the
+ * writers of the text.
  */
 export const textHash = (salt: string, text: string): string => {
   let [low, high] = [1, 2]

@@ -1,5 +1,6 @@
 /**
- * The RPCs by which a server lets its clients use its store: reads, commits and streams of changes.
+ * The RPCs of the raw store, by which a server lets its clients use its `Backend`: reads, commits and streams of
+ * changes. The Schemas mirror the types of that interface, which explain the fields.
  *
  * A client first calls `Store.open` with the protocols that it speaks. So a client and a server that do not
  * understand each other get an error that says so.
@@ -57,7 +58,10 @@ const Read = wire<ReadRequest>(
   })
 )
 
-/** What the client's read cache needs. With it, the response has these keys of the commits since its version. */
+/**
+ * The version of the client's read cache, and the channels that it keeps. The response then lists the keys of these
+ * channels that commits have changed since.
+ */
 const cache = Schema.optional(
   Schema.Struct({ since: Version, channels: Schema.Array(Key), valueChannels: Schema.optional(Schema.Array(Key)) })
 )
@@ -189,7 +193,7 @@ const StoreCapabilities = wire<
 >(
   Schema.Struct({
     protocol: Schema.Number,
-    // The limits hold at least up to the epoch of its version.
+    // Which store this is, and its version. The `limits` below hold at least up to the epoch of that version.
     store: Identified,
     nowMillis,
     name: Schema.String,
@@ -220,7 +224,7 @@ export class StoreRpcs extends RpcGroup.make(
     success: StoreCapabilities,
     error: StoreError
   }),
-  // If the response would be longer than one chunk, it is a ticket for `readInChunks`.
+  // If the response would be longer than one chunk, it is only a string, by which `readInChunks` fetches it.
   Rpc.make("Store.read", {
     payload: validatedOnce({ request: Read, cache }),
     success: wire<OnWire<ReadResponse> | string>(Schema.Union([Schema.Struct(readResponse), Schema.String])),

@@ -16,7 +16,10 @@ type Convert = (value: Value) => Value
 const toBytes = (value: Value): unknown => value.bytes
 const toValue = (bytes: unknown): Value => new Value(bytes as Uint8Array)
 
-/** Makes both directions from a function that replaces each value of a message. It never looks at one, so casts are safe. */
+/**
+ * Makes both directions from a function that replaces each value of a message. That function never looks into a value,
+ * so the casts are safe.
+ */
 const codecOf = <T>(mapValues: (message: T, convert: Convert) => T) => ({
   encode: <M extends T>(message: M) => mapValues(message, toBytes as Convert) as OnWire<M>,
   decode: <M extends T = T>(message: OnWire<M>) => mapValues(message as T, toValue) as M

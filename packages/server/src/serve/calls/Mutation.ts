@@ -2,8 +2,9 @@
  * Tries each mutation of a page once, in the order of its queue (`protocol/live/mutations.ts`). When it is next, a mutation
  * succeeds, fails or begins to wait. Each of the three commits its number.
  *
- * A page retries whatever was refused for now, on any server. So no connection knows whether an earlier mutation will come
- * again, and only the entry of the pipeline decides which one is next.
+ * A page retries whatever was refused for now, on any server. So no connection knows whether an earlier mutation will
+ * come again, and only the store can decide which one is next. It has an *entry* for each pipeline, with the number of
+ * the last mutation that was tried, and the numbers of those that wait (`pipelineEntries.ts`).
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
@@ -24,7 +25,10 @@ import { type PipelineEntry, readEntry, writeEntry } from "./pipelineEntries.ts"
 /** The number and the outcome of a mutation outlive the last moment at which a copy could run. */
 export const keepMutationMillis = mutationExpiryMillis + deduplicationMillis
 
-/** Ends a transaction that would wait before the entry says so. It never leaves `Mutation.run`. */
+/**
+ * A mutation must not wait before the entry lists it as waiting, or it would hold up all later ones. So its first try
+ * fails with this marker instead. `Mutation.run` catches it, writes the entry, and tries again.
+ */
 const wouldWait = new OutOfOrder({ isPast: false })
 
 export class Mutation {
@@ -67,6 +71,7 @@ export class Mutation {
     return Effect.flatMap(currentCaller, ({ user }) => readEntry(this.#store, user, this.#call.order.pipeline))
   }
 
+  /** Refuses a copy if the mutation is over already, or if the one before it was not tried yet. */
   #refusal(progress: Progress): OutOfOrder | undefined {
     const { number, previous } = this.#call.order
     const isPast = includes(progress, number)

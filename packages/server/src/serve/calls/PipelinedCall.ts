@@ -2,8 +2,9 @@
  * Commits the calls of a pipeline (`protocol/calls/callOrder.ts`) in their order.
  *
  * One call after the other would cost a round trip to the store for each. So all run at once, and each checks the entry
- * of its pipeline at the end of its transaction. The entry has the number of the last call. A transaction sees the
- * commits of its process before the store has acknowledged them, so the calls still share a batch.
+ * of its pipeline at the end of its transaction. The *entry* is a cell with the number of the last call that has
+ * committed (`pipelineEntries.ts`). A transaction sees the commits of its process before the store has acknowledged
+ * them, so the calls still share a batch.
  *
  * | state | meaning | at its check, the call | later calls |
  * | --- | --- | --- | --- |
@@ -101,7 +102,7 @@ export class PipelinedCall {
     return this.#order
   }
 
-  /** If so, the calls after it must fail, even if this one has a stored result. */
+  /** Whether the call before has failed. Then the calls after this one must fail, even if it has a stored result. */
   get isBehindFailure(): boolean {
     return this.#state === "behindFailure"
   }
@@ -135,6 +136,7 @@ export class PipelinedCall {
     this.#leave("ended", fiber)
   }
 
+  /** Whether the call has *left* the pipeline: later calls don't wait for it any more. */
   get #hasLeft(): boolean {
     return this.#state === "waiting" || this.#state === "ended"
   }
@@ -268,7 +270,11 @@ export class PipelinedCall {
       : Effect.void
   }
 
-  /** `mustSee` returns the call whose write of the entry the attempt must find. */
+  /**
+   * The check at the end of an attempt. It reads the entry, and ends the attempt if that is too early, or refuses the
+   * call if it is too late. Otherwise a successful call writes its number. `mustSee` returns the call whose write of
+   * the entry the attempt must find.
+   */
   #check(
     store: StoreKey<any>,
     fiber: Fiber.Fiber<unknown, unknown>,
@@ -279,7 +285,7 @@ export class PipelinedCall {
     const { pipeline, number } = this.#order
     invariant(this.#state !== "ended", "a call that has ended commits nothing")
     this.lastWrite = undefined
-    // A function that waits would wake at each later call.
+    // A function that waits must not read the entry. Each later call writes it, and would wake the function.
     if (this.#hasLeft && this.#before === undefined) return Effect.void
     return Effect.flatMap(readEntry(store, callerOf(fiber).user, pipeline), (entry): AnyEffect => {
       const { last } = entry

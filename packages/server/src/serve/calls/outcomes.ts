@@ -1,4 +1,8 @@
-/** The outcome of a call is its result or its failure. This file says which failures count, and converts outcomes to text. */
+/**
+ * Decides which failures of a typed call are final, and converts outcomes to text and back. The outcome of a call is
+ * its result or its final failure. A server stores it as that text, so that a retry gets the same outcome
+ * (`idempotency.ts`).
+ */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"

@@ -1,5 +1,7 @@
 /**
- * Compares a client's signature of a function or a query with the server's (`protocol/calls/signatures.ts`).
+ * Compares a client's signature of a function or a query with the server's (`protocol/calls/signatures.ts`). A
+ * signature describes the Schemas of its payload, result and error. The *verdict* says whether all calls of that client
+ * can work, only some, or none.
  *
  * If the Schema of one side includes that of the other, a value that both accept means the same to both. It is then enough
  * to refuse single values. The result of a function is the exception, because it comes after the commit.
@@ -35,7 +37,7 @@ const ofShapes = (client: Shapes, server: Shapes): Verdict => {
 /** A client can send any text. This bounds the work by the size of the server's own Schemas, in characters. */
 const maxSignatureLength = (own: string): number => 4 * own.length + 4096
 
-/** The verdicts that a server keeps for one member. Few releases are in use at a time. */
+/** The verdicts that a server keeps for one function or query. Few releases are in use at a time. */
 const maxVerdicts = 8
 
 const verdictsOn = memoize((_: Signature) => new Map<string, Verdict>())
@@ -60,7 +62,10 @@ export const verdictOn = ({ signature }: Signed, text: string): Verdict => {
   return known.get(text)!
 }
 
-/** Fails if no call of a client with this signature can work. Run it only for a caller with the right to the member. */
+/**
+ * Fails if no call of a client with this signature can work. Run it only for a caller with the right to the function or
+ * query, because the error shows its Schemas.
+ */
 export const requireFit = (member: Signed, text: string | undefined): Effect.Effect<void, StoreError> =>
   Effect.suspend(() => {
     const verdict = text === undefined ? undefined : verdictOn(member, text)

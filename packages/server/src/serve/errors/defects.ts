@@ -21,7 +21,7 @@ const reasonOf = (what: string, commit: CommitId | undefined) =>
       })
     : new CommitUnknown({ message: `${what}. The commit took effect once or not at all`, ...commit })
 
-/** A function runs with the server's rights, so its defect may quote what the caller may not read. */
+/** What users see in place of a defect. A function runs with the server's rights, so its defect may quote anything. */
 const hidden = "it has a defect, which only administrators see"
 
 /** Logs a defect, and returns what the caller may know of it. */

@@ -23,7 +23,7 @@ import { currentCaller } from "../../auth/Caller.ts"
 import { refusals } from "../../auth/refusals.ts"
 import { isRetriesExhausted } from "../../protocol/protocolError.ts"
 
-/** Returns `undefined` for a reason that is only about the caller. */
+/** Returns the same kind of error without its details, or `undefined` if it is only about the caller, and may pass. */
 const hidden = (label: string, { reason }: StoreError): StoreError | undefined => {
   const outcome = reason._tag === "CommitUnknown" ? "It has taken effect once or not at all" : "Nothing was changed"
   const limit = "limit" in reason ? ` (${reason.limit} is ${reason.max})` : ""

@@ -2,6 +2,9 @@
  * Lets the messages of each end user block the event loop only for a part of each iteration. Decoding a call, and opening a
  * stream or a live query, happen before any lane of `Workload`. Without this, 60 connections that opened streams kept
  * another user from a response for more than 30 seconds.
+ *
+ * So each end user has one more lane, its *intake*, and a connection needs a permit of it for each few kilobytes that
+ * the server decodes. The lane has no limit of concurrency. It only pauses when it has used up its time.
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
@@ -14,12 +17,12 @@ import type { Account } from "./Memory.ts"
 /** Waits for a permit for a connection. Returns the function that releases it. */
 export type Intake = Effect.Effect<() => void>
 
-/** That of the present connection. Only end users have one. */
+/** The intake of the present connection. Only end users have one. */
 export const Intake = Context.Reference<Intake | undefined>("@weft/server/Intake", { defaultValue: () => undefined })
 
 /**
- * Returns a function for each connection. The addresses of a user are served round-robin, and so are the connections of
- * an address.
+ * Returns the function that makes the intake of a connection from its account (`Memory.ts`). The addresses of a user
+ * are served round-robin, and so are the connections of an address.
  */
 export const intakes = () => {
   const lanes = new WeakMap<object, Lane>()
@@ -52,7 +55,7 @@ export const intakes = () => {
 /** The bytes for one permit: about 30 small calls. */
 const permitBytes = 4096
 
-/** A line costs time only at its end, so a long one is not split. */
+/** Cuts bytes into parts for one permit each, at the ends of lines. The parser works only when a line is complete. */
 function* chunksOf(bytes: Buffer): Generator<Buffer> {
   for (let start = 0; start < bytes.length;) {
     const end = bytes.indexOf("\n", start + permitBytes) + 1 || bytes.length

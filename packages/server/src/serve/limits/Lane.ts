@@ -2,9 +2,10 @@
  * Runs one kind of calls of one user, as many at once as the store can do in time. The others wait, and their connections
  * are served round-robin. A call that has waited too long is refused before it has done anything.
  *
- * The limit needs no setting. By Little's law, calls take `targetMillis` if as many run at once as end in that time. A
- * few more may run, so the limit rises until calls take that long. Every lane has the same few, so users who compete
- * for a store end up with equal shares of it, as the connections of FAST TCP do.
+ * The limit needs no setting. `Backlog` counts the calls that have ended within a target time, `targetMillis`. By
+ * Little's law, calls take that time if as many run at once as end in that time. A few more may run, so the limit rises
+ * until calls take that long. Every lane has the same few, so users who compete for a store end up with equal shares of
+ * it, as the connections of FAST TCP do.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -57,9 +58,11 @@ export class Lane {
   readonly #queues = new Map<object, Set<Permit>>()
   #queued = 0
   #queuedQuiet = 0
+  /** When the oldest queued call has arrived. */
   #oldestSince: number | undefined
   #running = 0
   #lastStarted: Permit | undefined
+  /** How long calls have blocked the event loop since the lane's last pause. */
   #busyMillis = 0
   #isDrainScheduled = false
   #isWatched = false
@@ -106,7 +109,8 @@ export class Lane {
     this.#running -= permit.weight
     this.backlog.took(now - permit.sinceMillis)
     this.backlog.end(permit.weight, now, this.#oldestSince)
-    // If no call has started since, this one has probably blocked the event loop all the time. If not, a pause is harmless.
+    // If no call has started since, this one has probably blocked the event loop all the time. If it has only waited,
+    // the needless pause is harmless.
     if (permit === this.#lastStarted) this.#busyMillis += now - permit.sinceMillis
     if (this.#queued > 0 || this.#busyMillis >= sliceMillis) this.#drainSoon(fiber)
   }
@@ -136,6 +140,9 @@ export class Lane {
     if (--this.#queued === 0) this.#oldestSince = undefined
   }
 
+  /**
+   * In the next iteration of the event loop, refuses the calls that have waited too long, and starts those that fit.
+   */
   #drainSoon(fiber: AnyFiber): void {
     if (this.#isDrainScheduled) return
     this.#isDrainScheduled = true

@@ -52,7 +52,7 @@ const callBytes = 2048
 /** A connection may always have one call of this size, whatever the other connections of its user have. */
 const smallCallBytes = 64 * 1024
 
-/** A connection with fewer calls in a lane is quiet. */
+/** A connection with fewer calls in a lane is *quiet*. The lane lets its calls pass a flood from other connections. */
 const quietCalls = 4
 
 /** What one connection has in flight. */
@@ -61,6 +61,7 @@ export class InFlight {
   readonly bytes: Record<LaneName, number> = { read: 0, write: 0, wait: 0, upkeep: 0 }
 }
 
+/** One call or stream, as the limits see it. */
 export interface Work {
   readonly name: string
   readonly lane: LaneName
@@ -176,7 +177,8 @@ export class Workload {
     if (callsBeside(work) >= maxCalls) return tooManyCalls(name, "maxCalls", maxCalls, "server")
     if (held > 0 && held + bytes > maxQueueBytes)
       return tooManyBytes(name, "connection", "maxQueueBytes", maxQueueBytes)
-    // One visitor could fill the limit of all visitors. `Memory` bounds them, and tells them apart.
+    // All visitors without a login are one user, so one of them could fill that user's limit for all. They are exempt
+    // here, because `Memory` bounds them, and tells them apart by their addresses.
     const isVisitor = work.user === nobody && fiber.getRef(CurrentAccount) !== undefined
     if (!isVisitor && lane.bytes > 0 && lane.bytes + bytes > maxUserQueueBytes && (held > 0 || bytes > smallCallBytes))
       return tooManyBytes(name, "user", "maxUserQueueBytes", maxUserQueueBytes)

@@ -26,6 +26,7 @@ type UntilRead = (kept?: unknown) => Effect.Effect<void> | undefined
 
 export const UntilRead = Context.Reference<UntilRead>("@weft/server/UntilRead", { defaultValue: () => () => undefined })
 
+/** Returns the `UntilRead` of a socket. Results that wait count in the connection's `account` (`Memory.ts`). */
 export const untilReadOf = (socket: Duplex, account?: Account): UntilRead => {
   const hasRoom = () => socket.writableLength <= maxUnreadBytes || socket.destroyed
   const changed = Latch.makeUnsafe()

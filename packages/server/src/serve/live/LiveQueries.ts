@@ -1,4 +1,8 @@
-/** The live queries of a server: its subscribers, and the queries that they share. docs/internals/LIVE.md has the design. */
+/**
+ * Keeps the live queries of a server. It opens a `Subscriber` for each stream of a client, and lets subscribers with
+ * the same query and payload share one `SharedQuery`. `collectionHandlers.ts` makes one instance for a record.
+ * docs/internals/LIVE.md has the design.
+ */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
@@ -31,8 +35,8 @@ import { ServedQuery } from "./ServedQuery.ts"
 import { type Setting, SharedQuery } from "./SharedQuery.ts"
 
 /**
- * No user has this name. Its lane takes the runs of one query that several users share. If all queries had one lane, 16
- * slow runs would fill it, and stop the others for everybody.
+ * Returns the name of a made-up user, whose lane takes the runs of one query that several users share. If all queries
+ * had one lane, 16 slow runs would fill it, and stop the others for everybody.
  */
 const severalUsersOf = (label: string): string => `\0several users of ${label}`
 
@@ -54,7 +58,11 @@ const mayShare = (
   return Context.getUnsafe(subscriber, store).capabilities === Context.getOrUndefined(server, store)?.capabilities
 }
 
-/** Fails if the store is behind the client. Only one whose reads may lag can catch up. Any other has lost commits. */
+/**
+ * Returns the function that reads the store's present version. If the reads of the store may lag, as on a follower,
+ * that function fails while the store is behind the client. Any other store that is behind has lost commits, and would
+ * never catch up, so its version counts as it is.
+ */
 const presentOf =
   ({ engine: { backend } }: StoreKey<any>["Service"]): Surroundings["present"] =>
   (minVersion, isAfterOthers) => {
@@ -90,7 +98,7 @@ interface Served {
 
 export class LiveQueries {
   readonly #guard: Guards
-  /** That of the handlers' Layer. It has nothing of any subscriber, and no caller. */
+  /** The context of the handlers' Layer. It has nothing of any subscriber, and no caller. */
   readonly #context: Context.Context<never>
   readonly #served = new Map<string, Served>()
   /** The queries of the progress of mutations. They need no right, because a user reaches only its own entries. */
@@ -176,6 +184,7 @@ export class LiveQueries {
   readonly #withCommonPermit: Setting["withCommonPermit"] = (label, query) =>
     this.#guard.withPermit(label, query, severalUsersOf(label))
 
+  /** Gives a new subscriber what it needs of the server. `own` is the context of the subscriber's connection. */
   #surroundingsOf(store: StoreKey<any>, call: Call, own: Context.Context<never>): Surroundings {
     const caller = callerOf({ context: own })
     const { user } = caller
@@ -233,6 +242,10 @@ export class LiveQueries {
     }
   }
 
+  /**
+   * Checks the right, the signature and the payload of a query, and then follows it. This counts as a call that waits,
+   * and ends only by a failure, such as the loss of the right.
+   */
   #admitted(
     { query: served, signature: own }: Served,
     { payload, signature }: Wanted,
@@ -247,7 +260,8 @@ export class LiveQueries {
         follow(served, body, authorize)
       )
     )
-    // A wrong payload is about the caller, so its error passes the redaction as a result.
+    // `#failForCaller` would hide the error of a wrong payload, which is only about the caller. So that error passes it
+    // as a success (`flip`), and becomes a failure again afterwards.
     const guarded = this.#guard.call(label, this.#ofProgress.has(served) ? undefined : target, (_, __, permit) =>
       permit(Effect.flip(followed)).pipe(Effect.catch(this.#failForCaller), Effect.flatMap(Effect.fail))
     )

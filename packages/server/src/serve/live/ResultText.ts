@@ -1,7 +1,8 @@
 /**
- * The result of a query as text, and its difference from an earlier one. The text is cut where the items of its lists
- * and the fields of its objects end. So a list travels as a difference wherever it is in the result, and a client needs
- * only to join strings.
+ * Keeps the result of a live query as text, and computes its *patch*: the difference from an earlier result, which is
+ * all that a client gets. The text is a *mark*, which tells a value from an error, and then JSON. It is cut into
+ * *pieces* where the items of its lists and the fields of its objects end. So a list travels as a difference wherever
+ * it is in the result, and a client needs only to join strings.
  */
 import type { Patch } from "../../protocol/live/liveFrames.ts"
 
@@ -135,8 +136,9 @@ export class ResultText {
   }
 
   /**
-   * Looks for each piece where its neighbour suggests. Only a piece that is unique may suggest a new place. Otherwise a
-   * list of a few different values, such as the states of seats, would fall into many short copies.
+   * Computes the patch. It expects each piece to have moved as far as the piece before it. If it is not there, it is
+   * searched for, but copied only if the earlier text has it just once. Otherwise a list of a few different values,
+   * such as the states of seats, would fall into many short copies.
    */
   #compare(earlier: ResultText): Patch {
     const [pieces, old] = [this.#pieces, earlier.#pieces]

@@ -1,6 +1,9 @@
 /**
  * One query with one payload, and its newest result, for all subscribers that follow it. It runs when a subscriber needs a
  * result and the last one is outdated. So slow subscribers cause no runs, and nothing piles up for them.
+ *
+ * A *run* is one transaction of the query's body. It is *late* once it has taken `maxHoldMillis`, and subscribers then
+ * make their frames without it. A *follower* is the subscription of one subscriber (`Subscriber.ts`).
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
@@ -122,7 +125,8 @@ export class SharedQuery {
     this.key = key
     this.served = served
     this.setting = setting
-    // The body may catch the defect, so only the flag counts.
+    // A shared run has no identity, so a body that asks for one dies. It may catch that defect, so only the flag
+    // counts.
     const abort = Effect.suspend(() => {
       this.readsIdentity = true
       return Effect.die("A shared query has no identity")
@@ -144,15 +148,17 @@ export class SharedQuery {
   /** Starts a run if the result is outdated. Returns the wait for that run, or `undefined` if there is no need to wait. */
   refresh(): Effect.Effect<void> | undefined {
     if (this.followers.size === 0) return undefined
-    // A commit may come before the timer. A membership that has expired must not admit its result.
+    // An entry that the run has read may have expired, such as a membership that `authorize` checks. A commit may ask
+    // for the result before the timer of that expiry has fired, so check here, too.
     if (this.result?.hasExpired() === true) this.#outdate(this.result)
     if (this.#inTime === undefined && this.result?.isOutdated !== false && !this.readsIdentity) this.#start()
     return this.isLate ? undefined : this.#inTime?.await
   }
 
   /**
-   * Called for a new subscriber. The cause of an error may be outside of the store, and may have passed. Any query may have
-   * read `Date.now()` unnoticed. While one tab stays open, even a reload would never get another result.
+   * Called for a new subscriber. Outdates a result that is an error, or too old. The cause of an error may be outside
+   * of the store, and may have passed. Any query may have read `Date.now()` unnoticed. While one tab stays open, even a
+   * reload would never get another result.
    */
   forgetIfInDoubt(): void {
     const { result } = this
@@ -229,6 +235,7 @@ export class SharedQuery {
     for (const follower of this.followers) follower.wake()
   }
 
+  /** Chooses the lane of a run: that of the followers' user if they all have the same, or else a common one. */
   #permit(): WithPermit {
     const { label } = this.served
     let first: Follower | undefined
@@ -238,6 +245,7 @@ export class SharedQuery {
     return first?.withPermit(label) ?? this.setting.withCommonPermit(label, this)
   }
 
+  /** Starts a run, keeps its result, and waits until that is outdated. If the run hangs, a timer starts it again. */
   #start(restartMillis = Math.max(firstRestartMillis, 2 * this.#tookMillis)): void {
     this.#fiber?.interruptUnsafe()
     const inTime = (this.#inTime ??= Latch.makeUnsafe())

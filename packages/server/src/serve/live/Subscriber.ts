@@ -1,6 +1,14 @@
 /**
- * The live queries of one client in one store. While the client owes an acknowledgement, its subscriber makes no
- * frames. It then holds one text for each query, however much the store changes.
+ * Makes the frames for the live queries of one client in one store. `LiveQueries.ts` creates a `Subscriber` for each
+ * stream, and pulls its frames by `next`.
+ *
+ * Each query of the client is a `Subscription`. It is first *admitted*: the server checks the user's right and the
+ * payload. Then it follows a `SharedQuery`, which runs the query. If the query has a step `authorize`, the subscription
+ * follows that step, too, as a query of its own. For each frame, `agreement.ts` finds one version at which all results
+ * hold. A run is *late* if it takes too long for the frame, which then goes without it.
+ *
+ * While the client owes an acknowledgement, its subscriber makes no frames. It then holds one text for each query,
+ * however much the store changes.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -38,7 +46,7 @@ type Way = "shared" | "personal" | "withAuthorize"
 export interface Surroundings {
   readonly user: string | undefined
   readonly withPermit: (label: string) => WithPermit
-  /** Returns the account of the connection, or else a new one. */
+  /** Returns the account in which the connection's memory counts (`limits/Memory.ts`), or else a new one. */
   readonly accountOf: (onEviction: () => void) => { readonly account: Account; readonly close: () => void }
   /** Runs `follow` in a fiber of its own, for as long as the user has the right. It counts as a call that waits. */
   readonly admit: (
@@ -63,7 +71,7 @@ class Subscription implements Follower {
   /** Opens when there is a `query`, an `authorization` or a `refusal`. */
   readonly admitted = Latch.makeUnsafe()
   fiber: Fiber.Fiber<unknown, unknown> | undefined
-  /** A subscriber that `authorization` refuses has none, so it causes no runs. */
+  /** The query that it follows. Not set while `authorization` refuses the subscriber, so that it causes no runs. */
   query: SharedQuery | undefined
   /** The step `authorize` of the query, which runs for this subscriber alone. */
   authorization: SharedQuery | undefined
@@ -186,13 +194,13 @@ export class Subscriber {
   #failure: StoreError | undefined
   readonly #name: string
   readonly #memory: ReturnType<Surroundings["accountOf"]>
-  /** The unreported calls that the account has. */
+  /** How many calls of `#answered` count in the account of the connection's memory. */
   #backlog = 0
 
   constructor(opening: Opening, around: Surroundings) {
     this.#around = around
     this.#name = opening.name
-    // An eviction may come in the middle of a frame.
+    // The server may close the account for its memory in the middle of a frame, so end the stream only after that step.
     this.#memory = around.accountOf(() => queueMicrotask(() => this.#end(evicted(this.#memory.account))))
     this.#clientVersion = opening.minVersion
     this.change({ ...opening, removed: [] })
@@ -274,6 +282,7 @@ export class Subscriber {
     if (query !== undefined) this.#around.leave(subscription, query)
   }
 
+  /** Adds a subscription. It does nothing until its `start` is called. */
   #add(wanted: Wanted): Subscription {
     const { account } = this.#memory
     const kept = new KeptResult(account, wanted)
@@ -321,7 +330,10 @@ export class Subscriber {
     return subscription
   }
 
-  /** An outage ends the stream instead, so that the client tries again, perhaps at another server. */
+  /**
+   * Ends one subscription with an error, which the next frame brings. An outage ends the whole stream instead, so that
+   * the client tries again, perhaps at another server.
+   */
   #refuse(subscription: Subscription, error: StoreError): void {
     if (error.reason._tag === "Unavailable" || error.reason._tag === "Closed") return this.#end(error)
     if (subscription.refusal !== undefined || this.#subscriptions.get(subscription.id) !== subscription) return
@@ -342,6 +354,10 @@ export class Subscriber {
     })
   }
 
+  /**
+   * Makes the next frame: admits new queries, finds a version for all results, checks the rights once more, and returns
+   * what has changed for the client.
+   */
   *#frame(): Effect.fn.Return<Frame, StoreError> {
     let calls: ReadonlyArray<number> = []
     while (true) {
@@ -459,7 +475,7 @@ const queriesOf = (subscriptions: ReadonlyArray<Subscription>): ReadonlySet<Shar
   return queries
 }
 
-/** The client then opens its stream again. */
+/** The error of a subscriber that was closed to free memory. The client then opens its stream again. */
 const evicted = ({ memory }: Account): StoreError =>
   overloaded(
     "The live queries of all clients take too much memory (maxClientBytes), and this client had the most. Its stream has ended. Follow fewer queries, or raise maxClientBytes",

@@ -4,7 +4,7 @@
  *
  * 1. Take the newest results, and extend the older ones to the version of the newest.
  * 2. Run those again that don't hold there.
- * 3. Beside busy writers that might never end. So run those that keep changing in one transaction.
+ * 3. Beside busy writers, step 2 might never end. So run the queries that keep changing together, in one transaction.
  */
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -17,7 +17,7 @@ import { Result, type SharedQuery } from "./SharedQuery.ts"
 
 export interface Agreement {
   readonly version: number
-  /** A query that is late has no result, or one that does not hold at `version`. */
+  /** A *late* query, whose run takes too long, has no result, or one that does not hold at `version`. */
   readonly results: ReadonlyMap<SharedQuery, Result>
   /** The queries whose results don't hold at `version`. */
   readonly behind: ReadonlyArray<SharedQuery>
@@ -121,7 +121,8 @@ export function* agree(
       const isOutdated = hasFailed || busy.some(({ result }) => result?.isOutdated !== false)
       return { version, results, behind, isOutdated }
     }
-    // A result that the store had to compare would outrun the others again, so its query joins them.
+    // The store confirms a result only for its present version, which may be beyond `wanted`. Such a result would leave
+    // the others behind again in the next round, so its query runs with them.
     missing = all.filter(
       (query) => !late.includes(query) && (behind.includes(query) || (results.get(query)?.from ?? -1) > wanted)
     )

@@ -1,4 +1,7 @@
-/** The server's side of the sessions of clients, and of the locks that fence their calls. */
+/**
+ * Opens, renews and closes the sessions that a server holds for its clients of typed calls. Also runs a call under the
+ * session and the locks that its headers name (`protocol/calls/sessionHeaders.ts`). `collectionHandlers.ts` uses both.
+ */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -62,7 +65,7 @@ const closeIfForbidden = Effect.fnUntraced(function* (store: StoreKey<any>, id: 
   for (let start = prefix; ;) {
     const range = { start, end: prefixEnd(prefix), limit: actionsPerRead }
     const page = yield* Operation.make(store, "session.actions", (tx) => tx.peek(range))
-    // Reads them second, so they are not older than what the session holds.
+    // Read the rights after the actions. Older rights could lack one that the user has just got and used.
     const rights = Option.getOrElse(yield* rightsOf(caller), () => noRights)
     if (!page.every(({ value }) => mayHold(rights, value))) return yield* ClientSessions.close(store, id)
     if (page.length < actionsPerRead) return

@@ -1,4 +1,7 @@
-/** The server's side of a lock tree. A user needs a right for each path that it locks or sees. */
+/**
+ * Handles the typed calls of a lock tree on a server: acquire, upgrade, downgrade and status. It decodes the paths, and
+ * limits their size. A user needs a right for each path that it locks or sees.
+ */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import { type Key, KeyError, type Part } from "@weft/domain/core/keys/Key"

@@ -1,7 +1,8 @@
 /**
- * Shares `maxConnections` among the users of a server. While there is capacity, a user may open any number. On a full
- * server, the user with the most connections gives one up for a user with fewer, and always for the administrator.
- * Visitors without a login share the slots of their one user in the same way, by their addresses.
+ * Shares `maxConnections` among the users of a server. A *slot* is the room for one connection. While there is
+ * capacity, a user may open any number. On a full server, the user with the most connections gives one up for a user
+ * with fewer, and always for the administrator. Visitors without a login share the slots of their one user in the same
+ * way, by their addresses.
  */
 import type { Identity } from "../../auth/Authenticator.ts"
 import { nobody } from "../../auth/needs.ts"
@@ -67,6 +68,7 @@ export class ConnectionSlots<Connection> {
     if (now > this.#most || !this.#byCount.has(this.#most)) this.#most = now
   }
 
+  /** On a full server, returns the connection that must make room for a new one of this user, if any. */
   #evictedFor(user: Identity, address: string): { user: string; connection: Connection } | undefined {
     // With a difference of one, two users would take the slot from each other for ever.
     const min = user === undefined ? 1 : (this.#byUser.get(user)?.size ?? 0) + 2

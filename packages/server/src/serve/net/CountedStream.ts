@@ -1,4 +1,7 @@
-/** Counts the messages that wait in a WebSocket, in both directions, in the account of its connection. */
+/**
+ * The stream of a WebSocket on a server. It counts the memory of the messages that wait in it, in both directions, in
+ * the account of its connection. By these accounts, `limits/Memory.ts` bounds the memory of all pages.
+ */
 import { Duplex, type DuplexOptions } from "node:stream"
 import type { Account } from "../limits/Memory.ts"
 
@@ -20,6 +23,7 @@ export class CountedStream extends Duplex {
   #unsent = 0
   /** What was unsent at the end of an iteration of the event loop. */
   #stuck = 0
+  /** The bytes that the account has of this stream. */
   #counted = 0
   #isScheduled = false
 

@@ -1,4 +1,7 @@
-/** What handlers may know of a WebSocket. Bundles for pages contain handlers, so this file loads nothing of Node. */
+/**
+ * The service by which handlers reach the WebSocket of their connection: an HTTP request that was *upgraded*. It is
+ * `undefined` on other connections. Bundles for pages contain handlers, so this file loads nothing of Node.
+ */
 import type * as http from "node:http"
 import * as Context from "effect/Context"
 

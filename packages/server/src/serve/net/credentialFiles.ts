@@ -50,7 +50,7 @@ const warnOfPlainTokens = (path: string | undefined, contents: Contents): Effect
 export const readCredentials = Effect.fnUntraced(function* (paths: Paths, token: Redacted.Redacted | undefined) {
   const fs = yield* FileSystem.FileSystem
   const first = new Map<string, string | undefined>()
-  /** A pipe, such as `<(command)` of a shell, can be read only once. */
+  /** The regular files, which are read again. A pipe, such as `<(command)` of a shell, can be read only once. */
   const followed = new Map<string, string | undefined>()
   for (const path of Object.values(paths).filter((each) => each !== undefined)) {
     first.set(path, yield* Effect.orElseSucceed(fs.readFileString(path), () => undefined))

@@ -1,4 +1,8 @@
-/** Takes the WebSockets that an HTTP server of the application gets at one path. */
+/**
+ * Lets a Weft server run inside the application's HTTP server, without a port of its own. Such a *mount* takes the
+ * WebSockets that the HTTP server gets at one path: from Node's event `upgrade` (`onUpgrades`), or from a route of
+ * Effect's router (`routeOf`).
+ */
 import type { IncomingMessage, Server } from "node:http"
 import type * as net from "node:net"
 import type { Duplex } from "node:stream"

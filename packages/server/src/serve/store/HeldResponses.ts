@@ -13,7 +13,10 @@ const heldMillis = 10_000
 export const make = Effect.map(FiberSet.makeRuntime<never, void, never>(), (fork) => {
   const byClient = new WeakMap<ServerClient, Map<string, ReadResponse>>()
   return {
-    /** Returns a ticket for the response. It is random, because the client may present it on its next connection. */
+    /**
+     * Keeps a response, and returns the name by which the client fetches it. It is random, because the client may
+     * present it on its next connection.
+     */
     hold: (client: ServerClient, response: ReadResponse): string => {
       const held = byClient.get(client) ?? new Map<string, ReadResponse>()
       byClient.set(client, held)
