@@ -32,7 +32,7 @@ export const joinBytes = (parts: ReadonlyArray<Uint8Array>): Uint8Array => {
 }
 
 const encoder = new TextEncoder()
-const decoder = new TextDecoder("utf-8", { fatal: true })
+const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true })
 
 /**
  * Up to this length, a string without special characters is converted here. A call of the encoder would take longer.

@@ -374,6 +374,7 @@ describe(`codec (seed ${seed})`, () => {
       Array.from({ length: 6 }, () => reader.uint()),
       [0, 127, 128, 2 ** 31, 2 ** 40 + 5, Number.MAX_SAFE_INTEGER]
     )
+    assert.strictEqual(new Reader(new Uint8Array([4, 0xef, 0xbb, 0xbf, 0x61])).text(), "\ufeffa", "a byte order mark")
     assert.throws(() => new Reader(new Uint8Array(9).fill(255)).uint(), MalformedBytes)
     assert.throws(() => new Reader(new Uint8Array([255, 255, 255, 255, 255, 255, 255, 127])).uint(), MalformedBytes)
     assert.throws(() => new Reader(new Uint8Array([2])).bool(), MalformedBytes)
