@@ -120,22 +120,9 @@ describe("examples in docstrings", () => {
 
 /** The operations that the guide, the READMEs and the apps call most, by their module, interface or class. */
 const mostCalled = {
-  DMap: [
-    "make",
-    "indexed",
-    "get",
-    "has",
-    "set",
-    "setMany",
-    "remove",
-    "modify",
-    "entries",
-    "values",
-    "page",
-    "size",
-    "follow"
-  ],
-  MapIndex: ["get", "entries", "page"],
+  DMap: ["make", "indexed", "get", "has", "set", "setMany", "remove", "modify", "size", "follow"],
+  RangeReads: ["entries", "values", "first", "count", "page"],
+  MapIndex: ["get"],
   MapTotal: ["get"],
   DCounter: ["make", "get", "add", "addAndGet"],
   DRef: ["make"],

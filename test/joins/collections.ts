@@ -24,7 +24,7 @@ import {
 } from "@weft/domain"
 import { versionedOf } from "@weft/domain/extension"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
-import { type Row, rowsOf, subject } from "./rows.ts"
+import { type Row, rowsOf, type Subject, subject } from "./rows.ts"
 
 const value = Schema.Int
 const next = (n: number) => n + 1
@@ -115,6 +115,19 @@ const subscription = {
 const viewed = DRef.make("viewed", { value, initial: 0 })
 const view = { open: View.make(viewed.get), fill: () => viewed.set(1) }
 const places = { from: MemoryBackend.layer(), to: MemoryBackend.layer(), name: "new" }
+
+const rangeRows = <H>(of: Subject<H>, readsOf: (handle: H) => DMap.RangeReads<number, number, number>) =>
+  rowsOf("RangeReads", of, {
+    joins: {
+      entries: (h) => readsOf(h).entries(),
+      values: (h) => readsOf(h).values(),
+      keys: (h) => readsOf(h).keys(),
+      first: (h) => readsOf(h).first(),
+      count: (h) => readsOf(h).count(),
+      page: (h) => readsOf(h).page({ limit: 9 }),
+      stream: (h) => readsOf(h).stream()
+    }
+  })
 
 export const collectionRows: ReadonlyArray<Row> = [
   ...rowsOf("DBytes", bytes, {
@@ -269,13 +282,7 @@ export const collectionRows: ReadonlyArray<Row> = [
       update: (h) => h.update(1, next),
       modify: (h) => h.modify(1, next),
       modifyAt: (h) => h.modifyAt(1, Option.map(next)),
-      entries: (h) => h.entries(),
       results: (h) => h.results(),
-      stream: (h) => h.stream(),
-      page: (h) => h.page({ limit: 9 }),
-      keys: (h) => h.keys(),
-      values: (h) => h.values(),
-      first: (h) => h.first(),
       takeFirst: (h) => h.takeFirst(),
       size: (h) => h.size,
       isEmpty: (h) => h.isEmpty,
@@ -289,15 +296,13 @@ export const collectionRows: ReadonlyArray<Row> = [
       dropUnusedIndexes: (h) => DMap.dropUnusedIndexes(h)
     }
   }),
+  ...rangeRows(map, (h) => h),
+  ...rangeRows(indexed, (h) => h.by.n),
   ...rowsOf("MapIndex", indexed, {
     joins: {
       get: (h) => h.by.n.get(1),
-      entries: (h) => h.by.n.entries(),
-      keys: (h) => h.by.n.keys(),
-      count: (h) => h.by.n.count(),
       removeRange: (h) => h.by.n.removeRange({ from: 0 }),
-      results: (h) => h.by.n.results(),
-      page: (h) => h.by.n.page({ limit: 9 })
+      results: (h) => h.by.n.results()
     },
     isRefused: { follow: (h) => h.by.n.follow() }
   }),

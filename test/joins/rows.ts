@@ -3,7 +3,7 @@ import { Effect, Stream } from "effect"
 
 export type Step = Effect.Effect<unknown, unknown, any>
 
-interface Subject<H> {
+export interface Subject<H> {
   /** Runs outside of transactions. */
   readonly open: Effect.Effect<H, unknown, any>
   /** Writes what the operations need. An operation that joins must see it before it is committed. */

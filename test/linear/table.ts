@@ -44,10 +44,37 @@ const briefly = { timeToLive: 1 }
 const changes = (h: { changes: (options: { from: number }) => Stream.Stream<unknown, unknown, any> }, { n }: Share) =>
   take(h.changes({ from: 0 }), n)
 
-const mapRows = (map: DMap.DMap<number, number>, variant: string, first: Step = Effect.void) =>
+type Fill = (all: ReadonlyArray<number>) => Step
+
+const rangeRows = (reads: DMap.RangeReads<number, number, number>, fill: Fill, variant: string) =>
+  rowsOf(
+    reads,
+    (_, all) => fill(all),
+    variant
+  )("RangeReads", {
+    constant: {
+      page: (h, { one }) => h.page({ from: one, limit: 2 }),
+      first: (h) => h.first(),
+      "stream with a limit": (h) => Stream.runDrain(h.stream({ limit: 2 }))
+    },
+    linear: {
+      entries: (h) => h.entries(),
+      keys: (h) => h.keys(),
+      values: (h) => h.values(),
+      count: (h) => h.count(),
+      stream: (h) => Stream.runDrain(h.stream())
+    }
+  })
+
+const mapRows = (map: DMap.DMap<number, number>, variant: string, first: Step = Effect.void) => {
+  const fill: Fill = (all) => Effect.andThen(first, map.setMany(pairs(all)))
+  return [...rangeRows(map, fill, variant), ...ownMapRows(map, fill, variant)]
+}
+
+const ownMapRows = (map: DMap.DMap<number, number>, fill: Fill, variant: string) =>
   rowsOf(
     map,
-    (h, all) => Effect.andThen(first, h.setMany(pairs(all))),
+    (_, all) => fill(all),
     variant
   )("DMap", {
     constant: {
@@ -66,8 +93,6 @@ const mapRows = (map: DMap.DMap<number, number>, variant: string, first: Step = 
           one,
           Option.map((old) => next(old + n))
         ),
-      page: (h, { one }) => h.page({ from: one, limit: 2 }),
-      first: (h) => h.first(),
       takeFirst: (h) => h.takeFirst(),
       size: (h) => h.size,
       isEmpty: (h) => h.isEmpty
@@ -77,11 +102,7 @@ const mapRows = (map: DMap.DMap<number, number>, variant: string, first: Step = 
       setMany: (h, { n, own }) => h.setMany(pairs(own, n)),
       "setMany of new keys": (h, { n, own }) => h.setMany(pairs(own.map((each) => n + each))),
       removeMany: (h, { own }) => h.removeMany(own),
-      entries: (h) => h.entries(),
       results: (h) => h.results(),
-      keys: (h) => h.keys(),
-      values: (h) => h.values(),
-      stream: (h) => Stream.runDrain(h.stream()),
       clear: (h) => h.clear,
       removeRange: (h, share) => h.removeRange(bounds(share)),
       follow: (h) => take(h.follow(), 1),
@@ -101,25 +122,28 @@ const indexRows = (): ReadonlyArray<Row> => {
   const expiring = DMap.indexed("map", { key, value, indexes })
   const plain = DMap.make("map", { key, value })
   const built = Effect.all([map.by.value.get(0), map.by.parity.get(0), map.by.unique.get(0), map.totals.sum.get(0)])
-  const filled = rowsOf(map, (h, all) => Effect.andThen(built, h.setMany(pairs(all))))
+  const fill: Fill = (all) => Effect.andThen(built, map.setMany(pairs(all)))
+  const filled = rowsOf(map, (_, all) => fill(all))
+  const expired = rowsOf(expiring, (h, all) => thenExpire(h.setMany(pairs(all), briefly)))
   return [
     ...mapRows(map, "with indexes", built),
-    ...rowsOf(expiring, (h, all) => thenExpire(h.setMany(pairs(all), briefly)))("DMap", {
+    ...expired("DMap", {
       linear: {
         evictExpired: (h, { own }) => h.evictExpired(own.length),
-        "first behind expired entries": (h) => h.first(),
         "takeFirst behind expired entries": (h) => h.takeFirst()
       }
     }),
+    ...expired("RangeReads", { linear: { "first behind expired entries": (h) => h.first() } }),
+    ...rangeRows(map.by.value, fill, "of an index"),
+    ...filled("RangeReads", {
+      constant: { "page among equal index keys": (h) => h.by.parity.page({ limit: 2 }) },
+      linear: { "entries of an index with an offset": (h, { n }) => h.by.value.entries({ offset: n - 2, limit: 2 }) }
+    }),
     ...filled("MapIndex", {
-      constant: { get: (h, { one }) => h.by.value.get(one), page: (h) => h.by.parity.page({ limit: 2 }) },
+      constant: { get: (h, { one }) => h.by.value.get(one) },
       linear: {
         "get of many entries": (h) => h.by.parity.get(0),
-        entries: (h) => h.by.value.entries(),
-        "entries with an offset": (h, { n }) => h.by.value.entries({ offset: n - 2, limit: 2 }),
         results: (h) => h.by.value.results(),
-        keys: (h) => h.by.value.keys(),
-        count: (h) => h.by.value.count(),
         removeRange: (h, share) => h.by.value.removeRange(bounds(share)),
         follow: (h) => take(h.by.value.follow(), 1)
       }

@@ -101,6 +101,19 @@ const following = <H>(
     Number
   )
 
+/** A stream of entries ends, so the consumer starts it again until it has the next number. */
+const scanning = <H>(of: Subject<H>, open: (handle: H) => Stream.Stream<readonly [number, number], unknown, any>) =>
+  row(of, (h, see) =>
+    inTurn((n) =>
+      Effect.andThen(
+        Effect.repeat(Effect.delay(Stream.runCollect(open(h)), 1000), {
+          until: (all) => all.some(([key]) => key === n)
+        }),
+        see(n)
+      )
+    )
+  )
+
 const valueOf = (change: object) => "value" in change && change.value
 const keyOf = (change: object) => "value" in change && "key" in change && change.key
 
@@ -197,16 +210,8 @@ export const table: Readonly<Record<string, Row>> = {
   "DQueue.changes": streaming(queue, (h) => h.changes(), valueOf),
   "DMap.changes": streaming(map, (h) => h.changes(), valueOf),
   "DMap.follow": following(map, (h) => h.follow()),
-  "DMap.stream": row(map, (h, see) =>
-    inTurn((n) =>
-      Effect.andThen(
-        Effect.repeat(Effect.delay(Stream.runCollect(h.stream()), 1000), {
-          until: (all) => all.some(([key]) => key === n)
-        }),
-        see(n)
-      )
-    )
-  ),
+  "RangeReads.stream, of a map": scanning(map, (h) => h.stream()),
+  "RangeReads.stream, of an index": scanning(indexed, (h) => h.by.n.stream()),
   "MapIndex.follow": following(indexed, (h) => h.by.n.follow()),
   "DSet.changes": streaming(set, (h) => h.changes(), keyOf),
   "DSet.follow": following(set, (h) => h.follow()),

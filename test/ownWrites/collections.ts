@@ -276,19 +276,23 @@ const mapCalls = (options: typeof expiry): Calls<LoadedMap> => ({
   update: (h, r) => h.update(small(r), next, options(r)),
   modify: (h, r) => h.modify(small(r), next, options(r)),
   modifyAt: (h, r) => h.modifyAt(small(r), r.chance(0.5) ? Option.map(next) : Option.filter((n) => n > 1), options(r)),
-  entries: (h, r) => h.entries(range(r)),
   results: (h, r) => h.results(range(r)),
-  stream: (h, r) => Stream.runCollect(h.stream(bounds(r))),
-  page: (h, r) => h.page(page(r)),
-  keys: (h, r) => h.keys(range(r)),
-  values: (h, r) => h.values(range(r)),
-  first: (h, r) => h.first(range(r)),
   takeFirst: (h, r) => h.takeFirst(range(r)),
   size: (h) => h.size,
   isEmpty: (h) => h.isEmpty,
   clear: (h) => h.clear,
   removeRange: (h, r) => h.removeRange(bounds(r)),
   evictExpired: (h) => h.evictExpired()
+})
+
+const rangeCalls = <H>(readsOf: (handle: H, r: Prng) => DMap.RangeReads<number, number, number>): Calls<H> => ({
+  entries: (h, r) => readsOf(h, r).entries(range(r)),
+  values: (h, r) => readsOf(h, r).values(range(r)),
+  keys: (h, r) => readsOf(h, r).keys(range(r)),
+  first: (h, r) => readsOf(h, r).first(range(r)),
+  count: (h, r) => readsOf(h, r).count(range(r)),
+  page: (h, r) => readsOf(h, r).page(page(r)),
+  stream: (h, r) => Stream.runCollect(readsOf(h, r).stream(range(r)))
 })
 
 const anyMap = {
@@ -305,7 +309,7 @@ const map = subject<LoadedMap>({
   name: "a map",
   make: (r) => DMap.make("map", { key: value, value, ...expiry(r) }),
   read: (h) => Effect.all([h.entries(), h.size]),
-  rows: { DMap: mapCalls(expiry) }
+  rows: { DMap: mapCalls(expiry), RangeReads: rangeCalls((h) => h) }
 })
 
 const byValue = { key: value, of: (n: number) => [n, next(n)] }
@@ -319,14 +323,11 @@ const indexed = subject<ReturnType<typeof makeIndexed>>({
   read: (h) => Effect.all([h.entries(), h.size, h.by.n.entries(), h.by.id.entries()]),
   rows: {
     DMap: mapCalls(expiry),
+    RangeReads: rangeCalls((h, r) => r.pick([h, h.by.n, h.by.n, h.by.id])),
     MapIndex: {
       get: (h, r) => h.by.n.get(small(r)),
-      entries: (h, r) => h.by.n.entries(range(r)),
-      keys: (h, r) => h.by.n.keys(range(r)),
-      count: (h, r) => h.by.n.count(range(r)),
       removeRange: (h, r) => h.by.n.removeRange(bounds(r)),
-      results: (h, r) => h.by.n.results(range(r)),
-      page: (h, r) => h.by.n.page(page(r))
+      results: (h, r) => h.by.n.results(range(r))
     },
     UniqueIndex: { get: (h, r) => h.by.id.get(r.below(2)) }
   }

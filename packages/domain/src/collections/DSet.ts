@@ -26,7 +26,7 @@ import type * as Changes from "./base/Changes.ts"
 import { Collection, type Hooks, presenceMarker, type SetOptions } from "./base/Collection.ts"
 import { withDescription } from "./base/Description.ts"
 import { checkFeatures } from "./base/features.ts"
-import { forPages } from "./base/inPages.ts"
+import { forPages, type RangePage, rangeOperation } from "./base/inPages.ts"
 import * as Items from "./base/Items.ts"
 import { KeyedCollection } from "./base/KeyedCollection.ts"
 
@@ -238,7 +238,10 @@ class Impl<A> extends KeyedCollection<A, void> implements DSet<A, any> {
   readonly remove = (value: A) =>
     this.base.operation("remove", (tx) => Items.removeAt(this.base, tx, this.cellKey(value)))
 
-  readonly values = (range?: Range<A>) => this.keysWithin("values", range)
+  readonly values = (range?: Range<A>) => {
+    const run = (tx: TxView, page: RangePage) => this.range(tx, range, page).map((item) => this.keyOf(item))
+    return rangeOperation(this.base, "values", run, "checkedOperation")
+  }
 
   #first(tx: TxView, range: Range<A> | undefined, take: boolean): Option.Option<A> {
     const item = this.firstItem(tx, range)

@@ -17,7 +17,7 @@ import { corrupt, invalidInput, limitExceeded, undecodable } from "../backend/er
 import type { StoreError } from "../backend/StoreError.ts"
 import { quickKeyOf } from "./fast/quickTests.ts"
 import { sortable, unorderedParts } from "./keyOrder.ts"
-import { firstPartsOf, isString, membersOf } from "./keyParts.ts"
+import { firstPartsOf, isString, membersOf, schemaOf, wholeLengthOf } from "./keyParts.ts"
 import { findLoss, formatLoss, mayLose } from "./readBack.ts"
 
 export { type Part, Stamp } from "../core/keys/Key.ts"
@@ -69,11 +69,13 @@ export class KeyOf<K> {
   #cache = new Map<unknown, Key>()
   readonly #ast: SchemaAST.AST
   readonly #declared: SchemaAST.AST
+  readonly #wholeLength: number
   #encodeBeginning: ReturnType<typeof beginningEncoderOf> | undefined = undefined
 
   constructor(declared: Schema.Constraint, label: string) {
     const schema = sortable(declared)
     this.#declared = declared.ast
+    this.#wholeLength = wholeLengthOf(declared.ast)
     this.unorderedParts = unorderedParts(declared.ast)
     this.shape = Shape.ofKey(schema)
     this.#primitiveType = primitiveTypeOf(schema.ast)
@@ -149,6 +151,14 @@ export class KeyOf<K> {
     } catch (error) {
       throw fromKeyError(error, this.label)
     }
+  }
+
+  /** Appends a whole key, or the first parts of a tuple. All keys that equal the bound begin with the result. Throws like `encode`. */
+  encodeBound(prefix: Key, bound: unknown): Key {
+    const isShort = Array.isArray(bound) && bound.length > 0 && bound.length < this.#wholeLength
+    if (isShort && !Schema.is(schemaOf(this.#declared))(bound)) return this.encodePrefix(prefix, bound)
+    // `encode` throws if the cast is wrong.
+    return this.encode(prefix, bound as K)
   }
 
   /** Appends a key that is already in its encoded form. */

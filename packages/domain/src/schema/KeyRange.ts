@@ -24,8 +24,15 @@ export type Prefix<K> = unknown extends K
         ? never
         : ReadonlyArray<unknown>
 
+/** A key, or one or more first parts of a tuple. */
+type Bound<K> = K | (K extends readonly [infer First, ...infer Rest] ? readonly [First, ...FirstParts<Rest>] : never)
+
 /**
  * Selects keys by their value. Without bounds it selects all. The bounds mean the same in `reverse`.
+ *
+ * If the keys are tuples, `from`, `after`, `until` and `through` may have only their first parts. Then only these parts are
+ * compared, as in SQL's `(a, b) <= (1, 2)`. So `through: [1]` includes all keys that begin with 1, and `after: [1]` none of
+ * them. In keys of different lengths, a bound that is a whole key stands only for that key.
  *
  * Weft doesn't know the order of other types that encode to text, such as `SemVerFromString`. And a union of numbers, bigints
  * or decimals sorts by type first. For these, `reverse` and the bounds that need an order fail with `InvalidInput`, unless
@@ -35,13 +42,13 @@ export interface Bounds<K> {
   /** Selects only this key. In an index, that may be many entries. `undefined` fails with `InvalidInput`. */
   readonly equals?: K
   /** Selects this key and higher ones. */
-  readonly from?: K | undefined
+  readonly from?: Bound<K> | undefined
   /** Selects keys above this one, such as the next page. */
-  readonly after?: K | undefined
+  readonly after?: Bound<K> | undefined
   /** Selects keys below this one, such as the next page in `reverse`. */
-  readonly until?: K | undefined
+  readonly until?: Bound<K> | undefined
   /** Selects this key and lower ones. */
-  readonly through?: K | undefined
+  readonly through?: Bound<K> | undefined
   /**
    * Selects strings that begin with this string, or tuples that begin with these whole parts.
    * Fails with `InvalidInput` for other keys, for strings that their Schema transforms, and for half a surrogate pair.
@@ -99,10 +106,10 @@ export const rangeOf = <K>(items: Key, key: KeyOf<K>, range: Range<K> | undefine
     within(key.encode(items, range.equals))
   }
   if (range.prefix !== undefined) within(key.encodePrefix(items, range.prefix))
-  if (range.from !== undefined) startAtLeast(key.encode(items, range.from))
-  if (range.after !== undefined) startAtLeast(prefixEnd(key.encode(items, range.after)))
-  if (range.until !== undefined) endAtMost(key.encode(items, range.until))
-  if (range.through !== undefined) endAtMost(prefixEnd(key.encode(items, range.through)))
+  if (range.from !== undefined) startAtLeast(key.encodeBound(items, range.from))
+  if (range.after !== undefined) startAtLeast(prefixEnd(key.encodeBound(items, range.after)))
+  if (range.until !== undefined) endAtMost(key.encodeBound(items, range.until))
+  if (range.through !== undefined) endAtMost(prefixEnd(key.encodeBound(items, range.through)))
   const limit = range.limit === undefined ? undefined : wholeNumber("The limit of a range", range.limit)
   const offset = range.offset === undefined ? 0 : wholeNumber("The offset of a range", range.offset)
   if (offset === 0 || limit === 0) return { start, end, limit, reverse: range.reverse }

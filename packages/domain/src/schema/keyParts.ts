@@ -34,12 +34,33 @@ const tuplesOf = (ast: AST): ReadonlyArray<SchemaAST.Arrays> =>
     return member._tag === "Arrays" ? [] : tuplesOf(member.encoding.at(-1)!.to)
   })
 
+/** Returns the Schema of the beginnings of a tuple that have at least `least` parts. */
+const beginningsOf = ({ elements, rest }: SchemaAST.Arrays, least: number): Schema.Codec<unknown, unknown> => {
+  const parts = elements.map((element, i) => (i < least ? element : Schema.optionalKey(schemaOf(element)).ast))
+  const further = rest.length > 1 ? [Schema.Union(rest.map(schemaOf)).ast] : rest
+  return schemaOf(new SchemaAST.Arrays(false, parts, further))
+}
+
 /** Returns the Schema of the first parts of keys, or `undefined` if no key is a tuple. */
 export const firstPartsOf = (ast: AST): Schema.Codec<unknown, unknown> | undefined => {
-  const tuples = tuplesOf(ast).map(({ elements, rest }) => {
-    const optional = elements.map((element) => Schema.optionalKey(schemaOf(element)).ast)
-    const further = rest.length > 1 ? [Schema.Union(rest.map(schemaOf)).ast] : rest
-    return schemaOf(new SchemaAST.Arrays(false, optional, further))
-  })
+  const tuples = tuplesOf(ast).map((tuple) => beginningsOf(tuple, 0))
   return tuples.length > 1 ? Schema.Union(tuples) : tuples[0]
+}
+
+/** Returns how many parts a whole key needs, if a bound may have fewer. Otherwise 0. */
+const wholePartsOf = (member: AST): number =>
+  member._tag === "Arrays" && member.encoding === undefined && member.elements.length > 0
+    ? member.elements.length + Math.max(0, member.rest.length - 1)
+    : 0
+
+/** Returns the length from which on a bound is a whole key. */
+export const wholeLengthOf = (ast: AST): number => Math.max(0, ...membersOf(ast).map(wholePartsOf))
+
+/** Returns the Schema of the bounds of a range: whole keys, and one or more first parts of tuples. */
+export const boundsOf = (ast: AST): Schema.Codec<unknown, unknown> => {
+  if (wholeLengthOf(ast) < 2) return schemaOf(ast)
+  const members = membersOf(ast).map((member) =>
+    member._tag === "Arrays" && wholePartsOf(member) > 1 ? beginningsOf(member, 1) : schemaOf(member)
+  )
+  return members.length > 1 ? Schema.Union(members) : members[0]!
 }

@@ -52,11 +52,11 @@ export interface Page {
   /** Whether this is the first page of its range, and whether it is the last. */
   readonly isFirst: boolean
   readonly isLast: boolean
-  /** In key order. May be empty. */
+  /** In the order of the scan. May be empty. */
   readonly entries: ReadonlyArray<Entry>
 }
 
-/** Where the next page begins: a range, and a key in it. */
+/** Where the next page begins: a range, and a key in it. In reverse, the page begins below that key. */
 interface ScanPosition {
   readonly range: number
   readonly from: Key
@@ -67,15 +67,31 @@ interface PageReply extends ReadReply {
   readonly next: ScanPosition | undefined
 }
 
+/** How a scan goes through each range. */
+interface Course {
+  readonly reverse?: boolean | undefined
+  /** Most entries of the first page, for a reader that may need no more. */
+  readonly firstPageItems?: number | undefined
+}
+
+const startOf = (ranges: ReadonlyArray<KeySpan>, range: number, { reverse }: Course): ScanPosition => ({
+  range,
+  from: reverse === true ? ranges[range]!.end : ranges[range]!.start
+})
+
 /** Reads ranges page by page. A read of the present fails while the store is being restored. */
-const pagesOf = (backend: Source, ranges: ReadonlyArray<KeySpan>) => {
+const pagesOf = (backend: Source, ranges: ReadonlyArray<KeySpan>, course: Course = {}) => {
+  const { firstPageItems = pageItems, reverse } = course
   const steps = new StepLimit(pageItems)
   return ({ from, range }: ScanPosition, held?: HeldVersion): Effect.Effect<PageReply, StoreError> =>
-    steps.run((limit) => {
-      const page = [{ start: from, end: ranges[range]!.end, limit }]
+    steps.run((most) => {
+      const { end, start } = ranges[range]!
+      const limit = from === startOf(ranges, 0, course).from ? Math.min(most, firstPageItems) : most
+      const page = [reverse === true ? { start, end: from, limit, reverse } : { start: from, end, limit }]
       const after = (entries: ReadonlyArray<Entry>): ScanPosition | undefined => {
-        if (entries.length >= limit) return { range, from: successor(entries.at(-1)!.key) }
-        return range + 1 < ranges.length ? { range: range + 1, from: ranges[range + 1]!.start } : undefined
+        if (entries.length < limit) return range + 1 < ranges.length ? startOf(ranges, range + 1, course) : undefined
+        const { key } = entries.at(-1)!
+        return { range, from: reverse === true ? key : successor(key) }
       }
       const read =
         held?.read(backend, { keys: [], ranges: page }) ?? backend.read({ keys: [restoreMarker], ranges: page })
@@ -138,7 +154,7 @@ export const scanToEnd = <A, R>(
     )
   )
 
-interface ScanOptions {
+interface ScanOptions extends Course {
   /** Names the scan among the long snapshots of the reports. */
   readonly name: string
   readonly backend: Source
@@ -154,24 +170,26 @@ interface ScanOptions {
  */
 export const scan = (
   ranges: readonly [KeySpan, ...ReadonlyArray<KeySpan>],
-  { backend, least = -1, name, past }: ScanOptions
+  { backend, least = -1, name, past, ...course }: ScanOptions
 ): Stream.Stream<Page, StoreError> => {
-  const read = pagesOf(backend, ranges)
+  const read = pagesOf(backend, ranges, course)
   const pages = Effect.gen(function* () {
-    const start: ScanPosition = { range: 0, from: ranges[0].start }
+    const start = startOf(ranges, 0, course)
     const first = yield* Effect.repeat(read(start), { while: ({ version }) => version < least })
     const { version } = first
     let ahead = first.next
     const mayRead = (key: Key): boolean => {
       const range = ranges.findIndex(({ end, start }) => start <= key && key < end)
-      return ahead !== undefined && (range > ahead.range || (range === ahead.range && key >= ahead.from))
+      if (ahead === undefined) return false
+      const isInRest = course.reverse === true ? key < ahead.from : key >= ahead.from
+      return range > ahead.range || (range === ahead.range && isInRest)
     }
     const open = Effect.sync(() => past.open(version, { name, ranges, mayRead }))
     const held = ahead && (yield* Effect.acquireRelease(open, (own) => Effect.sync(() => own.close())))
     return Stream.paginate<ScanPosition, Page, StoreError>(start, (position) =>
       Effect.map(position === start ? Effect.succeed(first) : read(position, held), ({ next, ranges: [entries] }) => {
         const { from, range } = position
-        const isFirst = from === ranges[range]!.start
+        const isFirst = from === startOf(ranges, range, course).from
         ahead = next
         const page: Page = { version, range, isFirst, isLast: next?.range !== range, entries: entries! }
         return [[page], Option.fromUndefinedOr(next)] as const

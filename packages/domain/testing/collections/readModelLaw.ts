@@ -1,11 +1,13 @@
 /**
  * Compares generated reads of a map, its indexes and its totals with a model, while other processes write. The reads draw
- * nulls, empty and inverted ranges, and a limit of 0.
+ * nulls, bounds with only the first parts of a key, empty and inverted ranges, and a limit of 0. Some entries have expired.
  */
 import assert from "node:assert/strict"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
 import type { Backend } from "../../src/backend/Backend.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
 import { DMap, Migrations, Store, Tx } from "../../src/index.ts"
@@ -26,12 +28,24 @@ type Range = DMap.Range<any>
 type Model = ReadonlyArray<Entry>
 
 const options = { key: Schema.Tuple([Schema.Int, Schema.Int]), value: Task }
-const withoutIndexes = DMap.make("law-reads", options)
-const tasks = DMap.indexed("law-reads", {
-  ...options,
-  indexes: { due: { fields: ["project", "dueAt", "tags"] }, rank: { fields: ["project", "rank"], unique: true } },
-  totals: { ranks: { fields: ["project", "rank"] } }
-})
+const indexes = {
+  due: { fields: ["project", "dueAt", "tags"] },
+  rank: { fields: ["project", "rank"], unique: true }
+} as const
+const totals = { ranks: { fields: ["project", "rank"] } } as const
+
+/** A map with totals refuses entries that expire. So each of two maps has one of these features. */
+const counted = DMap.indexed("law-reads", { ...options, indexes, totals })
+export const expiring = DMap.indexed("law-reads-expiring", { ...options, indexes })
+
+type Reads<R> = DMap.RangeReads<any, Entry[0], Task, R> & Pick<DMap.MapIndex<any, Entry[0], Task, R>, "removeRange">
+
+/** The handle of one of these maps, in a process or in a client. */
+interface Tasks<R> extends DMap.DMap<Entry[0], Task, R> {
+  readonly by: Readonly<Record<keyof typeof indexes, Reads<R>>>
+  readonly totals: { readonly ranks?: DMap.MapTotal<any, R> }
+}
+
 /** Each write raises this number, so a reader knows which model it must equal. */
 const revisions = DMap.make("law-reads-revisions", { key: Schema.Null, value: Schema.Int })
 const unrelated = DMap.make("law-reads-unrelated", { key: Schema.Int, value: Schema.Int })
@@ -39,8 +53,7 @@ const unrelated = DMap.make("law-reads-unrelated", { key: Schema.Int, value: Sch
 /** The map, or one of its indexes. */
 interface Source {
   readonly name: string
-  readonly handle: Pick<DMap.MapIndex<any, Entry[0], Task>, "entries" | "keys" | "page" | "removeRange">
-  readonly count?: DMap.MapIndex<any, Entry[0], Task>["count"]
+  readonly readsOf: <R>(tasks: Tasks<R>) => Reads<R>
   readonly drawKey: (prng: Prng.Prng) => Parts
   readonly keysOf: (entry: Entry) => ReadonlyArray<Parts>
 }
@@ -50,18 +63,16 @@ const drawId = (prng: Prng.Prng) => [prng.below(3), prng.below(8)] as const
 
 const byRank: Source = {
   name: "rank",
-  handle: tasks.by.rank,
-  count: tasks.by.rank.count,
+  readsOf: (tasks) => tasks.by.rank,
   drawKey: (prng) => [prng.below(3), drawPart(prng)],
   keysOf: ([, { project, rank }]) => (project === null ? [] : [[project, rank]])
 }
 
 const sources: ReadonlyArray<Source> = [
-  { name: "map", handle: tasks, drawKey: drawId, keysOf: ([id]) => [id] },
+  { name: "map", readsOf: (tasks) => tasks, drawKey: drawId, keysOf: ([id]) => [id] },
   {
     name: "due",
-    handle: tasks.by.due,
-    count: tasks.by.due.count,
+    readsOf: (tasks) => tasks.by.due,
     drawKey: (prng) => [prng.below(3), drawPart(prng), drawPart(prng)],
     keysOf: ([, { dueAt = null, project, tags }]) =>
       project === null ? [] : (tags.length === 0 ? [null] : tags).map((tag) => [project, dueAt, tag])
@@ -74,14 +85,15 @@ const sources: ReadonlyArray<Source> = [
 const firstDifference = (a: Parts, b: Parts) => a.findIndex((part, i) => part !== b[i])
 const beginsWith = (key: Parts, prefix: Parts) => firstDifference(prefix, key) < 0
 
+/** Compares only the parts that `b` has. */
 const compare = (a: Parts, b: Parts): number => {
-  const i = firstDifference(a, b)
+  const i = firstDifference(b, a)
   return i < 0 ? 0 : (a[i] ?? -1) - (b[i] ?? -1)
 }
 
 const isSelected = (key: Parts, { after, equals, from, prefix, through, until }: Range): boolean => {
   const isBelow = (bound: Parts) => {
-    const i = firstDifference(key, bound)
+    const i = firstDifference(bound, key)
     const isAskedFor = [from, after].some((lower) => lower !== undefined && beginsWith(lower, key.slice(0, i + 1)))
     return compare(key, bound) < 0 && (key[i] !== null || isAskedFor)
   }
@@ -108,13 +120,18 @@ const cut = <A>(all: ReadonlyArray<A>, { limit = Infinity, offset = 0, reverse }
 
 const drawBounds = (prng: Prng.Prng, { drawKey }: Source): Range => {
   const shared = drawKey(prng).slice(0, prng.below(3))
-  const drawBound = () => (prng.chance(0.7) ? [...shared, ...drawKey(prng).slice(shared.length)] : drawKey(prng))
+  const drawBound = (name: string) => {
+    const key = prng.chance(0.7) ? [...shared, ...drawKey(prng).slice(shared.length)] : drawKey(prng)
+    return name !== "equals" && prng.chance(0.4) ? key.slice(0, 1 + prng.below(key.length - 1)) : key
+  }
   const chances = { equals: 0.1, from: 0.25, after: 0.15, until: 0.35, through: 0.35 }
-  const bounds = Object.entries(chances).flatMap(([name, chance]) => (prng.chance(chance) ? [[name, drawBound()]] : []))
+  const bounds = Object.entries(chances).flatMap(([name, chance]) =>
+    prng.chance(chance) ? [[name, drawBound(name)]] : []
+  )
   return { ...Object.fromEntries(bounds), ...(prng.chance(0.5) && { prefix: shared }) }
 }
 
-const allPages = Effect.fnUntraced(function* ({ handle }: Source, range: Range & { readonly limit: number }) {
+const allPages = Effect.fnUntraced(function* <R>(handle: Reads<R>, range: Range & { readonly limit: number }) {
   const entries: Array<Entry> = []
   let cursor: string | undefined
   do {
@@ -125,40 +142,51 @@ const allPages = Effect.fnUntraced(function* ({ handle }: Source, range: Range &
   return entries
 })
 
-interface Read {
+interface Read<R> {
   readonly text: string
-  readonly effect: Effect.Effect<unknown, StoreError, Store>
+  readonly effect: Effect.Effect<unknown, StoreError, R>
   readonly expected: (model: Model) => unknown
 }
 
-const drawRead = (prng: Prng.Prng): Read => {
+const drawRead = <R>(prng: Prng.Prng, tasks: Tasks<R>): Read<R> => {
   const source = prng.pick(sources)
-  const { count, handle, name } = source
+  const handle = source.readsOf(tasks)
   const whole = { ...drawBounds(prng, source), reverse: prng.chance(0.5) }
   const range = { ...whole, limit: prng.pick([undefined, undefined, 0, 1, 4]), offset: prng.pick([undefined, 0, 2]) }
   const entries = (model: Model, part: Range = range) =>
     cut(rowsOf(model, source, part), part).map(({ entry }) => entry)
-  const totals = (model: Model) => {
+  const sums = (model: Model) => {
     const groups = Map.groupBy(rowsOf(model, source, range), ({ key }) => String(key))
     return cut([...groups.values()], range).map((rows) => [rows[0]!.key, { count: rows.length, sum: 0 }])
   }
-  const read = (operation: string, effect: Read["effect"], expected: Read["expected"]): Read => ({
-    text: `${name}.${operation}(${JSON.stringify(range)})`,
+  const read = (operation: string, effect: Read<R>["effect"], expected: Read<R>["expected"]): Read<R> => ({
+    text: `${source.name}.${operation}(${JSON.stringify(range)})`,
     effect,
     expected
   })
-  const total: DMap.MapTotal<any> = tasks.totals.ranks
+  const total = source === byRank ? tasks.totals.ranks : undefined
   return prng.pick([
     read("entries", handle.entries(range), entries),
     read("keys", handle.keys(range), (model) => entries(model).map(([id]) => id)),
-    read("page", allPages(source, { ...whole, limit: 3 }), (model) => entries(model, whole)),
-    ...(count === undefined ? [] : [read("count", count(range), (model) => entries(model).length)]),
-    ...(source === byRank ? [read("totals", total.entries(range), totals)] : [])
+    read("values", handle.values(range), (model) => entries(model).map(([, task]) => task)),
+    read("first", handle.first(range), (model) => Option.fromUndefinedOr(entries(model)[0])),
+    read("count", handle.count(range), (model) => entries(model).length),
+    read("page", allPages(handle, { ...whole, limit: 3 }), (model) => entries(model, whole)),
+    read("stream", Stream.runCollect(handle.stream(range)), entries),
+    ...(total === undefined ? [] : [read("totals", total.entries(range), sums)])
   ])
 }
 
-/** Sets a random entry, and returns the next model. Only a rank that is not null can be taken. */
-const set = Effect.fnUntraced(function* (prng: Prng.Prng, model: Model, map: typeof withoutIndexes) {
+/**
+ * Sets a random entry through `map`, which is `tasks` or a handle without its indexes. Returns the next model. Only a rank
+ * that is not null can be taken.
+ */
+const set = Effect.fnUntraced(function* <R>(
+  prng: Prng.Prng,
+  model: Model,
+  tasks: Tasks<R>,
+  map: DMap.DMap<Entry[0], Task, R>
+) {
   const id = drawId(prng)
   const task: Task = {
     project: prng.chance(0.1) ? null : prng.below(3),
@@ -168,26 +196,38 @@ const set = Effect.fnUntraced(function* (prng: Prng.Prng, model: Model, map: typ
   }
   const others = model.filter(([other]) => compare(other, id) !== 0)
   const isTaken = task.rank !== null && rowsOf(others, byRank, { equals: [task.project, task.rank] }).length > 0
+  const hasExpired = tasks.totals.ranks === undefined && prng.chance(0.2)
+  if (!isTaken && hasExpired) return yield* Effect.as(map.set(id, task, { timeToLive: "-1 hour" }), others)
   if (!isTaken) return yield* Effect.as(map.set(id, task), [...others, [id, task] as const])
   if (map === tasks) assert.equal((yield* Effect.orDie(Effect.flip(map.set(id, task)))).reason._tag, "NotUnique")
   return model
 })
 
 /** Sets an entry or removes a range, and returns the next model. A retry does the same, because the seed decides. */
-const write = Effect.fnUntraced(function* (seed: number, model: Model) {
+const write = Effect.fnUntraced(function* <R>(
+  seed: number,
+  model: Model,
+  tasks: Tasks<R>,
+  other: DMap.DMap<Entry[0], Task, R>
+) {
   const prng = Prng.make(seed)
-  if (prng.chance(0.88)) return yield* set(prng, model, prng.chance(0.7) ? tasks : withoutIndexes)
+  if (prng.chance(0.88)) return yield* set(prng, model, tasks, prng.chance(0.7) ? tasks : other)
   const source = prng.pick(sources)
   const bounds = { ...drawBounds(prng, source), prefix: [prng.below(3)] }
   const removed = new Set(rowsOf(model, source, bounds).map(({ entry }) => entry))
-  assert.equal(yield* source.handle.removeRange(bounds), removed.size, `removeRange(${JSON.stringify(bounds)})`)
+  assert.equal(yield* source.readsOf(tasks).removeRange(bounds), removed.size, `removeRange(${JSON.stringify(bounds)})`)
   return model.filter((entry) => !removed.has(entry))
 })
 
-const check = ({ effect, expected, text }: Read, model: Model) =>
+const check = <R>({ effect, expected, text }: Read<R>, model: Model) =>
   Effect.map(effect, (actual) => assert.deepEqual({ [text]: actual }, { [text]: expected(model) }))
 
-const play = Effect.fnUntraced(function* (backend: Layer.Layer<Backend, unknown>, prng: Prng.Prng) {
+const play = Effect.fnUntraced(function* (
+  backend: Layer.Layer<Backend, unknown>,
+  prng: Prng.Prng,
+  tasks: Tasks<Store>
+) {
+  const withoutIndexes = DMap.make(tasks.name, options)
   const open = Layer.build(Layer.fresh(Store.layer(backend)))
   const [asReader, other] = [Effect.provideContext(yield* open), yield* open]
   // The other process also writes in the middle of the reader's transaction, so its fiber must inherit nothing.
@@ -197,13 +237,16 @@ const play = Effect.fnUntraced(function* (backend: Layer.Layer<Backend, unknown>
   const commit = (change: Effect.Effect<Model, StoreError, Store>) =>
     Effect.map(Tx.transact(Effect.tap(change, revisions.set(null, models.length))), (next) => void models.push(next))
   // These entries are there before the indexes, so a build meets nulls, too.
-  for (let i = 0; i < 24; i++) yield* asOther(commit(set(prng, models.at(-1)!, withoutIndexes)))
+  for (let i = 0; i < 24; i++) yield* asOther(commit(set(prng, models.at(-1)!, tasks, withoutIndexes)))
 
-  for (let step = 0; step < (isFullScale ? 1_500 : 75); step++) {
-    const [alone, first, second, last] = [drawRead(prng), drawRead(prng), drawRead(prng), drawRead(prng)]
+  const draw = () => drawRead(prng, tasks)
+  for (let step = 0; step < (isFullScale ? 1_000 : 50); step++) {
+    const [alone, first, second, last] = [draw(), draw(), draw(), draw()]
     const [ownSeed, otherSeed, writesToo] = [prng.below(2 ** 30), prng.below(2 ** 30), prng.chance(0.3)]
     yield* asReader(check(alone, models.at(-1)!))
-    const otherWrite = prng.chance(0.5) ? unrelated.set(-1, step) : commit(write(otherSeed, models.at(-1)!))
+    const otherWrite = prng.chance(0.5)
+      ? unrelated.set(-1, step)
+      : commit(write(otherSeed, models.at(-1)!, tasks, withoutIndexes))
     let hasOtherWritten = false
     const body = Effect.gen(function* () {
       let model = models[yield* Effect.orDie(Effect.flatMap(revisions.get(null), Effect.fromOption))]!
@@ -214,7 +257,7 @@ const play = Effect.fnUntraced(function* (backend: Layer.Layer<Backend, unknown>
       yield* unrelated.get(step)
       yield* check(second, model)
       if (writesToo) {
-        model = yield* write(ownSeed, model)
+        model = yield* write(ownSeed, model, tasks, withoutIndexes)
         yield* revisions.set(null, models.length)
       }
       yield* check(last, model)
@@ -227,11 +270,27 @@ const play = Effect.fnUntraced(function* (backend: Layer.Layer<Backend, unknown>
   assert.deepEqual(yield* asReader(Migrations.check([tasks])), [])
 }, Effect.scoped)
 
+/** Runs a random test, and logs its seed if it fails. */
+const seeded = <E, R>(run: (prng: Prng.Prng) => Effect.Effect<void, E, R>) => {
+  const seed = Prng.chooseSeed()
+  return Effect.onError(run(Prng.make(seed)), () => Effect.logError(`Replay: WEFT_SEED=${seed}`))
+}
+
 export const readModelLaw = {
   name: "generated reads of a map, its indexes and its totals equal a model, beside another writer",
   /** Each of two processes builds `backend`, and must get the same store. */
-  run: (backend: Layer.Layer<Backend, unknown>): Effect.Effect<void, unknown> => {
-    const seed = Prng.chooseSeed()
-    return Effect.onError(play(backend, Prng.make(seed)), () => Effect.logError(`Replay: WEFT_SEED=${seed}`))
-  }
+  run: (backend: Layer.Layer<Backend, unknown>): Effect.Effect<void, unknown> =>
+    seeded((prng) => Effect.andThen(play(backend, prng, counted), play(backend, prng, expiring))),
+  /** The same reads and writes through a client's handle of `expiring`. A client has no transactions. */
+  runThrough: <R>(tasks: Tasks<R>): Effect.Effect<void, unknown, R> =>
+    seeded(
+      Effect.fnUntraced(function* (prng) {
+        let model: Model = []
+        for (let i = 0; i < 24; i++) model = yield* set(prng, model, tasks, tasks)
+        for (let step = 0; step < (isFullScale ? 3_000 : 150); step++) {
+          yield* check(drawRead(prng, tasks), model)
+          if (prng.chance(0.3)) model = yield* write(prng.below(2 ** 30), model, tasks, tasks)
+        }
+      })
+    )
 }

@@ -13,10 +13,8 @@ import {
   removeFirstByIndex,
   unlessUndefined
 } from "@weft/domain/internal/client"
-import type { Range } from "@weft/domain/Key"
-import { StoreError } from "@weft/domain/StoreError"
+import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
-import type { Span } from "../Paging.ts"
 import {
   changeOf,
   followedIndexOf,
@@ -40,36 +38,8 @@ import {
   type Types
 } from "./Kind.ts"
 import { type Known, KnownFields, knownField } from "./KnownFields.ts"
+import { rangeReadsHandle, rangeReadsTable } from "./rangeReads.ts"
 import { retryUntilWritten } from "./retryUntilWritten.ts"
-
-/** The Schemas of what a map or an index returns for a range. */
-const listsOf = <K, V>(k: Wire<K>, v: Wire<V>) => {
-  const entry = Schema.Tuple([k, v])
-  const cursor = Schema.UndefinedOr(Schema.String)
-  return {
-    entry,
-    results: Schema.Array(Schema.Tuple([k, Schema.Result(v, StoreError)])),
-    page: Schema.Struct({
-      entries: Schema.Array(entry),
-      next: cursor,
-      previous: cursor,
-      splitAt: omittable(Schema.String)
-    })
-  }
-}
-
-const atPage = <K>(key: Wire<K>) => ({
-  range: omittable(rangeOf(key)),
-  cursor: omittable(Schema.String),
-  untilCursor: omittable(Schema.String)
-})
-
-/** `page` refuses a range without a limit. */
-const pageOf = <K>({ range, ...span }: { readonly range?: Range<K> | undefined } & Span) => ({
-  ...range,
-  limit: range?.limit ?? Number.NaN,
-  ...span
-})
 
 /** The operations that change an entry whose value the client has seen, or gets. */
 const updateTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
@@ -99,7 +69,7 @@ const updateTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
 }
 
 const mapTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
-  const { entry, page, results } = listsOf(k, v)
+  const entry = Schema.Tuple([k, v])
   const range = { range: omittable(rangeOf(k)) }
   const at = { key: k, value: v, ...timeToLive }
   return {
@@ -117,28 +87,23 @@ const mapTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
     ...updateTable(h, k, v),
     remove: rpc("take", { key: k }, Schema.Option(v), (p) => h.remove(p.key)),
     removeMany: rpc("write", { keys: Schema.Array(k) }, Schema.Int, (p) => h.removeMany(p.keys)),
-    entries: rpc("read", range, Schema.Array(entry), (p) => h.entries(p.range)),
-    results: rpc("read", range, results, (p) => h.results(p.range)),
-    page: rpc("read", atPage(k), page, (p) => h.page(pageOf(p))),
-    first: rpc("read", range, Schema.Option(entry), (p) => h.first(p.range)),
+    ...rangeReadsTable(h, k, k, v),
     takeFirst: rpc("take", range, Schema.Option(entry), (p) => h.takeFirst(p.range)),
-    keys: rpc("read", range, Schema.Array(k), (p) => h.keys(p.range)),
     size: rpc("read", {}, Schema.Int, () => h.size),
     clear: rpc("write", {}, Schema.Void, () => h.clear),
     evictExpired: rpc("write", Fields.limitField, Schema.Int, (p) => h.evictExpired(p.limit)),
     requeue: Fields.requeueCall(),
     changes: changesFeed(changeOf(k, v), (p) => h.changes(p)),
-    stream: feed(range, entry, (p) => h.stream(p.range)),
     follow: feed(range, followedOf(k, v), (p) => h.follow(p.range), Fields.fromStart)
   }
 }
 
 type MapTable<K, V> = ReturnType<typeof mapTable<K, V>>
 
-const mapHandle = <K, V>({ listen, name, send }: Stub<MapTable<K, V>>, { known }: KnownFields): DMap<K, V, Remote> => {
+const mapHandle = <K, V>(stub: Stub<MapTable<K, V>>, { known }: KnownFields): DMap<K, V, Remote> => {
+  const { listen, name, send } = stub
+  const reads = rangeReadsHandle<K, K, V>(stub)
   const getVersioned = (key: K) => send("getVersioned", { key })
-  const entries = (range?: Range<K>) => send("entries", { range })
-  const keys = (range?: Range<K>) => send("keys", { range })
   const removeMany = (given: Iterable<K>) => send("removeMany", { keys: Array.from(given) })
   /** Returns the value that `f` has replaced. */
   const swap = (key: K, f: (old: Option.Option<V>) => Option.Option<V>, options?: SetOptions) => {
@@ -155,6 +120,7 @@ const mapHandle = <K, V>({ listen, name, send }: Stub<MapTable<K, V>>, { known }
     return Effect.map(retryUntilWritten(name, getVersioned(key), write, key), valueOf)
   }
   return {
+    ...reads,
     name,
     get: (key) => send("get", { key }),
     getMany: (keys) => send("getMany", { keys: Array.from(keys) }),
@@ -171,23 +137,16 @@ const mapHandle = <K, V>({ listen, name, send }: Stub<MapTable<K, V>>, { known }
     compareAndSet: (key, expected, value, options) => send("compareAndSet", { key, expected, value, known }, options),
     remove: (key) => send("remove", { key }),
     removeMany,
-    removeRange: (bounds) => ifBounded(bounds, removeByKeys({ keys, removeMany }, bounds)),
+    removeRange: (bounds) => ifBounded(bounds, removeByKeys({ keys: reads.keys, removeMany }, bounds)),
     update: (key, f, options) => failIfMissing(name, key, swap(key, Option.map(f), options)),
     modify: (key, f, options) => swap(key, Option.map(f), options),
     modifyAt: (key, f, options) => Effect.asVoid(swap(key, f, options)),
-    entries,
-    results: (range) => send("results", { range }),
-    page: ({ cursor, untilCursor, ...range }) => send("page", { range, cursor, untilCursor }),
-    keys,
-    values: (range) => Effect.map(entries(range), (all) => all.map(([, value]) => value)),
-    first: (range) => send("first", { range }),
     takeFirst: (range) => unlessUndefined("takeFirst", range, boundFields, send("takeFirst", { range })),
     size: send("size", {}),
     isEmpty: Effect.map(send("keys", { range: { limit: 1 } }), ({ length }) => length === 0),
     clear: send("clear", {}),
     evictExpired: (limit) => send("evictExpired", { limit }),
     changes: (options = {}) => withoutStart(listen("changes", options)),
-    stream: (range) => listen("stream", { range }),
     follow: (range) => listen("follow", { range })
   }
 }
@@ -195,49 +154,37 @@ const mapHandle = <K, V>({ listen, name, send }: Stub<MapTable<K, V>>, { known }
 /** What both kinds of index have. */
 type AnyIndex<I, K, V, R> = Omit<MapIndex<I, K, V, R>, "get">
 
-/** The operations of the index `N` are `by.N` and so on. */
-const indexTable = <I, K, V>(map: DMap<K, V, any>, h: AnyIndex<I, K, V, any>, i: Wire<I>, k: Wire<K>, v: Wire<V>) => {
-  const { entry, page, results } = listsOf(k, v)
-  const range = { range: omittable(rangeOf(i)) }
-  return {
-    by: rpc("read", range, Schema.Array(entry), (p) => h.entries(p.range)),
-    keysBy: rpc("read", range, Schema.Array(k), (p) => h.keys(p.range)),
-    countBy: rpc("read", range, Schema.Int, (p) => h.count(p.range)),
-    resultsBy: rpc("read", range, results, (p) => h.results(p.range)),
-    pageBy: rpc("read", atPage(i), page, (p) => h.page(pageOf(p))),
-    /** One step of `removeRange`. */
-    removeBy: rpc("write", { range: rangeOf(i), limit: Schema.Int }, Schema.Tuple([Schema.Int, Schema.Int]), (p) =>
-      ifBounded(p.range, removeFirstByIndex(h, map, { ...p.range, limit: p.limit }))
-    ),
-    followBy: feed(range, followedIndexOf(k, v), (p) => h.follow(p.range), Fields.fromStart)
-  }
-}
+/** The operations of the index `N` are `entries.N`, `count.N` and so on. */
+const indexTable = <I, K, V>(map: DMap<K, V, any>, h: AnyIndex<I, K, V, any>, i: Wire<I>, k: Wire<K>, v: Wire<V>) => ({
+  ...rangeReadsTable(h, i, k, v),
+  /** One step of `removeRange`. */
+  removeFirst: rpc("write", { range: rangeOf(i), limit: Schema.Int }, Schema.Tuple([Schema.Int, Schema.Int]), (p) =>
+    ifBounded(p.range, removeFirstByIndex(h, map, { ...p.range, limit: p.limit }))
+  ),
+  follow: feed({ range: omittable(rangeOf(i)) }, followedIndexOf(k, v), (p) => h.follow(p.range), Fields.fromStart)
+})
 
 const uniqueTable = <I, K, V>(h: UniqueIndex<I, K, V, any>, i: Wire<I>, k: Wire<K>, v: Wire<V>) => ({
-  getBy: rpc("read", { key: i }, Schema.Option(Schema.Tuple([k, v])), (p) => h.get(p.key))
+  get: rpc("read", { key: i }, Schema.Option(Schema.Tuple([k, v])), (p) => h.get(p.key))
 })
 
 type IndexTable<I, K, V> = ReturnType<typeof indexTable<I, K, V>>
 type UniqueTable<I, K, V> = IndexTable<I, K, V> & ReturnType<typeof uniqueTable<I, K, V>>
 
-const indexHandle = <I, K, V>({ listen, send }: Stub<IndexTable<I, K, V>>): MapIndex<I, K, V, Remote> => ({
-  entries: (range) => send("by", { range }),
-  get: (key) => send("by", { range: { equals: key } }),
-  keys: (range) => send("keysBy", { range }),
-  count: (range) => send("countBy", { range }),
-  results: (range) => send("resultsBy", { range }),
-  page: ({ cursor, untilCursor, ...range }) => send("pageBy", { range, cursor, untilCursor }),
+const indexHandle = <I, K, V>(stub: Stub<IndexTable<I, K, V>>): MapIndex<I, K, V, Remote> => ({
+  ...rangeReadsHandle<I, K, V>(stub),
+  get: (key) => stub.send("entries", { range: { equals: key } }),
   removeRange: (range) =>
     ifBounded(
       range,
-      removeByIndex((limit) => send("removeBy", { range, limit }))
+      removeByIndex((limit) => stub.send("removeFirst", { range, limit }))
     ),
-  follow: (range) => listen("followBy", { range })
+  follow: (range) => stub.listen("follow", { range })
 })
 
 const uniqueHandle = <I, K, V>(stub: Stub<UniqueTable<I, K, V>>): UniqueIndex<I, K, V, Remote> => ({
   ...indexHandle<I, K, V>(stub as Stub<any>),
-  get: (key) => stub.send("getBy", { key })
+  get: (key) => stub.send("get", { key })
 })
 
 /** The table and the client's handle of an index. */

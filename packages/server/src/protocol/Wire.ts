@@ -12,7 +12,7 @@ import { type Key, KeyError, type Part, Stamp } from "@weft/domain/core/keys/Key
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { decode } from "@weft/domain/core/keys/KeyDecode"
 import type { Change, Difference, Followed, Snapshot } from "@weft/domain/Changes"
-import { firstPartsOf } from "@weft/domain/internal/client"
+import { boundsOf, firstPartsOf } from "@weft/domain/internal/client"
 import type { Range } from "@weft/domain/Key"
 import { StoreError } from "@weft/domain/StoreError"
 
@@ -89,10 +89,10 @@ export const StampWire: Wire<Stamp> = wire(
 export const timeToLive = { timeToLiveMillis: Schema.optionalKey(Schema.Number) }
 
 export const rangeOf = <K>(key: Typed<K>): Wire<Range<K>> => {
-  const bound = Schema.optional(wire<K>(key))
+  const bound = Schema.optional(boundsOf(key.ast))
   return wire(
     Schema.Struct({
-      equals: bound,
+      equals: Schema.optional(wire<K>(key)),
       from: bound,
       after: bound,
       until: bound,

@@ -56,7 +56,7 @@ it("derives the RPCs, the handles and the services of a record", () => {
   type Of<Tag> = Extract<Collections.Rpcs<typeof collections>, { readonly _tag: Tag }>
   expectTypeOf<Rpc.Payload<Of<"users.get">>>().toEqualTypeOf<{ readonly key: bigint }>()
   expectTypeOf<Rpc.Success<Of<"users.get">>>().toEqualTypeOf<Option.Option<string>>()
-  expectTypeOf<Rpc.Success<Of<"users.by.length">>>().toEqualTypeOf<ReadonlyArray<readonly [bigint, string]>>()
+  expectTypeOf<Rpc.Success<Of<"users.entries.length">>>().toEqualTypeOf<ReadonlyArray<readonly [bigint, string]>>()
   expectTypeOf<Rpc.Payload<Of<"users.totalsAt.names">>>().toEqualTypeOf<{ readonly keys: ReadonlyArray<string> }>()
   const declared = Api.map("users", {
     key: Schema.BigInt,

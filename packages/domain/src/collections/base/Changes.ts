@@ -8,7 +8,6 @@ import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import * as Stream from "effect/Stream"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { storeNow } from "../../backend/time/storeTime.ts"
 import type { Change as StoreChange, CommitId, CommitRecord, KeyChange } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
@@ -18,11 +17,8 @@ import { scheduleEviction } from "../../due/scheduleEviction.ts"
 import { startChanges } from "../../live/startChanges.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
 import type { KeyOf } from "../../schema/Key.ts"
-import { type Bounds, rangeOf } from "../../schema/KeyRange.ts"
-import { type Page, scan } from "../../store/scan.ts"
 import { storeIn } from "../../transaction/engine/StoreKey.ts"
 import type { TxView } from "../../transaction/kernel/TxView.ts"
-import { countWork } from "../../transaction/run/countWork.ts"
 import { despiteOutages } from "../../transaction/run/patiently.ts"
 import type { Collection } from "./Collection.ts"
 import { OnPosition } from "./OnPosition.ts"
@@ -300,57 +296,6 @@ export const entries = <K, V>(
   key: KeyOf<K>,
   options: Options | undefined
 ): Stream.Stream<Change<K, V>, StoreError, any> => stream(base, entriesOf(base, key), options)
-
-/**
- * Streams the items of a map outside a transaction, in pages of one version and one time. By a later time, an item that was
- * renewed since would seem to have expired. So the time is taken before the first page.
- */
-export const pages = <K, V>(
-  base: Collection<V>,
-  key: KeyOf<K>,
-  bounds?: Bounds<K>
-): Stream.Stream<Omit<Snapshot<K, V>, "_tag">, StoreError, any> => {
-  const decoded = ({ entries, version }: Page, startMillis: number) =>
-    despiteOutages(
-      base.store,
-      base.operation("stream", (tx) => {
-        countWork(tx, entries.length)
-        const { keyOf, valueOf } = sourceAt(base, entriesOf(base, key), version)
-        // The second test also schedules the removal.
-        const live = entries.filter(
-          ({ cell, key }) => !(isExpired(cell.value, startMillis) && base.isExpired(tx, cell.value, key))
-        )
-        const values = base.values.convertAll(live, ({ cell, key }) => tryRead(() => valueOf(tx, cell.value, key)))
-        const readable: Array<readonly [K, V]> = []
-        const unreadable: Array<UnreadableEntry<K>> = []
-        for (const [i, value] of values.entries()) {
-          const key = tryRead(() => keyOf(live[i]!.key))
-          const entry = Result.flatMap(key, (key) => Result.map(value, (value) => [key, value] as const))
-          if (Result.isSuccess(entry)) readable.push(entry.success)
-          else unreadable.push({ key: Result.getOrUndefined(key), error: entry.failure })
-        }
-        return { version, entries: readable, unreadable }
-      })
-    )
-  // An invalid bound throws a `StoreError`. Inside an operation, that becomes a typed failure of the stream.
-  const within = despiteOutages(
-    base.store,
-    base.checkedOperation("stream", () => rangeOf(base.items, key, bounds))
-  )
-  return Stream.unwrap(
-    Effect.gen(function* () {
-      const { engine } = yield* storeIn(base.store)
-      const { end, start } = yield* within
-      const startMillis = yield* storeNow(engine.backend)
-      const scanned = scan([{ start, end }], {
-        name: `${base.name}.stream`,
-        backend: engine.patient,
-        past: engine.past
-      })
-      return Stream.mapEffect(scanned, (page) => decoded(page, startMillis))
-    })
-  )
-}
 
 /** Changes of the items of a collection whose keys have no Schema. */
 export const items = <K, V>(

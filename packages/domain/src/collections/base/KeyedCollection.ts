@@ -8,7 +8,7 @@ import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
 import * as Changes from "./Changes.ts"
 import type { Collection } from "./Collection.ts"
 import { follow } from "./follow.ts"
-import { forPages, type RangePage, rangeOperation } from "./inPages.ts"
+import { firstRow, forPages, type RangePart } from "./inPages.ts"
 import * as Items from "./Items.ts"
 
 export class KeyedCollection<K, V> {
@@ -32,20 +32,13 @@ export class KeyedCollection<K, V> {
     return this.key.decode(item.key, this.base.items.length)
   }
 
-  /** Returns one page of the items of a range. */
-  protected range(tx: TxView, range: Range<K> | undefined, page: RangePage): ReadonlyArray<Item> {
-    return page.read(rangeOf(this.base.items, this.key, range), (cells) => Items.liveItems(this.base, tx, cells))
+  /** Returns one part of the items of a range. */
+  protected range(tx: TxView, range: Range<K> | undefined, part: RangePart): ReadonlyArray<Item> {
+    return part.read(rangeOf(this.base.items, this.key, range), (cells) => Items.liveItems(this.base, tx, cells))
   }
 
-  protected keysWithin(label: string, range: Range<K> | undefined) {
-    const run = (tx: TxView, page: RangePage) => this.range(tx, range, page).map((item) => this.keyOf(item))
-    return rangeOperation(this.base, label, run, "checkedOperation")
-  }
-
-  /** A range with the limit 0 has no first item. */
   protected firstItem(tx: TxView, range: Range<K> | undefined): Item | undefined {
-    const { end, limit = Infinity, offset = 0, reverse, start } = rangeOf(this.base.items, this.key, range)
-    return Items.liveItems(this.base, tx, { start, end, limit: Math.min(limit, offset + 1), reverse })[offset]
+    return this.range(tx, range, firstRow)[0]
   }
 
   readonly has = (key: K) =>

@@ -66,39 +66,67 @@ export const forPages = <A, B>(
   })
 }
 
-/** One page of a range. The operation that reads it may run several times. */
-export class RangePage {
-  /** The key of the last row, if more rows may follow. */
+/** What one operation reads of a range. That operation may run several times. */
+export interface RangePart {
+  /** The key of the last row before this part, unless it is the first part. */
+  readonly after?: Key | undefined
+  /** After `read`: the key of the last row, if more rows may follow. */
+  readonly lastKey?: Key | undefined
+  /** Returns the cells of `range` that are this part. */
+  within(range: SelectedRange): Range
+  /** Returns the rows of this part behind the offset. `find` must fill the limit of its range, unless that has no more rows. */
+  read<R extends { readonly key: Key }>(
+    range: SelectedRange,
+    find: (cells: Range) => ReadonlyArray<R>
+  ): ReadonlyArray<R>
+}
+
+/** The first row behind the offset. A range with the limit 0 has none. */
+export const firstRow: RangePart = {
+  within: ({ end, limit = Infinity, offset = 0, reverse, start }) => ({
+    start,
+    end,
+    limit: Math.min(limit, offset + 1),
+    reverse
+  }),
+  read: (range, find) => {
+    const rows = readAroundGaps(firstRow.within(range), range.gaps, find)
+    return range.offset === undefined ? rows : rows.slice(range.offset)
+  }
+}
+
+/** One page of a range. */
+export class RangePage implements RangePart {
   lastKey: Key | undefined = undefined
   /** Whether the call only reads, and returns few of the rows that it passes. `read` sets this for a large offset. */
   discardsRows = false
-  readonly #after: Key | undefined
+  readonly after: Key | undefined
   /** The number of rows in earlier pages. `undefined` in the first try, whose rows are of use only if they are all. */
   readonly #earlierRows: number | undefined
+  readonly #length: number
 
-  constructor(after?: Key, earlierRows?: number) {
-    this.#after = after
+  constructor(after?: Key, earlierRows?: number, length = pageItems) {
+    this.after = after
+    this.#length = length
     this.#earlierRows = earlierRows
   }
 
-  /** Returns the part of `range` that is this page. */
   within({ end, limit = Infinity, reverse, start }: Range): Range {
-    const after = this.#after
+    const { after } = this
     return {
       start: after === undefined || reverse === true ? start : successor(after),
       end: after === undefined || reverse !== true ? end : after,
-      limit: Math.min(pageItems, limit - (this.#earlierRows ?? 0)),
+      limit: Math.min(this.#length, limit - (this.#earlierRows ?? 0)),
       reverse
     }
   }
 
-  /** Returns the rows of this page behind the offset. `find` must fill the limit of its range, unless that has no more rows. */
   read<R extends { readonly key: Key }>(
     range: SelectedRange,
     find: (page: Range) => ReadonlyArray<R>
   ): ReadonlyArray<R> {
     const rows = readAroundGaps(this.within(range), range.gaps, find)
-    const isLast = rows.length < pageItems || range.limit === (this.#earlierRows ?? 0) + pageItems
+    const isLast = rows.length < this.#length || range.limit === (this.#earlierRows ?? 0) + this.#length
     this.lastKey = isLast ? undefined : rows.at(-1)!.key
     this.discardsRows ||= (range.offset ?? 0) >= pageItems
     if (!isLast && this.#earlierRows === undefined) return []

@@ -31,11 +31,11 @@ import type { Value } from "../../core/values/Value.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
 import { type Check, KeyOf } from "../../schema/Key.ts"
 import { hasOrder } from "../../schema/keyOrder.ts"
-import { type Bounds, type Range, rangeOf } from "../../schema/KeyRange.ts"
+import type { Range } from "../../schema/KeyRange.ts"
 import type { Migration } from "../../schema/SchemaRegistry.ts"
 import type { Store } from "../../store/Store.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
-import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
+import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { committedVersion, hasVersion } from "../../transaction/run/ownWrites.ts"
 import { transact } from "../../transaction/run/runTransaction.ts"
 import {
@@ -56,19 +56,19 @@ import { indexHandle } from "./indexReads.ts"
 import { IndexUpkeep } from "./indexUpkeep.ts"
 import { failIfMissing } from "./KeyNotFound.ts"
 import { type Declarations, MapIndexes } from "./MapIndexes.ts"
+import { mapSource } from "./mapSource.ts"
 import type {
   DMap,
   IndexOf,
   IndexOptions,
   Keyed,
   MapTotal,
-  PageOptions,
+  RangeReads,
   StoredIndex,
   TotalOptions,
   Versioned
 } from "./MapTypes.ts"
-import { planPage } from "./pages.ts"
-import { streamEntries } from "./streamEntries.ts"
+import { rangeReads } from "./rangeReads.ts"
 import { totalHandle } from "./totalReads.ts"
 
 export type {
@@ -78,6 +78,7 @@ export type {
   MapTotal,
   Page,
   PageOptions,
+  RangeReads,
   StoredIndex,
   Total,
   TotalOptions,
@@ -310,7 +311,7 @@ const build = <K, V>(name: string, options: MakeOptions<any, any, any>, declared
   const evict = Items.evictionOf(base)
   const indexes = new MapIndexes(base, key, declared)
   const { store, value } = options
-  const map = new Impl<K, V>(base, key, indexes)
+  const map = Object.assign(new Impl<K, V>(base, key, indexes), rangeReads(mapSource(base, key)))
   return {
     map: Description.withDescription(map, {
       kind: "DMap",
@@ -328,7 +329,7 @@ const build = <K, V>(name: string, options: MakeOptions<any, any, any>, declared
 
 type Base<V> = CollectionOf<V>
 
-class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
+class Impl<K, V> extends KeyedCollection<K, V> implements Omit<DMap<K, V, any>, keyof RangeReads<K, K, V>> {
   readonly #indexes: MapIndexes<K, V>
 
   constructor(base: Base<V>, key: KeyOf<K>, indexes: MapIndexes<K, V>) {
@@ -497,28 +498,6 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
       this.base.write(tx, cellKey, stored, next, expiry)
     })
 
-  #valuesOf(tx: TxView, items: ReadonlyArray<Item>): ReadonlyArray<V> {
-    return this.base.values.convertAll(items, (item) => this.base.values.decode(tx, item.value, item.key))
-  }
-
-  #entriesOf(tx: TxView, items: ReadonlyArray<Item>): ReadonlyArray<readonly [K, V]> {
-    const values = this.#valuesOf(tx, items)
-    return items.map((item, i) => [this.keyOf(item), values[i]!] as const)
-  }
-
-  readonly entries = (range?: Range<K>) =>
-    rangeOperation(this.base, "entries", (tx, page) => this.#entriesOf(tx, this.range(tx, range, page)))
-
-  readonly page = (options: PageOptions<K>) => {
-    const { base } = this
-    return base.operation("page", (tx) => {
-      const source = { label: `map ${JSON.stringify(base.name)}`, prefix: base.items }
-      const { cells, pageOf } = planPage(source, rangeOf(base.items, this.key, options), options)
-      const page = pageOf(Items.liveItems(base, tx, cells))
-      return { ...page, entries: this.#entriesOf(tx, page.entries) }
-    })
-  }
-
   readonly results = (range?: Range<K>) =>
     rangeOperation(this.base, "results", (tx, page) => {
       const items = this.range(tx, range, page)
@@ -528,32 +507,23 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
       return items.map((item, i) => [this.keyOf(item), read[i]!] as const)
     })
 
-  readonly keys = (range?: Range<K>) => this.keysWithin("keys", range)
-
-  readonly values = (range?: Range<K>) =>
-    rangeOperation(this.base, "values", (tx, page) => this.#valuesOf(tx, this.range(tx, range, page)))
-
-  #first(tx: TxView, range: Range<K> | undefined, take: boolean): Option.Option<readonly [K, V]> {
+  #takeFirst(tx: TxView, range: Range<K> | undefined): Option.Option<readonly [K, V]> {
     const item = this.firstItem(tx, range)
     if (item === undefined) return Option.none()
     const value = this.base.values.decode(tx, item.value, item.key)
-    if (take) this.base.remove(tx, item.key, item.value)
+    this.base.remove(tx, item.key, item.value)
     return Option.some([this.keyOf(item), value] as const)
   }
-
-  readonly first = (range?: Range<K>) => this.base.operation("first", (tx) => this.#first(tx, range, false))
 
   readonly takeFirst = (range?: Range<K>) =>
     unlessUndefined(
       "takeFirst",
       range,
       boundFields,
-      this.base.operation("takeFirst", (tx) => this.#first(tx, range, true))
+      this.base.operation("takeFirst", (tx) => this.#takeFirst(tx, range))
     )
 
   get clear() {
     return Items.clear(this.base, (tx) => this.#indexes.clear(tx))
   }
-
-  readonly stream = (range?: Bounds<K>) => streamEntries(this.base, this.key, range)
 }

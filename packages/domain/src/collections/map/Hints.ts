@@ -38,6 +38,8 @@ export const setHint = (
 
 /** The hints of a generation that this process uses. */
 export class Hints {
+  /** The suffix of an entry follows it. */
+  readonly prefix: Key
   readonly #base: Collection<any>
   readonly #generation: Generation
   readonly #records: IndexRecords
@@ -47,6 +49,7 @@ export class Hints {
   #wasNeeded = false
 
   constructor(base: Collection<any>, generation: Generation, cells: Key) {
+    this.prefix = cellPrefix(base.meta, "hint", generation)
     this.#base = base
     this.#generation = generation
     this.#records = new IndexRecords(base)

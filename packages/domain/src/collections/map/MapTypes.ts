@@ -57,6 +57,167 @@ export interface Page<out A> {
 }
 
 /**
+ * Reads a range of entries: of a map in the order of their keys, or of an index in the order of their index keys. `I` is the
+ * type of the keys that give the order. Without a range, each method reads all entries.
+ *
+ * In an index, entries with equal index keys are in the order of their own keys, and an entry with several index keys occurs
+ * several times. `after` skips all entries with that index key, so use `page` or `stream` to read in parts.
+ *
+ * - Errors: those of {@link DMap}, or of {@link MapIndex}. `InvalidInput` for a bound that does not fit the keys.
+ * - Conflicts: in a map, writers in the range, up to the last key read. In an index, writers that add or remove an index key
+ *   there, and writers of the entries returned.
+ */
+export interface RangeReads<in out I, in out K, in out V, out R = Store> {
+  /**
+   * Returns the entries in order. Later changes do not affect the result.
+   *
+   * - Cost: 1 range of `offset` + `limit` cells, with all its entries in memory. In an index, also 1 read per entry returned.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { DMap, Store } from "@weft/domain"
+   *
+   * const sales = DMap.make("sales", { key: Schema.String, value: Schema.Int })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* sales.setMany(Object.entries({ "2026-01-31": 4, "2026-02-01": 7, "2026-03-01": 2 }))
+   *   console.log(yield* sales.entries({ from: "2026-02-01", until: "2026-03-01" })) // => [ [ '2026-02-01', 7 ] ]
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
+   */
+  readonly entries: (range?: Range<I>) => Effect.Effect<ReadonlyArray<readonly [K, V]>, StoreError, R>
+  /**
+   * Returns the values of the entries that `entries` would return.
+   *
+   * - Cost: as `entries`.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { DMap, Store } from "@weft/domain"
+   *
+   * const news = DMap.make("news", { key: Schema.Int, value: Schema.String })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* news.setMany([[1, "We open"], [2, "New teas"], [3, "Summer sale"]])
+   *   console.log(yield* news.values({ reverse: true, limit: 2 })) // => [ 'Summer sale', 'New teas' ]
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
+   */
+  readonly values: (range?: Range<I>) => Effect.Effect<ReadonlyArray<V>, StoreError, R>
+  /**
+   * Returns the keys of the entries that `entries` would return. These are keys of the map, also in an index. Does not decode
+   * the values.
+   *
+   * - Conflicts: in a map, as `entries`. In an index, writers that add or remove an index key in the range, up to the last key
+   *   read. Also those that change the map's first expiry time.
+   * - Cost: 1 range of `offset` + `limit` cells. An index reads their entries only while an expired one awaits its removal, or
+   *   if a process without the index has changed them.
+   */
+  readonly keys: (range?: Range<I>) => Effect.Effect<ReadonlyArray<K>, StoreError, R>
+  /**
+   * Returns the first entry that `entries` would return, or `None`. With `reverse`, that is the highest one.
+   *
+   * - Cost: 1 range of `offset` + 1 cells. In an index, also 1 read.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Option, Schema } from "effect"
+   * import { DMap, Store } from "@weft/domain"
+   *
+   * const scores = DMap.indexed("scores", {
+   *   key: Schema.String,
+   *   value: Schema.Int,
+   *   indexes: { points: { key: Schema.Int, of: (points) => [points] } }
+   * })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* scores.setMany(Object.entries({ ada: 40, bob: 70, eve: 55 }))
+   *   console.log(Option.getOrNull(yield* scores.by.points.first({ reverse: true }))) // => [ 'bob', 70 ]
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
+   */
+  readonly first: (range?: Range<I>) => Effect.Effect<Option.Option<readonly [K, V]>, StoreError, R>
+  /**
+   * Returns how many entries `entries` would return. Pass a `limit` to count only so far, as for "99+".
+   *
+   * - Errors: as a report with `readOnly`, `LimitExceeded` if others replace more than `maxSnapshotBytes` of the map meanwhile.
+   *   Inside a transaction without `readOnly`, it goes on if the counted cells are unchanged.
+   * - Conflicts: as `keys`.
+   * - Cost: as `keys`, so it grows with the count. `size` and totals count at a fixed cost. It needs memory for a few pages. Only
+   *   inside a transaction without `readOnly`, each cell stays in the read set: about 170 bytes in an index, and the entry in a map.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { DMap, Store } from "@weft/domain"
+   *
+   * const posts = DMap.indexed("posts", {
+   *   key: Schema.Int,
+   *   value: Schema.Struct({ tags: Schema.Array(Schema.String) }),
+   *   indexes: { tag: { fields: ["tags"] } }
+   * })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* posts.setMany([[1, { tags: ["tea"] }], [2, { tags: ["rum"] }], [3, { tags: ["rum", "tea"] }]])
+   *   console.log(yield* posts.by.tag.count({ equals: "tea" })) // => 2
+   *   console.log(yield* posts.by.tag.keys({ equals: "tea", offset: 1 })) // => [ 3 ]
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
+   */
+  readonly count: (range?: Range<I>) => Effect.Effect<number, StoreError, R>
+  /**
+   * Returns one page of `entries`. A page may end among equal index keys. While others write, paging returns each entry once
+   * for each key that it has all the time.
+   *
+   * - Errors: `InvalidInput` for a cursor of another map or index, or from before a change that built the index anew.
+   * - Conflicts: as `entries`, for the page and the next entry.
+   * - Cost: reads `limit` + 1 entries, or the entries up to `untilCursor`.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { DMap, Store } from "@weft/domain"
+   *
+   * const orders = DMap.make("orders", { key: Schema.Int, value: Schema.String })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* orders.setMany([[1, "tea"], [2, "rum"], [3, "jam"]])
+   *   const first = yield* orders.page({ limit: 2 })
+   *   console.log(first.entries) // => [ [ 1, 'tea' ], [ 2, 'rum' ] ]
+   *   // A cursor is a string, so a client can send it back with its next request.
+   *   const second = yield* orders.page({ limit: 2, cursor: first.next })
+   *   console.log(second.entries, second.next) // => [ [ 3, 'jam' ] ] undefined
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
+   */
+  readonly page: (options: PageOptions<I>) => Effect.Effect<Page<readonly [K, V]>, StoreError, R>
+  /**
+   * Streams what `entries` would return when the stream starts, whatever others write meanwhile. For ranges that are too large
+   * for `entries`. Needs memory for about 1,000 entries. An entry that expires after the stream has begun is still in it.
+   *
+   * Inside a transaction, it has the transaction's earlier writes, and none of those made while it runs. The transaction keeps
+   * the entries in its read set.
+   *
+   * - Errors: `LimitExceeded` if others replace more than `maxSnapshotBytes` meanwhile. For a map, only what is still ahead counts.
+   * - Conflicts: none outside a transaction. Inside, as `entries`, for the pages that it has read.
+   * - Cost: as `entries`, for each page. Outside a transaction, it also reads the changes that commit meanwhile.
+   */
+  readonly stream: (range?: Range<I>) => Stream.Stream<readonly [K, V], StoreError, R>
+}
+
+/**
  * A map in a store. Each method is a transaction, or joins the one that it runs in.
  *
  * An interrupted write may or may not have happened. For a time limit, use `Tx.transactWith({ timeout })`, which
@@ -69,7 +230,7 @@ export interface Page<out A> {
  *   that this process can't decode fails with `Undecodable`, unless the operation says otherwise. A write fails with
  *   `NotUnique` if another entry has its key in a unique index.
  */
-export interface DMap<in out K, in out V, out R = Store> {
+export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K, V, R> {
   readonly name: string
   /**
    * Returns the value, or `None` if it is absent or expired.
@@ -315,28 +476,6 @@ export interface DMap<in out K, in out V, out R = Store> {
     options?: SetOptions
   ) => Effect.Effect<void, StoreError, R>
   /**
-   * Returns the entries in key order. Later changes do not affect the result.
-   *
-   * - Conflicts: writers in the range, up to the last key returned.
-   * - Cost: 1 range, with all its entries in memory.
-   *
-   * @example
-   * ```ts run
-   * import { Effect, Schema } from "effect"
-   * import { DMap, Store } from "@weft/domain"
-   *
-   * const sales = DMap.make("sales", { key: Schema.String, value: Schema.Int })
-   *
-   * const program = Effect.gen(function* () {
-   *   yield* sales.setMany(Object.entries({ "2026-01-31": 4, "2026-02-01": 7, "2026-03-01": 2 }))
-   *   console.log(yield* sales.entries({ from: "2026-02-01", until: "2026-03-01" })) // => [ [ '2026-02-01', 7 ] ]
-   * })
-   *
-   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
-   * ```
-   */
-  readonly entries: (range?: Range<K>) => Effect.Effect<ReadonlyArray<readonly [K, V]>, StoreError, R>
-  /**
    * Returns the entries like `entries`, but if this process cannot read a value, only that value is a failure.
    *
    * - Conflicts: writers in the range, up to the last key returned.
@@ -345,71 +484,6 @@ export interface DMap<in out K, in out V, out R = Store> {
   readonly results: (
     range?: Range<K>
   ) => Effect.Effect<ReadonlyArray<readonly [K, Result.Result<V, StoreError>]>, StoreError, R>
-  /**
-   * Returns one page of entries in key order. While others write, paging returns each entry once that is there all the
-   * time.
-   *
-   * - Errors: `InvalidInput` for a cursor of another map.
-   * - Conflicts: writers within the page, up to the next entry.
-   * - Cost: 1 range of `limit` + 1 entries, or of the entries up to `untilCursor`.
-   *
-   * @example
-   * ```ts run
-   * import { Effect, Schema } from "effect"
-   * import { DMap, Store } from "@weft/domain"
-   *
-   * const orders = DMap.make("orders", { key: Schema.Int, value: Schema.String })
-   *
-   * const program = Effect.gen(function* () {
-   *   yield* orders.setMany([[1, "tea"], [2, "rum"], [3, "jam"]])
-   *   const first = yield* orders.page({ limit: 2 })
-   *   console.log(first.entries) // => [ [ 1, 'tea' ], [ 2, 'rum' ] ]
-   *   // A cursor is a string, so a client can send it back with its next request.
-   *   const second = yield* orders.page({ limit: 2, cursor: first.next })
-   *   console.log(second.entries, second.next) // => [ [ 3, 'jam' ] ] undefined
-   * })
-   *
-   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
-   * ```
-   */
-  readonly page: (options: PageOptions<K>) => Effect.Effect<Page<readonly [K, V]>, StoreError, R>
-  /**
-   * Returns the keys in order. Does not decode the values.
-   *
-   * - Conflicts: writers in the range, up to the last key returned.
-   * - Cost: 1 range, as for `entries`.
-   */
-  readonly keys: (range?: Range<K>) => Effect.Effect<ReadonlyArray<K>, StoreError, R>
-  /**
-   * Returns the values in key order.
-   *
-   * - Conflicts: writers in the range, up to the last key returned.
-   * - Cost: 1 range, with all its entries in memory.
-   *
-   * @example
-   * ```ts run
-   * import { Effect, Schema } from "effect"
-   * import { DMap, Store } from "@weft/domain"
-   *
-   * const news = DMap.make("news", { key: Schema.Int, value: Schema.String })
-   *
-   * const program = Effect.gen(function* () {
-   *   yield* news.setMany([[1, "We open"], [2, "New teas"], [3, "Summer sale"]])
-   *   console.log(yield* news.values({ reverse: true, limit: 2 })) // => [ 'Summer sale', 'New teas' ]
-   * })
-   *
-   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
-   * ```
-   */
-  readonly values: (range?: Range<K>) => Effect.Effect<ReadonlyArray<V>, StoreError, R>
-  /**
-   * Returns the entry with the lowest key of the range, or the highest if `reverse` is set. Returns `None` if the range
-   * is empty.
-   *
-   * - Conflicts: writers in the range, up to the last key returned.
-   * - Cost: 1 range of 1 entry.
-   */
-  readonly first: (range?: Range<K>) => Effect.Effect<Option.Option<readonly [K, V]>, StoreError, R>
   /**
    * Removes the entry that `first` finds, and returns it. Returns `None` if the range is empty, and does not wait.
    *
@@ -479,17 +553,6 @@ export interface DMap<in out K, in out V, out R = Store> {
    * - Cost: 2 writes per entry.
    */
   readonly evictExpired: (limit?: number) => Effect.Effect<number, StoreError, R>
-  /**
-   * Streams the entries in key order, all of one version, whatever others write meanwhile. For maps that are too large
-   * for `entries`. Needs memory for about 1,000 entries. An entry that expires after the stream has begun is still in it.
-   *
-   * Inside a transaction, it returns what `entries` would return when the stream starts. So it has the transaction's
-   * earlier writes, and none of those made while it runs. The transaction keeps the entries in its read set.
-   *
-   * - Conflicts: none outside a transaction. Inside, writers in the pages that it has read.
-   * - Cost: 1 range per page. Outside a transaction, it also reads the changes that commit meanwhile.
-   */
-  readonly stream: (range?: Bounds<K>) => Stream.Stream<readonly [K, V], StoreError, R>
   /**
    * Streams every change in commit order, from now on or after a version.
    *
@@ -577,8 +640,7 @@ export interface IndexOptions<D, K, V> {
 }
 
 /**
- * Finds the entries of a map by something that their values contain. Entries with equal index keys are in the order of
- * their own keys.
+ * Finds the entries of a map by something that their values contain. It reads ranges as a map does ({@link RangeReads}).
  *
  * A read never misses an entry. It fails with `Undecodable` if this process cannot index an entry that may belong to
  * the result, and with `SchemaMismatch` if it finds that `of` has changed without a new `version`. If the index is not
@@ -588,7 +650,7 @@ export interface IndexOptions<D, K, V> {
  *
  * - Errors: those of `DMap`, and the ones above.
  */
-export interface MapIndex<in out I, in out K, in out V, out R = Store> {
+export interface MapIndex<in out I, in out K, in out V, out R = Store> extends RangeReads<I, K, V, R> {
   /**
    * Returns the entries with this index key.
    *
@@ -616,72 +678,6 @@ export interface MapIndex<in out I, in out K, in out V, out R = Store> {
    */
   readonly get: (key: I) => Effect.Effect<ReadonlyArray<readonly [K, V]>, StoreError, R>
   /**
-   * Returns entries in the order of their index keys. An entry with several of them occurs several times. `after` skips
-   * all entries with that index key, so use `page` or `offset` to read in parts.
-   *
-   * - Conflicts: writers that add or remove an index key in the range, and writers of the entries returned.
-   * - Cost: 1 range of `offset` + `limit` index cells, and 1 read per entry returned.
-   *
-   * @example
-   * ```ts run
-   * import { Effect, Schema } from "effect"
-   * import { DMap, Store } from "@weft/domain"
-   *
-   * const scores = DMap.indexed("scores", {
-   *   key: Schema.String,
-   *   value: Schema.Int,
-   *   indexes: { points: { key: Schema.Int, of: (points) => [points] } }
-   * })
-   *
-   * const program = Effect.gen(function* () {
-   *   yield* scores.setMany(Object.entries({ ada: 40, bob: 70, eve: 55 }))
-   *   console.log(yield* scores.by.points.entries({ reverse: true, limit: 2 })) // => [ [ 'bob', 70 ], [ 'eve', 55 ] ]
-   * })
-   *
-   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
-   * ```
-   */
-  readonly entries: (range?: Range<I>) => Effect.Effect<ReadonlyArray<readonly [K, V]>, StoreError, R>
-  /**
-   * Returns the keys of the entries that `entries` would return. Does not decode the values.
-   *
-   * - Conflicts: writers that add or remove an index key in the range, up to the last key returned. Also those that change
-   *   the map's first expiry time.
-   * - Cost: 1 range of `offset` + `limit` index cells. It reads their entries only while an expired one awaits its removal,
-   *   or if a process without the index has changed them.
-   */
-  readonly keys: (range?: Range<I>) => Effect.Effect<ReadonlyArray<K>, StoreError, R>
-  /**
-   * Returns how many entries `entries` would return. Pass a `limit` to count only so far, as for "99+".
-   *
-   * - Errors: as a report with `readOnly`, `LimitExceeded` if others replace more than `maxSnapshotBytes` of the map meanwhile.
-   *   Inside a transaction without `readOnly`, it goes on if the counted cells are unchanged.
-   * - Conflicts: as `keys`.
-   * - Cost: as `keys`, so it grows with the count. A total counts at a fixed cost. It needs memory for a few pages. Only inside
-   *   a transaction without `readOnly`, each index cell stays in the read set, with about 170 bytes.
-   *
-   * @example
-   * ```ts run
-   * import { Effect, Schema } from "effect"
-   * import { DMap, Store } from "@weft/domain"
-   *
-   * const posts = DMap.indexed("posts", {
-   *   key: Schema.Int,
-   *   value: Schema.Struct({ tags: Schema.Array(Schema.String) }),
-   *   indexes: { tag: { fields: ["tags"] } }
-   * })
-   *
-   * const program = Effect.gen(function* () {
-   *   yield* posts.setMany([[1, { tags: ["tea"] }], [2, { tags: ["rum"] }], [3, { tags: ["rum", "tea"] }]])
-   *   console.log(yield* posts.by.tag.count({ equals: "tea" })) // => 2
-   *   console.log(yield* posts.by.tag.keys({ equals: "tea", offset: 1 })) // => [ 3 ]
-   * })
-   *
-   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
-   * ```
-   */
-  readonly count: (range?: Range<I>) => Effect.Effect<number, StoreError, R>
-  /**
    * Removes the entries with an index key within bounds, such as `{ equals: "ada" }`, and returns how many.
    *
    * Inside a transaction it removes all or none, and the limits of a commit apply. Outside, and over RPC, it removes up to
@@ -702,37 +698,6 @@ export interface MapIndex<in out I, in out K, in out V, out R = Store> {
   readonly results: (
     range?: Range<I>
   ) => Effect.Effect<ReadonlyArray<readonly [K, Result.Result<V, StoreError>]>, StoreError, R>
-  /**
-   * Returns one page of `entries`. A page may end among equal index keys. While others write, paging returns each entry
-   * once for each index key that it has all the time. Fails with `InvalidInput` for a cursor of another index, or from
-   * before a change that built this one anew.
-   *
-   * - Conflicts: as `entries`, for the page and the next entry.
-   * - Cost: reads `limit` + 1 entries, or the entries up to `untilCursor`.
-   *
-   * @example
-   * ```ts run
-   * import { Effect, Schema } from "effect"
-   * import { DMap, Store } from "@weft/domain"
-   *
-   * const scores = DMap.indexed("scores", {
-   *   key: Schema.String,
-   *   value: Schema.Int,
-   *   indexes: { points: { key: Schema.Int, of: (points) => [points] } }
-   * })
-   *
-   * const program = Effect.gen(function* () {
-   *   yield* scores.setMany(Object.entries({ ada: 40, bob: 70, eve: 55 }))
-   *   const first = yield* scores.by.points.page({ reverse: true, limit: 2 })
-   *   console.log(first.entries) // => [ [ 'bob', 70 ], [ 'eve', 55 ] ]
-   *   const second = yield* scores.by.points.page({ reverse: true, limit: 2, cursor: first.next })
-   *   console.log(second.entries) // => [ [ 'ada', 40 ] ]
-   * })
-   *
-   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
-   * ```
-   */
-  readonly page: (options: PageOptions<I>) => Effect.Effect<Page<readonly [K, V]>, StoreError, R>
   /**
    * Streams a `Snapshot` of the entries with an index key in a range, each once, then how they change. An entry that
    * enters the range is `Added`. One that leaves it or expires is `Deleted`. A slow consumer gets one difference for

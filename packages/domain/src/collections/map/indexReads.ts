@@ -2,7 +2,7 @@
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
-import { invalidInput, isDenial } from "../../backend/errors.ts"
+import { invalidInput, isDenial, unavailable } from "../../backend/errors.ts"
 import { ifBounded } from "../../backend/selections.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
@@ -14,8 +14,9 @@ import { type Range, readAroundGaps, type SelectedRange } from "../../schema/Key
 import type { TxView } from "../../transaction/kernel/TxView.ts"
 import { attemptOf, transact } from "../../transaction/run/runTransaction.ts"
 import { outdatedIndex } from "../base/Collection.ts"
-import { countInPages, inPages, type RangePage } from "../base/inPages.ts"
+import { inPages, type RangePart } from "../base/inPages.ts"
 import { removeByIndex, removeFirstByIndex } from "../base/removeByKeys.ts"
+import { decodeEntries, type EntrySource } from "./EntrySource.ts"
 import { followIndex, type Row } from "./followIndex.ts"
 import { holdersOf, type IndexCells, type Match } from "./IndexCells.ts"
 import { catchUp, firstNotes, maxIndexWrites, mayBelongTo, type UnreadableEntry } from "./indexEntries.ts"
@@ -24,6 +25,7 @@ import type { MapIndexes } from "./MapIndexes.ts"
 import type { DMap, MapIndex, UniqueIndex } from "./MapTypes.ts"
 import { selectCells } from "./nullGaps.ts"
 import { planPage } from "./pages.ts"
+import { rangeReads } from "./rangeReads.ts"
 
 /**
  * A read inside a transaction indexes changed entries only in memory, and undoes these writes afterwards. If that needs
@@ -43,7 +45,7 @@ const mayRead = (plan: Plan, cell: Key): boolean =>
 /** The plan for one page of a range. */
 interface PagePlan {
   readonly range: SelectedRange
-  readonly page: RangePage
+  readonly page: RangePart
   readonly cells: CellRange
   readonly further: ReadonlyArray<CellRange>
 }
@@ -127,7 +129,7 @@ const readPage = <K, V, A>(
   label: string,
   cellsOf: (index: IndexCells<K, V>) => SelectedRange,
   run: (reading: Reading<K, V>) => A,
-  page: RangePage
+  page: RangePart
 ): Effect.Effect<A, StoreError, any> => {
   const planOf = (index: IndexCells<K, V>): PagePlan => {
     const range = cellsOf(index)
@@ -177,6 +179,49 @@ const uniqueCellOf = (index: IndexCells<any, any>, key: unknown): Key => {
   )
 }
 
+const itemsOf = (matches: ReadonlyArray<Match>) => matches.map(({ item }) => item)
+
+const builtAnew = ({ label }: IndexCells<any, any>): StoreError =>
+  unavailable(
+    `The ${label} was dropped and built anew, so this stream can't go on. Nothing was written. Start it again`,
+    {
+      code: "SnapshotLost"
+    }
+  )
+
+/** The entries of a map in the order of an index. */
+const indexSource = <K, V>(indexes: MapIndexes<K, V>, name: string): EntrySource<any, K, V> => ({
+  base: indexes.base,
+  key: indexes.key,
+  labelOf: (operation) => `${name}.${operation}`,
+  readItems: (label, range, part, use) => {
+    const cellsOf = (index: IndexCells<K, V>) => {
+      if (label === "stream" && part.after?.startsWith(index.cells) === false) throw builtAnew(index)
+      return selectCells(index, range)
+    }
+    return readPage(indexes, name, label, cellsOf, (reading) => use(reading.tx, itemsOf(matchesOf(reading))), part)
+  },
+  readKeys: (label, range, part, use) => {
+    const run = (reading: Reading<K, V>) => use(rowsOf(reading).map(({ cellKey }) => cellKey))
+    return readPage(indexes, name, label, (index) => selectCells(index, range), run, part)
+  },
+  readPage: (options, use) => {
+    const planOf = (index: IndexCells<K, V>) => {
+      const range = selectCells(index, options)
+      return { ...planPage({ label: index.label, prefix: index.cells }, range, options), gaps: range.gaps }
+    }
+    return read(indexes, name, "page", planOf, ({ index, plan, tx }) => {
+      const page = plan.pageOf(readAroundGaps(plan.cells, plan.gaps, (cells) => index.matches(tx, cells)))
+      return use(tx, { ...page, entries: itemsOf(page.entries) })
+    })
+  },
+  cellsOf: (tx) => {
+    const { base } = indexes
+    const { cells, changedEntries, flawedEntries, hints, marks } = indexes.ready(tx, name)
+    return [base.items, base.index, cells, changedEntries, flawedEntries, hints.prefix, marks].map(rangeWithin)
+  }
+})
+
 /** Makes the handle of an index. */
 export const indexHandle = <K, V>(
   map: DMap<K, V, any>,
@@ -186,10 +231,9 @@ export const indexHandle = <K, V>(
 ): MapIndex<any, K, V, any> | UniqueIndex<any, K, V, any> => {
   const { base, key } = indexes
   const keyOf = (cellKey: string) => key.decode(cellKey, base.items.length)
-  const entriesOf = (tx: TxView, matches: ReadonlyArray<Match>) =>
-    matches.map(({ item }) => [keyOf(item.key), base.values.decode(tx, item.value, item.key)] as const)
+  const source = indexSource(indexes, name)
+  const entriesOf = (tx: TxView, matches: ReadonlyArray<Match>) => decodeEntries(source, tx, itemsOf(matches))
   const entries = (reading: Reading<K, V>) => entriesOf(reading.tx, matchesOf(reading))
-  const keys = (reading: Reading<K, V>) => rowsOf(reading).map(({ cellKey }) => keyOf(cellKey))
   /**
    * Returns the entries as rows, each with the key of its cell in the map. An entry with several index keys in the
    * range occurs several times.
@@ -214,10 +258,8 @@ export const indexHandle = <K, V>(
   const results = (reading: Reading<K, V>) => rows(reading).map(([, { key, value }]) => [key, value] as const)
   const within = (range: Range<any> | undefined) => (index: IndexCells<K, V>) => selectCells(index, range)
   const handle: MapIndex<any, K, V, any> = {
+    ...rangeReads(source),
     get: (at) => readRange(indexes, name, "get", (index) => rangeWithin(index.key.encode(index.cells, at)), entries),
-    keys: (range) => readRange(indexes, name, "keys", within(range), keys),
-    count: (range) =>
-      countInPages(base, `${name}.count`, (page) => readPage(indexes, name, "count", within(range), rowsOf, page)),
     removeRange: (bounds) => {
       const atomically = <A>(body: Effect.Effect<A, StoreError, any>) =>
         transact(body, base.store, { label: `${base.name}.${name}.removeRange` })
@@ -227,21 +269,10 @@ export const indexHandle = <K, V>(
         Effect.withFiber((fiber) => (attemptOf(fiber) === undefined ? steps : atomically(steps)))
       )
     },
-    entries: (range) => readRange(indexes, name, "entries", within(range), entries),
     results: (range) => readRange(indexes, name, "results", within(range), results),
     follow: (range) => {
       const readRows = Effect.map(readRange(indexes, name, "follow", within(range), rows), (all) => new Map(all))
       return followIndex(readRows, base.store, `${base.name}.${name}.follow`)
-    },
-    page: (options) => {
-      const planOf = (index: IndexCells<K, V>) => {
-        const range = selectCells(index, options)
-        return { ...planPage({ label: index.label, prefix: index.cells }, range, options), gaps: range.gaps }
-      }
-      return read(indexes, name, "page", planOf, ({ index, plan, tx }) => {
-        const page = plan.pageOf(readAroundGaps(plan.cells, plan.gaps, (cells) => index.matches(tx, cells)))
-        return { ...page, entries: entriesOf(tx, page.entries) }
-      })
     }
   }
   if (!isUnique) return handle

@@ -19,12 +19,13 @@ export const selectCells = (index: IndexCells<any, any>, range: Range<unknown> |
   const selected = rangeOf(cells, key, range)
   if (range === undefined || nullableFields.length === 0) return selected
   const encodeAll = (bounds: ReadonlyArray<unknown>) =>
-    bounds.flatMap((bound) => (bound === undefined ? [] : [key.encode(cells, bound)]))
+    bounds.flatMap((bound) => (bound === undefined ? [] : [key.encodeBound(cells, bound)]))
   const nullsBelow = (bound: Key): ReadonlyArray<Key> => {
-    // The cast is right, because only an index of several fields has nullable ones.
-    const parts = decodePart(bound, cells.length).part as ReadonlyArray<Part>
+    // A bound with only the first fields lacks the byte that ends a tuple. The cast is right, because only an index of several
+    // fields has nullable ones.
+    const parts = decodePart(`${bound}\0`, cells.length).part as ReadonlyArray<Part>
     return nullableFields.flatMap((i) =>
-      parts[i] === null ? [] : [cells + encodeTuplePrefix([...parts.slice(0, i), null])]
+      i >= parts.length || parts[i] === null ? [] : [cells + encodeTuplePrefix([...parts.slice(0, i), null])]
     )
   }
   const lowerBounds = encodeAll([range.from, range.after])

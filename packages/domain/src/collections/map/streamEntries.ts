@@ -1,48 +1,114 @@
-/** `stream` of a map. Outside a transaction it scans the store. Inside, it reads its pages through the attempt. */
+/**
+ * `stream` of a map or an index. It reads its first page as `entries` does. If more follow, it keeps the state of that page
+ * readable: inside a transaction by a copy of the earlier writes, and outside by holding the version.
+ */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
+import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
+import { hasCode, isTransient } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { successor } from "../../core/keys/Key.ts"
-import type { KeyOf } from "../../schema/Key.ts"
-import { type Bounds, rangeOf } from "../../schema/KeyRange.ts"
+import { channelsOfReads } from "../../core/keys/Channels.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import type { Range } from "../../schema/KeyRange.ts"
 import { pageItems } from "../../store/scan.ts"
 import { StepLimit } from "../../store/StepLimit.ts"
-import { FrozenRange } from "../../transaction/kernel/FrozenRange.ts"
-import { attemptOf } from "../../transaction/run/currentAttempt.ts"
-import * as Changes from "../base/Changes.ts"
-import type { Collection } from "../base/Collection.ts"
+import { storeIn } from "../../transaction/engine/StoreKey.ts"
+import { FrozenRanges } from "../../transaction/kernel/FrozenRanges.ts"
+import type { Item, TxView } from "../../transaction/kernel/TxView.ts"
+import { despiteOutages } from "../../transaction/run/patiently.ts"
+import { attemptOf, transact } from "../../transaction/run/runTransaction.ts"
+import { RangePage } from "../base/inPages.ts"
+import { decodeEntries, type EntrySource } from "./EntrySource.ts"
 
 type Entries<K, V> = Stream.Stream<readonly [K, V], StoreError, any>
 
-export const streamEntries = <K, V>(base: Collection<V>, key: KeyOf<K>, bounds: Bounds<K> | undefined): Entries<K, V> =>
+/** Runs the read of a page. */
+type Runner = <A>(read: Effect.Effect<A, StoreError, any>) => Effect.Effect<A, StoreError, any>
+
+/** How a stream keeps the state that its first page has seen. */
+interface Keeper<State> {
+  readonly runFirst: Runner
+  /** Called by the operation of the first page. That may run again, so this must have no effect. */
+  readonly stateOf: (tx: TxView) => State
+  /** Returns the runner of the later pages. */
+  readonly keep: (state: State) => Effect.Effect<Runner, StoreError, Scope.Scope | any>
+}
+
+/** Where a page begins: behind a key, and behind so many rows. */
+interface Position {
+  readonly after: Key | undefined
+  readonly rows: number
+}
+
+export const streamEntries = <I, K, V>(source: EntrySource<I, K, V>, range: Range<I> | undefined): Entries<K, V> =>
   Stream.unwrap(
-    Effect.withFiber((fiber) => Effect.succeed((attemptOf(fiber) === undefined ? outside : inside)(base, key, bounds)))
+    Effect.withFiber((fiber) => {
+      if (attemptOf(fiber) !== undefined) return Effect.succeed(pages(source, range, inside(source, range)))
+      return Effect.succeed(source.scan?.(range) ?? pages(source, range, outside(source, range)))
+    })
   )
 
-const outside = <K, V>(base: Collection<V>, key: KeyOf<K>, bounds: Bounds<K> | undefined): Entries<K, V> =>
-  Changes.pages(base, key, bounds).pipe(
-    Stream.mapEffect(({ entries, unreadable: [first] }) =>
-      first === undefined ? Effect.succeed(entries) : Effect.fail(first.error)
-    ),
-    Stream.flattenIterable
-  )
-
-const inside = <K, V>(base: Collection<V>, key: KeyOf<K>, bounds: Bounds<K> | undefined): Entries<K, V> => {
+const pages = <I, K, V, State>(
+  source: EntrySource<I, K, V>,
+  range: Range<I> | undefined,
+  { keep, runFirst, stateOf }: Keeper<State>
+): Entries<K, V> => {
   const steps = new StepLimit(pageItems)
-  const pagesOf = (range: FrozenRange) =>
-    Stream.paginate(range.start, (start) =>
-      steps.run((limit) =>
-        base.operation("stream", (tx) => {
-          const items = range.page(tx, start, limit)
-          const entries = base.values.convertAll(
-            items.filter((item) => !base.isExpired(tx, item.value, item.key)),
-            (item) => [key.decode(item.key, base.items.length), base.values.decode(tx, item.value, item.key)] as const
-          )
-          return [entries, items.length < limit ? Option.none() : Option.some(successor(items.at(-1)!.key))] as const
-        })
-      )
+  const read = ({ after, rows }: Position, run: Runner) =>
+    steps.run((length) => {
+      const page = new RangePage(after, rows, length)
+      const use = (tx: TxView, items: ReadonlyArray<Item>) => {
+        const entries = decodeEntries(source, tx, items)
+        const next = page.lastKey === undefined ? undefined : { after: page.lastKey, rows: rows + length }
+        return { entries, next, state: rows === 0 && next !== undefined ? stateOf(tx) : undefined }
+      }
+      return run(source.readItems("stream", range, page, use))
+    })
+  const from = (start: Position, run: Runner) =>
+    Stream.paginate(start, (position) =>
+      Effect.map(read(position, run), ({ entries, next }) => [entries, Option.fromUndefinedOr(next)] as const)
     )
-  const frozen = base.operation("stream", (tx) => new FrozenRange(tx, rangeOf(base.items, key, bounds)))
-  return Stream.unwrap(Effect.map(frozen, pagesOf))
+  const all = Effect.gen(function* () {
+    const { entries, next, state } = yield* read({ after: undefined, rows: 0 }, runFirst)
+    const first = Stream.fromArray(entries)
+    return next === undefined ? first : Stream.concat(first, from(next, yield* keep(state!)))
+  })
+  return Stream.unwrap(all)
+}
+
+const inside = <I>(source: EntrySource<I, any, any>, range: Range<I> | undefined): Keeper<FrozenRanges> => ({
+  runFirst: (read) => read,
+  stateOf: (tx) => new FrozenRanges(tx, source.cellsOf(tx, range)),
+  keep: (frozen) =>
+    Effect.succeed<Runner>((read) => Effect.withFiber((fiber) => frozen.read(read, attemptOf(fiber), fiber)))
+})
+
+/** A lost version does not come back, so a retry would never end. */
+const isOutage = (error: StoreError): boolean => isTransient(error) && !hasCode(error, "SnapshotLost")
+
+/** Each page is a transaction of its own. So the stream can wait for the end of an outage, and go on where it was. */
+const outside = <I>(source: EntrySource<I, any, any>, range: Range<I> | undefined) => {
+  const { name, store } = source.base
+  const options = { label: `${name}.${source.labelOf("stream")}`, readOnly: true }
+  const stateOf = (tx: TxView) => ({
+    nowMillis: tx.nowMillis(),
+    version: tx.version,
+    channels: channelsOfReads({ keys: [], ranges: source.cellsOf(tx, range) })
+  })
+  const keeper: Keeper<ReturnType<typeof stateOf>> = {
+    runFirst: (read) => despiteOutages(store, transact(read, store, options)),
+    stateOf,
+    keep: Effect.fnUntraced(function* ({ channels, nowMillis, version }) {
+      const { engine } = yield* storeIn(store)
+      const held = yield* Effect.acquireRelease(
+        Effect.sync(() => engine.past.open(version, { name: options.label, channels })),
+        (own) => Effect.sync(() => own.close())
+      )
+      const later = { ...options, asOf: { held, nowMillis } }
+      const run: Runner = (read) => despiteOutages(store, transact(read, store, later), isOutage)
+      return run
+    })
+  }
+  return keeper
 }

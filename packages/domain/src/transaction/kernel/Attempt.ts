@@ -55,11 +55,14 @@ import { type CommitHook, type Item, retry, type TxView } from "./TxView.ts"
  */
 export type WakeFilter = (version: Version, keys: ReadonlyArray<Key>) => boolean
 
+/** What a branch reads from: its parent, or an earlier state of that (`FrozenRanges.ts`). */
+export type BranchBase = Pick<Attempt, "getUnchecked" | "rangeUnchecked" | "prefetchUnchecked">
+
 /**
  * The reader of a branch, which asks the parent instead of the store. The branch has checked all attempts around it. If each
  * did that again, a read would cost the square of its depth.
  */
-const branchReader = (parent: Attempt): ReadSource => ({
+const branchReader = (parent: BranchBase): ReadSource => ({
   cell: (_, entry) => {
     const value = parent.getUnchecked(entry.key)
     // `entry.known` stays false, so the next read asks the parent again. If an operation is undone and runs again, the
@@ -137,14 +140,14 @@ export class Attempt implements TxView, TransactionHandle {
   /** Only in the root: the signal by which this attempt and its branches ask to wait. */
   declare private retrySignal: TransactionSignal | undefined
 
-  constructor(transaction: RunningTransaction, parent?: Attempt) {
+  constructor(transaction: RunningTransaction, parent?: Attempt, base: BranchBase | undefined = parent) {
     const { engine } = transaction
     this.engine = engine
     this.transaction = transaction
     this.parent = parent
     this.root = parent?.root ?? this
     this.depth = parent === undefined ? 0 : parent.depth + 1
-    this.source = parent === undefined ? engine.reader : branchReader(parent)
+    this.source = base === undefined ? engine.reader : branchReader(base)
     this.snapshot = parent?.snapshot ?? engine.reader.openSnapshot(transaction.attempt)
     this.opened = engine.opened
   }
@@ -523,6 +526,16 @@ export class Attempt implements TxView, TransactionHandle {
     return entries
   }
 
+  /** Like `storedRange`, for one key. */
+  storedValue(key: Key): Value | undefined {
+    return this.readCell(key, this.journal.find(key)).base?.value
+  }
+
+  /** Fetches for `storedValue` and `storedRange`. */
+  prefetchStored(keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>): void {
+    this.source.prefetch?.(this, keys, ranges)
+  }
+
   private ownValue(entry: JournalEntry): Value {
     return entry.kind === WriteKind.add ? fromCounter(this.sum(entry)) : entry.value!
   }
@@ -653,6 +666,8 @@ export class Attempt implements TxView, TransactionHandle {
   nowMillis(): number {
     if (this.parent !== undefined) return this.parent.nowMillis()
     if (this.clockMillis >= 0) return this.clockMillis
+    const { asOf } = this.transaction.options
+    if (asOf !== undefined) return asOf.nowMillis
     const { backend } = this.engine
     if (this.mustAskTime) this.suspend(Effect.map(askForTime(backend), () => void (this.hasAskedTime = true)))
     const now = storeMillis(backend.capabilities, this.transaction.clock())

@@ -19,6 +19,8 @@ export interface TransactOptions {
   readonly isOwn?: boolean | undefined
   /** The transaction has priority over all keys, from its first attempt on. */
   readonly isExclusive?: true | undefined
+  /** With `readOnly`: the transaction sees this earlier state. The caller keeps that readable, and closes it. */
+  readonly asOf?: PastState | undefined
   /** Joins before the first attempt. */
   readonly participant?: Participant | undefined
   readonly external?: ExternalOptions | undefined
@@ -26,6 +28,13 @@ export interface TransactOptions {
   readonly onQueued?: (() => void) | undefined
   /** Called before each operation, with the context of its fiber. An operation for which it returns a defect does not run. */
   readonly refuse?: (context: Context.Context<never>) => Effect.Effect<never> | undefined
+}
+
+/** A version of the store that is held, and the store's time at that version. */
+export interface PastState {
+  /** A `HeldVersion`. The kernel does not know that class. */
+  readonly held: object
+  readonly nowMillis: number
 }
 
 /**

@@ -8,7 +8,7 @@ import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import { isPromise, returnedPromise } from "../../backend/input/promises.ts"
 import * as StoreError from "../../backend/StoreError.ts"
-import { Attempt } from "./Attempt.ts"
+import { Attempt, type BranchBase } from "./Attempt.ts"
 import { nestedTooDeeply } from "./refusals.ts"
 import { restart, restartExit } from "./signals.ts"
 import { Transaction } from "./Transaction.ts"
@@ -21,13 +21,15 @@ const maxNestingDepth = 1_000
 
 /**
  * Runs `self` as a branch of an attempt. The branch's writes are kept only if it succeeds. If the branch asks to wait
- * (`Tx.retry`), `orElse` runs instead. Without `orElse`, the whole transaction waits.
+ * (`Tx.retry`), `orElse` runs instead. Without `orElse`, the whole transaction waits. With `base`, the branch reads
+ * from that instead of its parent.
  */
 export const branch = (
   self: AnyEffect,
   parent: Attempt,
   fiber: Fiber.Fiber<any, any>,
-  orElse?: () => AnyEffect
+  orElse?: () => AnyEffect,
+  base?: BranchBase
 ): AnyEffect => {
   const refused = parent.transaction.guard.refuseUse(fiber, parent)
   if (refused !== undefined) return refused
@@ -41,7 +43,7 @@ export const branch = (
   const begin = (): AnyEffect => {
     discard()
     parent.check()
-    attempt = new Attempt(parent.transaction, parent)
+    attempt = new Attempt(parent.transaction, parent, base)
     fiber.setContext(Context.add(external?.contextOfBranch(context, attempt) ?? context, Transaction, attempt))
     return Effect.matchCauseEffect(self, {
       onSuccess: (value) => end(isPromise(value) ? returnedPromise.transaction() : Exit.succeed(value)),

@@ -16,7 +16,7 @@ import { conflictOn, type Loss } from "../kernel/Ending.ts"
 import type { Reader } from "../kernel/EngineParts.ts"
 import { Snapshot } from "../kernel/Snapshot.ts"
 import { endAfterLoss, type EngineWithPast, mayCheckReads } from "../past/afterLoss.ts"
-import type { HeldVersion } from "../past/HeldVersion.ts"
+import { givenVersionOf, type HeldVersion } from "../past/HeldVersion.ts"
 import type { SnapshotLoss } from "../past/snapshotErrors.ts"
 
 const readCount = ({ entries, ranges = [] }: Journal): number =>
@@ -95,12 +95,19 @@ export class SyncReader implements Reader {
 
   private takeSnapshot(attempt: SyncAttempt, first: Key): void {
     const { transaction } = attempt
-    if (holdsFromStart(transaction)) return this.hold(attempt, this.sync.version, monotonicMillis(this.engine.clock))
+    if (holdsFromStart(transaction)) return this.holdFromStart(attempt)
     // A single operation reads and commits in one step, so it needs no queue.
     const queued =
       transaction.directOperation === undefined ? beforeFirstRead(this.engine, transaction, first) : undefined
     if (queued !== undefined) attempt.suspend(queued)
     attempt.snapshot.moveToStored(this.sync.version, -1)
+  }
+
+  private holdFromStart(attempt: SyncAttempt): void {
+    const given = givenVersionOf(attempt.transaction.options)
+    if (given === undefined) return this.hold(attempt, this.sync.version, monotonicMillis(this.engine.clock))
+    attempt.snapshot.held = given.share()
+    attempt.snapshot.hold(given.version, undefined)
   }
 
   private hold({ journal, snapshot, transaction }: SyncAttempt, version: Version, sinceMillis?: number): void {

@@ -11,6 +11,7 @@ import { epochOf, type Version } from "../../core/commits/Version.ts"
 import type { Channel } from "../../core/keys/Channels.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { isOfVersion, keysOfCollection, type OpenSnapshot, type UndoLog } from "../../core/machine/UndoLog.ts"
+import type { TransactOptions } from "../kernel/TransactOptions.ts"
 import { type Part, Parts } from "./Parts.ts"
 import { lostInEpoch, type SnapshotLoss } from "./snapshotErrors.ts"
 
@@ -47,6 +48,10 @@ export interface Owner {
   close(snapshot: HeldVersion, loss?: SnapshotLoss): void
 }
 
+/** Returns the version that a transaction with `asOf` must read. The cast is right by the contract of `PastState`. */
+export const givenVersionOf = ({ asOf }: TransactOptions): HeldVersion | undefined =>
+  asOf?.held as HeldVersion | undefined
+
 export class HeldVersion implements OpenSnapshot {
   readonly version: Version
   readonly parts: Parts
@@ -56,6 +61,7 @@ export class HeldVersion implements OpenSnapshot {
   /** Called once, when it is closed or lost. */
   onEnd: ((error: StoreError | undefined) => void) | undefined = undefined
   private readonly owner: Owner
+  private holders = 1
 
   constructor(owner: Owner, version: Version, interest: Interest) {
     this.owner = owner
@@ -83,8 +89,14 @@ export class HeldVersion implements OpenSnapshot {
     return [...new Set([...keys.map(rangeOf), ...ranges].map((range) => this.partFor(range)))]
   }
 
+  /** Adds a holder, which must call `close`, too. */
+  share(): this {
+    this.holders++
+    return this
+  }
+
   close(): void {
-    this.owner.close(this)
+    if (--this.holders <= 0) this.owner.close(this)
   }
 
   /** Whether `cell` and `rangeIn` can undo what was read of a part at a version. */

@@ -27,7 +27,7 @@ import type { GroupCommit } from "../commits/GroupCommit.ts"
 import { isBatchRefused } from "../commits/PendingCommit.ts"
 import { endAfterLoss, type EngineWithPast, followsLoss, mayCheckReads } from "../past/afterLoss.ts"
 import { areUnchanged } from "../past/areUnchanged.ts"
-import type { HeldVersion, Source } from "../past/HeldVersion.ts"
+import { givenVersionOf, type HeldVersion, type Source } from "../past/HeldVersion.ts"
 import { lostInEpoch, type SnapshotLoss } from "../past/snapshotErrors.ts"
 import type { AsyncAttempt, HeldReads } from "./AsyncSnapshot.ts"
 
@@ -64,7 +64,9 @@ export class PastReader implements HeldReads {
     this.engine = engine
     this.groupCommit = groupCommit
     this.attempt = attempt
-    if (attempt.snapshot.state !== "empty") this.hold(this.open(attempt.snapshot.version, noReads))
+    const given = givenVersionOf(attempt.transaction.options)
+    if (given !== undefined) this.hold((this.held = given.share()))
+    else if (attempt.snapshot.state !== "empty") this.hold(this.open(attempt.snapshot.version, noReads))
   }
 
   private open(version: Version, reads: Reads): HeldVersion {

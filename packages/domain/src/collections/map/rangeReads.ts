@@ -1,0 +1,35 @@
+/** Implements `RangeReads`, for maps and indexes alike. */
+import * as Option from "effect/Option"
+import { countInPages, firstRow, inPages } from "../base/inPages.ts"
+import { decodeEntries, decodeKey, decodeValues, type EntrySource } from "./EntrySource.ts"
+import type { RangeReads } from "./MapTypes.ts"
+import { streamEntries } from "./streamEntries.ts"
+
+export const rangeReads = <I, K, V>(source: EntrySource<I, K, V>): RangeReads<I, K, V, any> => {
+  const { base } = source
+  return {
+    entries: (range) =>
+      inPages(base, source.labelOf("entries"), (page) =>
+        source.readItems("entries", range, page, (tx, items) => decodeEntries(source, tx, items))
+      ),
+    values: (range) =>
+      inPages(base, source.labelOf("values"), (page) =>
+        source.readItems("values", range, page, (tx, items) => decodeValues(source, tx, items))
+      ),
+    keys: (range) =>
+      inPages(base, source.labelOf("keys"), (page) =>
+        source.readKeys("keys", range, page, (cellKeys) => cellKeys.map((cellKey) => decodeKey(source, cellKey)))
+      ),
+    first: (range) =>
+      source.readItems("first", range, firstRow, (tx, items) =>
+        Option.fromUndefinedOr(decodeEntries(source, tx, items)[0])
+      ),
+    count: (range) =>
+      countInPages(base, source.labelOf("count"), (page) =>
+        source.readKeys("count", range, page, (cellKeys) => cellKeys)
+      ),
+    page: (options) =>
+      source.readPage(options, (tx, page) => ({ ...page, entries: decodeEntries(source, tx, page.entries) })),
+    stream: (range) => streamEntries(source, range)
+  }
+}
