@@ -89,6 +89,7 @@ const calls: Record<string, Call> = {
   follow: Stream.runHead(map.follow()),
   "a live query": Stream.runHead(Tx.live(map.entries())),
   "get of an index": indexed.by.all.get(0),
+  "stream of an index": Stream.runDrain(indexed.by.all.stream()),
   "follow of an index": Stream.runHead(indexed.by.all.follow()),
   "entries of a total": indexed.totals.each.entries(),
   "entries of counters": counters.entries(),

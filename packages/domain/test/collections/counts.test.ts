@@ -4,6 +4,7 @@ import { runInNewContext } from "node:vm"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
 import { beforeAll, expect, it } from "vitest"
 import type { Backend, ReadRequest } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
@@ -65,6 +66,7 @@ beforeAll(async () => {
 it.each<[string, Call, unknown]>([
   ["count of an index", posts.by.tag.count(), rows],
   ["count of an index in a reader", Tx.transactWith(posts.by.tag.count(), { readOnly: true }), rows],
+  ["stream of an index", Stream.runCount(posts.by.tag.stream()), rows],
   ["a large offset", posts.by.tag.keys({ offset: rows - 1 }), [pages - 1]],
   ["count of a list", list.count(0), rows],
   ["indexOf of a list", list.indexOf(1), Option.none()]

@@ -5,6 +5,7 @@
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
 import { describe, expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
@@ -93,6 +94,10 @@ const apart: ReadonlyArray<readonly [string, Op, Op]> = [
   ["bytes read and write of another block", bytes.read({ until: 5 }), bytes.write(block, byte)],
   ["indexed map set and set of another, with the same key in a total", ages.set("x", 8), ages.set("y", 9)],
   ["total get and set with another key", ages.totals.adults.get(true), ages.set("y", 9)],
+  ["map count up to a key and set beyond it", map.count({ through: "b" }), map.set("c", 9)],
+  ["map stream with a limit and set behind it", Stream.runDrain(map.stream({ limit: 2 })), map.set("c", 9)],
+  ["index first and set with a later index key", ages.by.age.first(), ages.set("y", 9)],
+  ["index stream and set beyond its range", Stream.runDrain(ages.by.age.stream({ until: 9 })), ages.set("y", 9)],
   ["index get and set with another index key", ages.by.age.get(1), ages.set("y", 9)],
   ["document leaves", theme.at("dark").update((dark) => !dark), theme.at("size").set(2)],
   ["priority queue take and offer behind it", byPriority.take, byPriority.offer(9, { priority: 1 })],
@@ -128,6 +133,9 @@ const meeting: ReadonlyArray<readonly [string, Op, Op]> = [
   ["bytes read and resize", bytes.read({ until: 5 }), bytes.resize(5)],
   ["indexed map sets with one unique index key", Effect.ignore(ages.set("x", 9)), ages.set("y", 9)],
   ["total get and set with that key", ages.totals.adults.get(false), ages.set("y", 9)],
+  ["map count and set within", map.count({ through: "b" }), map.set("aa", 9)],
+  ["index first and set with an earlier index key", ages.by.age.first(), ages.set("y", -1)],
+  ["index stream and set within", Stream.runDrain(ages.by.age.stream()), ages.set("y", 9)],
   ["index get and set with that index key", ages.by.age.get(9), ages.set("y", 9)],
   ["document branch and a leaf in it", theme.get, theme.at("size").set(2)],
   ["priority queue take and offer before it", byPriority.take, byPriority.offer(9, { priority: -1 })],

@@ -4,7 +4,6 @@
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
-import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import { hasCode, isTransient } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -28,11 +27,12 @@ type Runner = <A>(read: Effect.Effect<A, StoreError, any>) => Effect.Effect<A, S
 
 /** How a stream keeps the state that its first page has seen. */
 interface Keeper<State> {
+  /** Runs the read of the first page. */
   readonly runFirst: Runner
   /** Called by the operation of the first page. That may run again, so this must have no effect. */
   readonly stateOf: (tx: TxView) => State
-  /** Returns the runner of the later pages. */
-  readonly keep: (state: State) => Effect.Effect<Runner, StoreError, Scope.Scope | any>
+  /** Returns the runner of the later pages. It runs within `runFirst`, so a busy store can't forget the version in between. */
+  readonly keep: (state: State) => Effect.Effect<Runner, StoreError, any>
 }
 
 /** Where a page begins: behind a key, and behind so many rows. */
@@ -55,26 +55,27 @@ const pages = <I, K, V, State>(
   { keep, runFirst, stateOf }: Keeper<State>
 ): Entries<K, V> => {
   const steps = new StepLimit(pageItems)
-  const read = ({ after, rows }: Position, run: Runner) =>
-    steps.run((length) => {
-      const page = new RangePage(after, rows, length)
-      const use = (tx: TxView, items: ReadonlyArray<Item>) => {
-        const entries = decodeEntries(source, tx, items)
-        const next = page.lastKey === undefined ? undefined : { after: page.lastKey, rows: rows + length }
-        return { entries, next, state: rows === 0 && next !== undefined ? stateOf(tx) : undefined }
-      }
-      return run(source.readItems("stream", range, page, use))
+  const read = ({ after, rows }: Position, length: number) => {
+    const page = new RangePage(after, rows, length)
+    return source.readItems("stream", range, page, (tx, items) => {
+      const entries = decodeEntries(source, tx, items)
+      const next = page.lastKey === undefined ? undefined : { after: page.lastKey, rows: rows + length }
+      return { entries, next, state: rows === 0 && next !== undefined ? stateOf(tx) : undefined }
     })
-  const from = (start: Position, run: Runner) =>
+  }
+  const rest = (start: Position, run: Runner) =>
     Stream.paginate(start, (position) =>
-      Effect.map(read(position, run), ({ entries, next }) => [entries, Option.fromUndefinedOr(next)] as const)
+      Effect.map(
+        steps.run((length) => run(read(position, length))),
+        ({ entries, next }) => [entries, Option.fromUndefinedOr(next)] as const
+      )
     )
-  const all = Effect.gen(function* () {
-    const { entries, next, state } = yield* read({ after: undefined, rows: 0 }, runFirst)
-    const first = Stream.fromArray(entries)
-    return next === undefined ? first : Stream.concat(first, from(next, yield* keep(state!)))
+  const begin = Effect.fnUntraced(function* (length: number) {
+    const { entries, next, state } = yield* read({ after: undefined, rows: 0 }, length)
+    const first: Entries<K, V> = Stream.fromArray(entries)
+    return next === undefined ? first : Stream.concat(first, rest(next, yield* keep(state!)))
   })
-  return Stream.unwrap(all)
+  return Stream.unwrap(steps.run((length) => runFirst(begin(length))))
 }
 
 const inside = <I>(source: EntrySource<I, any, any>, range: Range<I> | undefined): Keeper<FrozenRanges> => ({
