@@ -18,15 +18,16 @@ const test = (name: string, body: () => Generator<Effect.Effect<any, any, Scope.
 const options = { key: Schema.Int, value: Schema.Int }
 /** The entry 0 fills the first page, so all others are on the second. */
 const keysOf = (_: number, key: number) => (key === 0 ? Array.range(1, pageItems) : [pageItems + key])
-const indexes = { n: { key: Schema.Int, of: keysOf }, empty: { key: Schema.Int, of: () => [] } }
-const map = DMap.indexed("map", { ...options, indexes })
+const map = DMap.indexed("map", { ...options, indexes: { n: { key: Schema.Int, of: keysOf } } })
+/** Its `of` has another text, so the index that it builds has another id. */
+const builder = DMap.indexed("map", { ...options, indexes: { n: { key: Schema.Int, of: (n, key) => keysOf(n, key) } } })
 const others = Array.makeBy(20, (i) => [i + 1, 0] as const)
 
 const setUp = Effect.fnUntraced(function* (connect: (server: Service) => Service, storeOptions?: StoreOptions) {
   const server = MemoryBackend.make({ limits: { recentCommits: 64, batchRequests: 128 } })
   const reader = yield* openProcess(connect(server), { reportMillis: 0, ...storeOptions })
   const writer = yield* openProcess(server, { reportMillis: 0 })
-  yield* writer.run(map.setMany([[0, 0], ...others]))
+  yield* writer.run(builder.setMany([[0, 0], ...others]))
   /** Returns the second page. `between` runs before the stream reads it. */
   const secondPage = (between: Effect.Effect<unknown, unknown>) => {
     const stream = Stream.mapEffect(map.by.n.stream(), (entry, i) => Effect.as(i === 0 ? between : Effect.void, entry))
@@ -41,34 +42,31 @@ describe.for([
 ] as const)("%s", ([, connect]) => {
   test("it outlives the store's log, and then releases its version", function* () {
     const { reader, secondPage, writer } = yield* setUp(connect)
-    const writes = Effect.forEach(Array.range(1, 300), (n) => Effect.delay(map.set(1, n), 10))
+    const writes = Effect.forEach(Array.range(1, 300), (n) => Effect.delay(builder.set(1, n), 10))
     expect(yield* secondPage(writer.run(writes))).toEqual(others)
     expect(reader.engine.past.log.snapshots.size).toBe(0)
   })
 
   test("it has an entry that expires after its start", function* () {
     const { secondPage, writer } = yield* setUp(connect)
-    yield* writer.run(map.setMany(others, { timeToLive: "1 minute" }))
+    yield* writer.run(builder.setMany(others, { timeToLive: "1 minute" }))
     expect(yield* secondPage(Effect.sleep("2 minutes"))).toEqual(others)
   })
 
   test("it fails at maxSnapshotBytes", function* () {
     const { secondPage, writer } = yield* setUp(connect, { maxSnapshotBytes: 500 })
-    const error = yield* Effect.flip(secondPage(writer.run(map.removeRange({ from: 1 }))))
+    const error = yield* Effect.flip(secondPage(writer.run(builder.removeRange({ from: 1 }))))
     expect(error).toMatchObject({ reason: { _tag: "LimitExceeded", limit: "maxSnapshotBytes" } })
   })
 
   test("it keeps its version if the store is reset", function* () {
     const { secondPage, writer } = yield* setUp(connect)
-    expect(yield* secondPage(writer.run(Effect.andThen(Migrations.reset(), map.set(1, 7))))).toEqual(others)
+    expect(yield* secondPage(writer.run(Effect.andThen(Migrations.reset(), builder.set(1, 7))))).toEqual(others)
   })
 
-  test("it fails if its index is built anew", function* () {
+  test("it fails if its index is replaced by another", function* () {
     const { reader, secondPage, writer } = yield* setUp(connect)
-    // The other index stays, so the new one gets another id.
-    const drop = writer.run(
-      DMap.dropUnusedIndexes(DMap.indexed("map", { ...options, indexes: { empty: indexes.empty } }))
-    )
+    const drop = writer.run(DMap.dropUnusedIndexes(DMap.make("map", options)))
     const error = yield* Effect.flip(secondPage(Effect.andThen(drop, reader.run(map.by.n.first()))))
     expect(error).toMatchObject({ reason: { code: "SnapshotLost" } })
   })
@@ -83,6 +81,6 @@ test("it goes on at its version after an outage", function* () {
     })
   const { secondPage, writer } = yield* setUp(failing)
   const outage = Effect.sync(() => (failures = 3))
-  expect(yield* secondPage(Effect.andThen(writer.run(map.clear), outage))).toEqual(others)
+  expect(yield* secondPage(Effect.andThen(writer.run(builder.clear), outage))).toEqual(others)
   expect(failures).toBeLessThan(0)
 })

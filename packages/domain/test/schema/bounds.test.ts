@@ -23,7 +23,7 @@ it.effect("a bound has one or more first parts, each of its own type", () =>
 it.effect("in keys of different lengths, a bound that is a whole key stands only for that key", () =>
   Effect.gen(function* () {
     const { Int } = Schema
-    const paths = DSet.make("paths", { value: Schema.Tuple([Int, Int, Schema.optionalKey(Int)]) })
+    const paths = DSet.make("paths", { value: Schema.Union([Schema.Tuple([Int, Int]), Schema.Tuple([Int, Int, Int])]) })
     yield* paths.addMany([
       [1, 1],
       [1, 1, 1]
