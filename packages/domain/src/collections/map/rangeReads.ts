@@ -21,9 +21,12 @@ export const rangeReads = <I, K, V>(source: EntrySource<I, K, V>): RangeReads<I,
         source.readKeys("keys", range, page, (cellKeys) => cellKeys.map((cellKey) => decodeKey(source, cellKey)))
       ),
     first: (range) =>
-      source.readItems("first", range, firstRow, (tx, items) =>
-        Option.fromUndefinedOr(decodeEntries(source, tx, items)[0])
-      ),
+      source.readItems("first", range, firstRow, (tx, items) => {
+        if (items.length === 0) return Option.none()
+        const { key, value } = items[0]!
+        const decoded = base.values.decode(tx, value, key)
+        return Option.some([decodeKey(source, key), decoded] as const)
+      }),
     count: (range) =>
       countInPages(base, source.labelOf("count"), (page) =>
         source.readKeys("count", range, page, (cellKeys) => cellKeys)
