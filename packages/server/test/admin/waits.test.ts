@@ -66,7 +66,7 @@ const play = (wait: Any, { other = Effect.void, store, delay = 0 }: Scene = {}) 
     const status = Effect.flatMap(Catalog.list, (all) => statusOf(administrator, all, [], noneLost))
     return { errors, problems: (yield* neighbour.run(status)).problems.map(problemLine) }
   })
-  return new Sim({ seed: 1, idleTurns: 1 }).run(
+  return new Sim({ seed: 1, idleIterations: 1 }).run(
     // The cast is right, because each process provides its store.
     Effect.scoped(program).pipe(
       Effect.provideService(Sessions.Lease, "4 hours"),
