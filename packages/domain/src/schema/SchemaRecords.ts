@@ -186,10 +186,7 @@ export const storedOf = (cells: ReadonlyArray<Item>, name: string): StoredSchema
 export const readSchemas = (tx: TxView, prefix: Key): ReadonlyArray<SchemaRecord> =>
   [...readByName(tx, prefix).values()].flatMap((stored) => {
     try {
-      const { history, records } = stored
-      return records
-        .filter(({ number }) => !history.dropped.includes(number))
-        .sort((a, b) => rankOf(a, history) - rankOf(b, history))
+      return fromOldToCurrent(stored)
     } catch (error) {
       // One corrupted history must not fail the list of all collections. The error is reported when that collection is
       // used.
@@ -197,6 +194,12 @@ export const readSchemas = (tx: TxView, prefix: Key): ReadonlyArray<SchemaRecord
       throw error
     }
   })
+
+/** The schemas of one collection, as `readSchemas` has them. */
+export const fromOldToCurrent = ({ history, records }: StoredSchemas): ReadonlyArray<SchemaRecord> =>
+  records
+    .filter(({ number }) => !history.dropped.includes(number))
+    .sort((a, b) => rankOf(a, history) - rankOf(b, history))
 
 /**
  * Returns the rank of a schema for `readSchemas`. Numbers alone don't give the order, because an import of old values

@@ -15,6 +15,7 @@ import { inbox } from "./jobs/inbox.ts"
 import { job } from "./jobs/job.ts"
 import { workflow } from "./jobs/workflow.ts"
 import { escapingConsole } from "./output.ts"
+import { query } from "./query/query.ts"
 import { member, snapshot } from "./servers/member.ts"
 import { serve } from "./servers/serve.ts"
 import { clients, problems, status } from "./servers/status.ts"
@@ -44,6 +45,7 @@ export const weft = Command.make("weft").pipe(
         remove,
         range,
         find,
+        query,
         watch,
         indexes,
         queue,

@@ -18,16 +18,14 @@
  */
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
-import { StoreError } from "../../backend/StoreError.ts"
-import { storeNow } from "../../backend/time/storeTime.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import type { ServicesOf } from "../../collections/base/Description.ts"
 import { catchUpOf } from "../../jobs/inbox/handles.ts"
-import { scan } from "../../store/scan.ts"
 import { storeIn } from "../../transaction/engine/StoreKey.ts"
 import { onlyOutside } from "../../transaction/run/onlyOutside.ts"
 import { refuseIfMoved } from "../move/refuseIfMoved.ts"
-import { Exporter } from "./Exporter.ts"
-import { endLine, firstLine, type PreparedCollection, prepareCollections } from "./exportFormat.ts"
+import { asText, exportTo } from "./Exporter.ts"
+import { endLine, prepareCollections } from "./exportFormat.ts"
 import { Importer, type ImportError, type ImportOptions, type Progress } from "./Importer.ts"
 
 export { ImportError, type ImportOptions, type Progress } from "./Importer.ts"
@@ -48,31 +46,11 @@ type Collections = ReadonlyArray<{ readonly name: string }>
 const exportLines = <const C extends Collections>(
   collections: C
 ): Stream.Stream<string, StoreError, ServicesOf<C[number]>> =>
-  Stream.suspend(() => contentOf(prepareCollections(collections))).pipe(
+  Stream.suspend(() => exportTo(asText, prepareCollections(collections))).pipe(
     Stream.concat(Stream.succeed(endLine)),
     Stream.map((line) => `${line}\n`),
     Stream.onStart(onlyOutside("Archive.export"))
   )
-
-/** All lines but the last one. */
-const contentOf = (prepared: ReadonlyArray<PreparedCollection>): Stream.Stream<string, StoreError, any> => {
-  const exporter = new Exporter(prepared)
-  const [first, ...others] = exporter.ranges
-  if (first === undefined) return Stream.succeed(firstLine([]))
-  const { store } = prepared[0]!.base
-  const pages = Effect.gen(function* () {
-    const { backend, past } = (yield* storeIn(store)).engine
-    // By a later time, an entry that was renewed since the first page would seem to have expired.
-    const startMillis = yield* storeNow(backend)
-    return Stream.mapEffect(scan([first, ...others], { name: "Archive.export", backend, past }), (page) =>
-      Effect.catchDefect(
-        Effect.sync(() => exporter.linesOf(page, startMillis)),
-        (thrown) => (StoreError.is(thrown) ? Effect.fail(thrown) : Effect.die(thrown))
-      ).pipe(Effect.tap(Effect.yieldNow))
-    )
-  })
-  return Stream.flattenIterable(Stream.unwrap(pages))
-}
 
 /** On a store without an inbox no call looks for rows, so the imported jobs of `toSql` would wait for a worker. */
 const relayImported = Effect.fnUntraced(function* (collection: object) {

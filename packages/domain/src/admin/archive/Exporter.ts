@@ -1,9 +1,12 @@
 /**
- * Turns the pages of a scan into the lines of an export. The scan reads the schemas of all collections first, so the
- * first line is of the same version as the others.
+ * Reads collections at one version, and turns the pages of that scan into an `Output`, such as the text of an export. The
+ * scan reads the schemas of all collections first, so they are of the same version as the entries.
  */
+import * as Effect from "effect/Effect"
+import * as Stream from "effect/Stream"
 import { corrupt, undecodable } from "../../backend/errors.ts"
 import { StoreError } from "../../backend/StoreError.ts"
+import { storeNow } from "../../backend/time/storeTime.ts"
 import type { Entry } from "../../core/commits/Commit.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
@@ -15,26 +18,73 @@ import { isExpired } from "../../core/values/ValueMetadata.ts"
 import { mismatchOf } from "../../schema/Comparison.ts"
 import * as Records from "../../schema/SchemaRecords.ts"
 import { restoreNotComplete } from "../../store/restoreMarker.ts"
-import type { KeySpan, Page } from "../../store/scan.ts"
+import { type KeySpan, type Page, scan } from "../../store/scan.ts"
+import { storeIn } from "../../transaction/engine/StoreKey.ts"
 import type { Item } from "../../transaction/kernel/TxView.ts"
 import { ExportedSchemas } from "./ExportedSchemas.ts"
 import { firstLine, lineCodecOf, type PreparedCollection } from "./exportFormat.ts"
 import { type Line, onlyKey } from "./Layout.ts"
 
 /** A collection whose schemas were read. */
-type Source = PreparedCollection & ReturnType<typeof ExportedSchemas.from>
+export type Source = PreparedCollection &
+  ReturnType<typeof ExportedSchemas.from> & { readonly stored: Records.StoredSchemas }
 
-export class Exporter {
+/** What a scan is turned into. Its functions may throw `StoreError`. */
+export interface Output<A> {
+  /** Names the scan among the long snapshots of the reports. */
+  readonly name: string
+  /** Called once, before all lines. */
+  readonly ofSchemas: (sources: ReadonlyArray<Source>) => ReadonlyArray<A>
+  /** Called for each page, and at least once for each collection. */
+  readonly ofLines: (source: Source, lines: ReadonlyArray<Line>, isFirst: boolean) => ReadonlyArray<A>
+}
+
+/** The lines of an export without their ends, and without the last one. */
+export const asText: Output<string> = {
+  name: "Archive.export",
+  ofSchemas: (sources) => [firstLine(sources.map(({ schemas }) => schemas.heading))],
+  ofLines: (source, lines, isFirst) => [
+    ...(isFirst ? [JSON.stringify({ collection: source.base.name })] : []),
+    ...lines.map((line) => textOf(source, line))
+  ]
+}
+
+/** Streams the schemas and the content of collections, all of one version and one time. */
+export const exportTo = <A>(
+  output: Output<A>,
+  prepared: ReadonlyArray<PreparedCollection>
+): Stream.Stream<A, StoreError, any> => {
+  const exporter = new Exporter(prepared, output)
+  const [first, ...others] = exporter.ranges
+  if (first === undefined || prepared.length === 0) return Stream.fromIterable(output.ofSchemas([]))
+  const { store } = prepared[0]!.base
+  const pages = Effect.gen(function* () {
+    const { backend, past } = (yield* storeIn(store)).engine
+    // By a later time, an entry that was renewed since the first page would seem to have expired.
+    const startMillis = yield* storeNow(backend)
+    return Stream.mapEffect(scan([first, ...others], { name: output.name, backend, past }), (page) =>
+      Effect.catchDefect(
+        Effect.sync(() => exporter.outputOf(page, startMillis)),
+        (thrown) => (StoreError.is(thrown) ? Effect.fail(thrown) : Effect.die(thrown))
+      ).pipe(Effect.tap(Effect.yieldNow))
+    )
+  })
+  return Stream.flattenIterable(Stream.unwrap(pages))
+}
+
+class Exporter<A> {
   /** What to scan: the marker of a restore, the schemas of each collection, and then their content. */
   readonly ranges: ReadonlyArray<KeySpan>
   readonly #collections: ReadonlyArray<PreparedCollection>
+  readonly #output: Output<A>
   /** For each range of content: its collection, and whether it is the first or the last range of it. */
   readonly #sections: ReadonlyArray<{ readonly index: number; readonly isFirst: boolean; readonly isLast: boolean }>
   readonly #sources: Array<Source> = []
   #schemaCells: Array<Item> = []
 
-  constructor(collections: ReadonlyArray<PreparedCollection>) {
+  constructor(collections: ReadonlyArray<PreparedCollection>, output: Output<A>) {
     this.#collections = collections
+    this.#output = output
     this.ranges = [
       onlyKey(restoreMarker),
       ...collections.map(({ base }) => Records.keysBelow(Records.schemasPrefix + encodePart(base.name))),
@@ -45,8 +95,8 @@ export class Exporter {
     )
   }
 
-  /** The lines of the next page. Throws `StoreError` (`SchemaMismatch`, `Undecodable`, `Corrupt`, `Unavailable`). */
-  linesOf(page: Page, nowMillis: number): ReadonlyArray<string> {
+  /** The output of the next page. Throws `StoreError` (`SchemaMismatch`, `Undecodable`, `Corrupt`, `Unavailable`). */
+  outputOf(page: Page, nowMillis: number): ReadonlyArray<A> {
     if (page.range === 0) {
       if (page.entries.length > 0) throw restoreNotComplete()
       return []
@@ -54,20 +104,19 @@ export class Exporter {
     if (page.range <= this.#collections.length) return this.#readSchemas(page)
     const { index, isFirst, isLast } = this.#sections[page.range - 1 - this.#collections.length]!
     const source = this.#sources[index]!
-    const { base, layout } = source
     const found = page.entries.flatMap((entry) => readLine(source, entry, nowMillis) ?? [])
-    const texts = (layout.arrange?.(found, isLast && page.isLast) ?? found).map((line) => textOf(source, line))
-    return isFirst && page.isFirst ? [JSON.stringify({ collection: base.name }), ...texts] : texts
+    const lines = source.layout.arrange?.(found, isLast && page.isLast) ?? found
+    return this.#output.ofLines(source, lines, isFirst && page.isFirst)
   }
 
-  #readSchemas({ entries, isLast }: Page): ReadonlyArray<string> {
+  #readSchemas({ entries, isLast }: Page): ReadonlyArray<A> {
     this.#schemaCells.push(...entries.map(({ cell, key }) => ({ key, value: cell.value })))
     if (!isLast) return []
     const collection = this.#collections[this.#sources.length]!
     this.#sources.push(sourceOf(collection, this.#schemaCells))
     this.#schemaCells = []
     if (this.#sources.length < this.#collections.length) return []
-    return [firstLine(this.#sources.map(({ schemas }) => schemas.heading))]
+    return this.#output.ofSchemas(this.#sources)
   }
 }
 
@@ -82,7 +131,7 @@ const sourceOf = (collection: PreparedCollection, cells: ReadonlyArray<Item>): S
     ExportedSchemas.from(stored, name, description)
   )
   const other = exported.schemas.descriptions.find(({ format, kind }) => format !== 1 || kind !== description.kind)
-  if (other === undefined) return { ...collection, ...exported }
+  if (other === undefined) return { ...collection, ...exported, stored }
   const kinds = `it is a ${other.kind} (format ${other.format}), not a ${description.kind}`
   throw mismatchOf(name, `${label} is stored as another kind: ${kinds}. Nothing was exported`)
 }

@@ -46,7 +46,7 @@ const AnyPart: Schema.Codec<unknown, unknown> = Schema.Union([
 ])
 
 /** A stored key says its own type, so it needs no schema. */
-const PartJson = JsonCodec.of(AnyPart)
+export const PartJson = JsonCodec.of(AnyPart)
 
 /** Returns a function that appends a part to a key. It throws `StoreError` if the key would be too long. */
 const keysOf = (base: Collection<any>): ((part: Part) => Key) => {

@@ -7,7 +7,6 @@ import * as Option from "effect/Option"
 import { PlatformError } from "effect/PlatformError"
 import * as Pull from "effect/Pull"
 import type { Scope } from "effect/Scope"
-import * as Sink from "effect/Sink"
 import * as Stdio from "effect/Stdio"
 import * as Stream from "effect/Stream"
 import * as Argument from "effect/cli/Argument"
@@ -22,6 +21,7 @@ import { onStore, refuse, target } from "../common.ts"
 import { toggle } from "../flags.ts"
 import { escaped, printRows } from "../output.ts"
 import { progress } from "../progress.ts"
+import { writeStdout } from "../stdout.ts"
 
 const names = Argument.String("name").pipe(
   Argument.withDescription("Names of collections. Default: all"),
@@ -122,27 +122,6 @@ const writeFile = Effect.fnUntraced(function* <E, R>(path: string, bytes: Stream
     Effect.andThen(fs.rename(partial, path)),
     Effect.onError(() => Effect.ignore(fs.remove(partial)))
   )
-})
-
-/** Effect's sink does not wait for its last write, so it would miss that write's error. */
-const flushStdout = Effect.callback<void, Error>((resume) => {
-  process.stdout.write("", (error) => resume(error ? Effect.fail(process.stdout.errored ?? error) : Effect.void))
-})
-
-const writeStdout = Effect.fnUntraced(function* <E, R>(bytes: Stream.Stream<Uint8Array, E, R>) {
-  const { stdout } = yield* Stdio.Stdio
-  const errors: Array<Error> = []
-  const note = (error: Error) => void errors.push(error)
-  yield* Effect.acquireRelease(
-    Effect.sync(() => process.stdout.on("error", note)),
-    () => Effect.sync(() => process.stdout.off("error", note))
-  )
-  yield* Stream.run(
-    bytes,
-    Sink.mapError(stdout({ endOnDone: false }), ({ cause }) => cause as Error)
-  )
-  yield* flushStdout
-  if (errors.length > 0) return yield* Effect.fail(errors[0]!)
 })
 
 /** Refuses to replace anything but an export, such as the store itself or a device. */

@@ -1,0 +1,141 @@
+/**
+ * Reads the entries of maps and sets for `weft query`. It is the scan of an export, but it hands on JSON instead of text.
+ * It skips the export's check that an import would store the same bytes, so no value comes as its bytes.
+ */
+import type * as Effect from "effect/Effect"
+import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { Collection, codecOf } from "../../collections/base/Collection.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
+import { fits } from "../../core/values/Lineage.ts"
+import type { Shape } from "../../core/values/Shape.ts"
+import { Value } from "../../core/values/Value.ts"
+import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
+import { hasMetadata, withoutMetadata } from "../../core/values/ValueMetadata.ts"
+import * as JsonCodec from "../../schema/json/JsonCodec.ts"
+import { restoreSchema } from "../../schema/restoreSchema.ts"
+import * as Records from "../../schema/SchemaRecords.ts"
+import { Store } from "../../store/Store.ts"
+import * as Operation from "../../transaction/run/Operation.ts"
+import { forArchive } from "../Catalog.ts"
+import { exportTo, type Output, type Source } from "./Exporter.ts"
+import { prepareCollections } from "./exportFormat.ts"
+import type { Line } from "./Layout.ts"
+import { PartJson } from "./layouts.ts"
+
+/** One of the Schemas that the store records for a collection. */
+export interface StoredSchema {
+  readonly number: number
+  readonly key: Shape
+  /** `undefined` for a set. */
+  readonly value: Shape | undefined
+  /** Whether `migrate` has left no entry of it. */
+  readonly isRetired: boolean
+  /** Whether only the application's migration makes its values mean the same as those of the current Schema. */
+  readonly needsMigration: boolean
+}
+
+/** An entry that has not expired. The element of a set is its key. */
+export interface Entry {
+  readonly key: Schema.Json
+  /** The number of the Schema that the value was written under. That of the current one for a set. */
+  readonly schema: number
+  /** Returns the value as `JsonCodec` writes it, with its secrets. Throws if the value can't be decoded. */
+  readonly value: () => Schema.Json
+}
+
+/** Some entries of a collection, in the order of their keys. */
+export interface Batch {
+  readonly name: string
+  /** From old to current. The same in all batches of a collection. */
+  readonly schemas: ReadonlyArray<StoredSchema>
+  readonly entries: ReadonlyArray<Entry>
+}
+
+const schemasOf = (stored: Records.StoredSchemas): ReadonlyArray<StoredSchema> => {
+  const { migrations, retired } = stored.history
+  const all = Records.fromOldToCurrent(stored).map(({ number, text }) => {
+    const { key, kind, value } = JSON.parse(text) as Records.Description
+    return { number, key: key!, value: kind === "DSet" ? undefined : value }
+  })
+  const current = all.at(-1)
+  const needsMigration = (value: Shape) =>
+    !fits(value, current!.value!) || migrations.some(({ from }) => fits(value, from))
+  return all.map((schema) => ({
+    ...schema,
+    isRetired: retired.includes(schema.number),
+    needsMigration: schema !== current && schema.value !== undefined && needsMigration(schema.value)
+  }))
+}
+
+/** Returns the Schemas of a map or a set from old to current, and its size, which may count expired entries. */
+export const describe = (
+  name: string
+): Effect.Effect<{ readonly schemas: ReadonlyArray<StoredSchema>; readonly size: number }, StoreError, Store> => {
+  const { sizeKey } = new Collection({ name, kind: "DMap" })
+  return Operation.make(Store, "Entries.describe", (tx) => ({
+    schemas: schemasOf(Records.readStored(tx, name)),
+    size: tx.counter(sizeKey)
+  }))
+}
+
+const keyToJson = Schema.encodeUnknownSync(PartJson)
+
+/** Returns a function that converts the stored values of one Schema. */
+const readerOf = (shape: Shape) => {
+  const { schema } = restoreSchema(shape, "bounded")
+  const codec = codecOf(schema)
+  const toJson = Schema.encodeUnknownSync(JsonCodec.of(schema))
+  return ({ bytes }: Value, cell: string): Schema.Json =>
+    toJson(codec.decode(new Value(hasMetadata(bytes) ? withoutMetadata(bytes) : bytes), cell))
+}
+
+/** Returns a function that turns the lines of one collection into a batch. */
+const batcherOf = ({ base, description, stored }: Source) => {
+  const schemas = schemasOf(stored)
+  const readers = new Map<number, ReturnType<typeof readerOf>>()
+  const readerFor = (number: number) => {
+    if (!readers.has(number)) {
+      const shape = schemas.find((each) => each.number === number)?.value
+      if (shape === undefined)
+        throw new TypeError(`its Schema has the number ${number}, which is missing or was dropped`)
+      readers.set(number, readerOf(shape))
+    }
+    return readers.get(number)!
+  }
+  const ofSet = ({ value }: Line): Entry => ({
+    key: keyToJson(value),
+    schema: schemas.at(-1)!.number,
+    value: () => null
+  })
+  const ofMap = ({ key, value }: Line): Entry => {
+    const schema = schemaNumberOf((value as Value).bytes)
+    return { key: keyToJson(key), schema, value: () => readerFor(schema)(value, base.items + encodePart(key)) }
+  }
+  return (lines: ReadonlyArray<Line>): Batch => ({
+    name: base.name,
+    schemas,
+    entries: lines.map(description.kind === "DSet" ? ofSet : ofMap)
+  })
+}
+
+/**
+ * Streams the entries of maps and sets, one collection after the other, all of one version and one time. Each collection has
+ * at least one batch. It fails and costs as `Archive.export` does.
+ */
+export const stream = (
+  collections: ReadonlyArray<{ readonly name: string; readonly kind: "DMap" | "DSet" }>
+): Stream.Stream<Batch, StoreError, Store> =>
+  Stream.suspend(() => {
+    let batchOf: ReturnType<typeof batcherOf>
+    const asBatches: Output<Batch> = {
+      name: "weft query",
+      ofSchemas: () => [],
+      ofLines: (source, lines, isFirst) => {
+        if (isFirst) batchOf = batcherOf(source)
+        return [batchOf(lines)]
+      }
+    }
+    return exportTo(asBatches, prepareCollections(collections.map(({ kind, name }) => forArchive(name, kind))))
+  })

@@ -1,0 +1,179 @@
+/**
+ * Reads the JSON that `JsonCodec` has made of a value, and returns what it means to SQL. Pure.
+ *
+ * That JSON has dates and large numbers as strings, and wraps an `Option` and the ambiguous members of unions in objects. A
+ * query could compare none of these. So this unwraps and converts them, at any depth.
+ */
+import * as BigDecimal from "effect/BigDecimal"
+import * as Option from "effect/Option"
+import * as Predicate from "effect/Predicate"
+import * as Schema from "effect/Schema"
+import { isMask } from "@weft/domain/core/values/Secrets"
+import type { Shape, ShapeOf } from "@weft/domain/core/values/Shape"
+import { Layouts } from "@weft/domain/core/values/ShapeLayout"
+import { sortable } from "@weft/domain/internal"
+import { hidden, ofBigInt, ofDecimal, ofNumber, ofTime, type Plain } from "./cells.ts"
+import { type Member, membersOf, typeOfMark } from "./members.ts"
+
+const decimalOfKey = Schema.decodeUnknownOption(sortable(Schema.BigDecimal))
+
+/** A time with a zone, in ISO 8601 or as in HTTP. The name of a zone may follow. */
+const timePattern = /^([+-]?\d{4,6}-\d\d-\d\dT[\d:.]+(?:Z|[+-]\d\d:\d\d)|.* GMT)(?:\[.*\])?$/
+
+/** An application may have its own way to write the type. Its text then stays as it is. */
+const ofText = (type: Member["type"] | undefined, text: string): Plain => {
+  switch (type) {
+    case "date": {
+      const millis = Date.parse(timePattern.exec(text)?.[1] ?? "")
+      return Number.isNaN(millis) ? text : ofTime(millis)
+    }
+    case "bigint":
+      return /^-?\d+$/.test(text) ? ofBigInt(BigInt(text)) : text
+    case "decimal":
+      return Option.match(BigDecimal.fromString(text), { onNone: () => text, onSome: ofDecimal })
+    case "integer":
+    case "real":
+      return text === "-0" || String(Number(text)) === text ? ofNumber(Number(text)) : text
+    case "bytes":
+      return Buffer.from(text, "base64")
+    default:
+      return text
+  }
+}
+
+/** In milliseconds. */
+const ofDuration = ({ _tag, value }: Schema.JsonObject): Plain => {
+  if (_tag === "Millis") return value as number
+  if (_tag === "Nanos") return ofDecimal(BigDecimal.make(BigInt(value as string), 6))
+  return _tag === "Infinity" ? Infinity : -Infinity
+}
+
+/** A shape within a Schema. */
+interface Part {
+  readonly shape: Shape
+  readonly isSecret: boolean
+}
+
+export class ValueReader {
+  readonly #layouts: Layouts
+  readonly #members: ReadonlyArray<Member>
+  /** The structs among the members, each with the fields that tell it from the others. */
+  readonly #structs: ReadonlyArray<{ readonly member: Member; readonly tags: ReadonlyArray<readonly [string, string]> }>
+  readonly #below = new Map<string, ValueReader>()
+
+  static of(shape: Shape): ValueReader {
+    return new ValueReader(new Layouts(shape), [{ shape, isSecret: false }])
+  }
+
+  private constructor(layouts: Layouts, parts: ReadonlyArray<Part>) {
+    this.#layouts = layouts
+    const distinct = [...new Map(parts.map((part) => [layouts.resolve(part.shape), part])).values()]
+    this.#members = distinct.flatMap(({ isSecret, shape }) => membersOf(layouts, shape, isSecret))
+    this.#structs = this.#members
+      .filter(({ shape }) => shape.t === "struct")
+      .map((member) => ({ member, tags: [...layouts.tags(member.shape)].filter(([, tag]) => tag.startsWith('"')) }))
+  }
+
+  /** What a value can be if it is not NULL. */
+  get members(): ReadonlyArray<Member> {
+    const own = this.#members.filter(({ type }) => type !== "null" && type !== "option")
+    return this.#has("option") ? [...own, ...this.#inOption().members] : own
+  }
+
+  /** The members of one field of these structs, or of one element of these tuples. */
+  membersAt(step: string, of: ReadonlyArray<Member>): ReadonlyArray<Member> {
+    return new ValueReader(this.#layouts, partsAt(step, of)).members
+  }
+
+  read(json: Schema.Json): Plain {
+    if (json === null || typeof json === "boolean") return json
+    if (typeof json === "number") return this.#has("date", "number") && this.#areAllDates() ? ofTime(json) : json
+    if (typeof json === "string") return ofText(this.#typeOfText(), json)
+    if (!Predicate.isObject(json)) return this.#readArray(json as Schema.JsonArray)
+    const object = json as Schema.JsonObject
+    if (isMask(object)) return hidden
+    const isMarked = typeof object["$weft"] === "string" && "value" in object && !this.#isOnlyStruct()
+    return isMarked ? this.#readMarked(object["$weft"] as string, object["value"]!) : this.#readObject(object)
+  }
+
+  #has(type: Member["type"], form?: Member["form"]): boolean {
+    return this.#members.some((member) => member.type === type && (form === undefined || member.form === form))
+  }
+
+  #areAllDates(): boolean {
+    return this.#members.every(({ form, type }) => type === "date" || (form !== "number" && form !== "any"))
+  }
+
+  #isOnlyStruct(): boolean {
+    return this.#structs.length === 1 && this.#members.every(({ form }) => form === "object" || form === "null")
+  }
+
+  /** Without a mark, a string is the first member that is written as one. A number is so only if JSON lacks it. */
+  #typeOfText(): Member["type"] | undefined {
+    const fitting = this.#members.filter(({ form }) => form === "string" || form === "any")
+    if (fitting.some(({ type }) => type === "text" || type === "any")) return "text"
+    return fitting[0]?.type ?? (this.#has("real") ? "real" : undefined)
+  }
+
+  #readMarked(mark: string, value: Schema.Json): Plain {
+    // A second member of the same name gets a number.
+    const name = mark.replace(/ \d+$/, "")
+    if (typeof value === "string") return ofText(typeOfMark(name), value)
+    return Predicate.isObject(value) ? this.#readObject(value as Schema.JsonObject) : this.read(value)
+  }
+
+  #readArray(array: Schema.JsonArray): Plain {
+    const decimal = this.#has("decimal", "array") ? decimalOfKey(array) : Option.none()
+    if (Option.isSome(decimal)) return ofDecimal(decimal.value as BigDecimal.BigDecimal)
+    const arrays = this.#members.filter(({ shape }) => shape.t === "array")
+    const named = Math.max(0, ...arrays.map(({ shape }) => (shape as ShapeOf<"array">).elements.length))
+    return array.map((element, i) => {
+      const step = String(Math.min(i, named))
+      return this.#reader(`[${step}`, () => partsAt(step, arrays)).read(element)
+    })
+  }
+
+  #readObject(object: Schema.JsonObject): Plain {
+    const fitting = this.#structs.filter(({ tags }) =>
+      tags.every(([name, tag]) => JSON.stringify(object[name]) === tag)
+    )
+    const tag = fitting.some(({ tags }) => tags.length > 0) ? "" : String(object["_tag"])
+    if (this.#has("option") && (tag === "Some" || tag === "None")) return this.#inOption().read(object["value"] ?? null)
+    if (this.#has("duration") && /^(Millis|Nanos|(Negative)?Infinity)$/.test(tag)) return ofDuration(object)
+    const structs = fitting.map(({ member }) => member)
+    const choice = fitting.map((struct) => this.#structs.indexOf(struct)).join()
+    const fields = new Map<string, Plain>()
+    for (const [name, value] of Object.entries(object)) {
+      // All keys of a record share one reader, because there may be any number of them.
+      const isField = structs.some(({ shape }) => Object.hasOwn((shape as ShapeOf<"struct">).fields, name))
+      fields.set(name, this.#reader(isField ? `${choice}.${name}` : choice, () => partsAt(name, structs)).read(value))
+    }
+    return fields
+  }
+
+  #inOption(): ValueReader {
+    return this.#reader("?", () =>
+      this.#members
+        .filter(({ type }) => type === "option")
+        .map(({ isSecret, shape }) => ({ isSecret, shape: (shape as ShapeOf<"declared">).of[0]! }))
+    )
+  }
+
+  #reader(id: string, partsOf: () => ReadonlyArray<Part>): ValueReader {
+    const known = this.#below.get(id)
+    if (known !== undefined) return known
+    const reader = new ValueReader(this.#layouts, partsOf())
+    this.#below.set(id, reader)
+    return reader
+  }
+}
+
+const partsAt = (step: string, members: ReadonlyArray<Member>): ReadonlyArray<Part> =>
+  members.flatMap(({ isSecret, shape }) => shapesAt(step, shape).map((part) => ({ isSecret, shape: part })))
+
+const shapesAt = (step: string, shape: Shape): ReadonlyArray<Shape> => {
+  if (shape.t === "array")
+    return Number(step) < shape.elements.length ? [shape.elements[Number(step)]!.shape] : shape.rest
+  if (shape.t !== "struct") return []
+  return Object.hasOwn(shape.fields, step) ? [shape.fields[step]!.shape] : shape.index.map(([, value]) => value)
+}

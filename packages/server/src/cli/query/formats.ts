@@ -1,0 +1,96 @@
+/** Writes the rows of a result as a table, as JSON or as CSV. No format loses a digit. Pure. */
+import * as Result from "effect/Result"
+import { maskText } from "@weft/domain/core/values/Secrets"
+import { textOf } from "../output.ts"
+import { base64Of, type Cell } from "./cells.ts"
+
+export interface Heading {
+  readonly name: string
+  /** Whether it is a column of a table that has JSON. */
+  readonly isJson: boolean
+}
+
+export type Rows = ReadonlyArray<ReadonlyArray<Cell>>
+
+/** Returns a function that gives the lines for the next rows. Its first call also gives the header, if there is one. */
+export type Format = (headings: ReadonlyArray<Heading>) => (rows: Rows) => ReadonlyArray<string>
+
+const plainText = (cell: NonNullable<Cell>): string => (cell instanceof Uint8Array ? base64Of(cell) : String(cell))
+
+/** In a terminal, one long text must not push all other columns out of sight. */
+const maxShownLength = 60
+
+/** The first rows set the widths. Later rows only widen them, so a large result needs no memory. */
+export const asTable =
+  (isTerminal: boolean): Format =>
+  (headings) => {
+    let header = [headings.map(({ name }) => textOf(name))]
+    let widths = headings.map(() => 0)
+    const shown = (cell: Cell): string => {
+      const text = cell === null ? "NULL" : textOf(plainText(cell)).replaceAll(maskText, "<redacted>")
+      const isCut = isTerminal && headings.length > 1 && text.length > maxShownLength
+      return isCut ? `${text.slice(0, maxShownLength - 1).toWellFormed()}…` : text
+    }
+    return (rows) => {
+      const lines = [...header, ...rows.map((row) => row.map(shown))]
+      header = []
+      widths = widths.map((width, i) => lines.reduce((most, line) => Math.max(most, line[i]!.length), width))
+      const padded = (text: string, i: number) => text.padEnd(widths[i]!)
+      return lines.map((line) => line.map(padded).join("  ").trimEnd())
+    }
+  }
+
+/** A join may give two columns the same name, and an object would keep only one. The second `id` becomes `id:1`. */
+const uniqueNames = (headings: ReadonlyArray<Heading>): ReadonlyArray<string> => {
+  const given = headings.map(({ name }) => name)
+  const names: Array<string> = []
+  for (const name of given) {
+    let unique = name
+    for (let n = 1; names.includes(unique) || (unique !== name && given.includes(unique)); n++) unique = `${name}:${n}`
+    names.push(unique)
+  }
+  return names
+}
+
+/** Most readers of JSON would round an integer beyond 2^53, and JSON has no infinity. These become strings. */
+const keepDigits = (_: string, value: unknown, context?: { readonly source?: string }): unknown => {
+  if (typeof value !== "number" || Number.isSafeInteger(value)) return value
+  if (!Number.isFinite(value)) return String(value)
+  return /^-?\d+$/.test(context?.source ?? "") ? context!.source : value
+}
+
+const jsonOf = (cell: Cell, { isJson }: Heading): unknown => {
+  if (typeof cell === "bigint") return Number.isSafeInteger(Number(cell)) ? Number(cell) : String(cell)
+  if (typeof cell === "number") return Number.isFinite(cell) ? cell : String(cell)
+  if (typeof cell !== "string") return cell && base64Of(cell)
+  // In a UNION, other text may follow the JSON of a column.
+  const isNested = cell === maskText || (isJson && /^[[{]/.test(cell))
+  return isNested
+    ? Result.getOrElse(
+        Result.try(() => JSON.parse(cell, keepDigits)),
+        () => cell
+      )
+    : cell
+}
+
+/** One object for each row. */
+export const asJson: Format = (headings) => {
+  const names = uniqueNames(headings).map((name) => JSON.stringify(name))
+  const fieldOf = (cell: Cell, i: number) => `${names[i]}:${JSON.stringify(jsonOf(cell, headings[i]!))}`
+  return (rows) => rows.map((row) => `{${row.map(fieldOf).join(",")}}`)
+}
+
+/** NULL is nothing, and an empty string has quotes. */
+const csvOf = (cell: Cell): string => {
+  const text = cell === null ? undefined : plainText(cell)
+  return text !== undefined && /^$|[",\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : (text ?? "")
+}
+
+export const asCsv: Format = (headings) => {
+  let header: Rows = [uniqueNames(headings)]
+  return (rows) => {
+    const lines = [...header, ...rows].map((row) => row.map(csvOf).join(","))
+    header = []
+    return lines
+  }
+}
