@@ -3,7 +3,7 @@ import * as fs from "node:fs"
 import * as os from "node:os"
 import * as path from "node:path"
 import { DatabaseSync } from "node:sqlite"
-import { BigDecimal, DateTime, Duration, Effect, Option, Redacted, Schema } from "effect"
+import { BigDecimal, DateTime, Duration, Effect, Option, Redacted, Result, Schema } from "effect"
 import { afterAll, expect, it } from "vitest"
 import * as FileBackend from "@weft/backends/FileBackend"
 import { DMap, DQueue, DSet, Migrations, Store } from "@weft/domain"
@@ -75,12 +75,14 @@ it("each encoding of a date compares with literals and SQLite's functions, at an
   }
   const { rows } = await storeWith(
     DMap.make("flat", { key: Schema.Date, value: Times }).set(date, times),
-    DMap.make("deep", { key, value: Schema.Record(key, Schema.Array(Times)) }).set("a", { all: [times] })
+    DMap.make("deep", { key, value: Schema.Record(key, Schema.Array(Times)) }).set("a", { all: [times] }),
+    DMap.make("results", { key, value: Schema.Result(Schema.Date, key) }).set("a", Result.succeed(date))
   )
   const expected = Object.fromEntries(Object.keys(times).map((name) => [name, "2024-03-01 10:00:00"]))
   expect(await rows("SELECT * FROM flat WHERE key = datetime('2024-03-01T11:00+01:00')")).toEqual([
     { key: "2024-03-01 10:00:00", ...expected }
   ])
+  expect(await rows("SELECT success FROM results")).toEqual([{ success: "2024-03-01 10:00:00" }])
   expect(await rows("SELECT value FROM deep")).toEqual([{ value: { all: [expected] } }])
 })
 
@@ -146,7 +148,7 @@ it("keys, unions, absent fields and values that are no struct become columns", a
   ])
   const shapes = DMap.make("shapes", { key: Schema.Tuple([key, Schema.BigInt]), value: Schema.Option(Shape) })
   const Login = Schema.Struct({ key, by: Schema.Option(Schema.TaggedStruct("None", {})), lasts: Schema.Duration })
-  const { rows } = await storeWith(
+  const { query, rows } = await storeWith(
     shapes.set(["a", 1n], Option.some({ _tag: "Circle", size: 2.5, isRound: true })),
     shapes.set(["a", 2n], Option.some({ _tag: "Text", size: "007", bytes: Uint8Array.of(1, 2) })),
     shapes.set(["b", 3n], Option.none()),
@@ -155,7 +157,8 @@ it("keys, unions, absent fields and values that are no struct become columns", a
       by: Option.some({ _tag: "None" }),
       lasts: Duration.seconds(2)
     }),
-    DMap.make("texts", { key: Schema.Int, value: Schema.String }).set(1, "a\0b"),
+    DMap.make("texts", { key: Schema.Int, value: Schema.String }).set(1, "one"),
+    DMap.make("zeros", { key, value: Schema.String }).set("k", "a\0b"),
     DSet.make("tags", { value: key }).add("new")
   )
   expect(await rows("SELECT * FROM shapes")).toEqual([
@@ -164,7 +167,11 @@ it("keys, unions, absent fields and values that are no struct become columns", a
     { key1: "b", key2: 3, _tag: null, isRound: null, size: null, bytes: null }
   ])
   expect(await rows("SELECT * FROM logins")).toEqual([{ _key: "k", key: "field", by: { _tag: "None" }, lasts: 2000 }])
-  expect(await rows("SELECT * FROM texts, tags")).toEqual([{ key: 1, value: "a\0b", "key:1": "new" }])
+  expect(await rows("SELECT * FROM texts, tags")).toEqual([{ key: 1, value: "one", "key:1": "new" }])
+  expect(await query("SELECT hex(CAST(value AS BLOB)) AS bytes FROM zeros")).toMatchObject({
+    printed: "bytes\n610062",
+    errors: expect.stringContaining("zeros.value has 1 string with a zero character")
+  })
 })
 
 it("a wrong name gets the right ones, and never reads something else", async () => {

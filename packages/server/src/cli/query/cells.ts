@@ -16,9 +16,10 @@ export type Cell = null | bigint | number | string | Uint8Array
  * - `long`: a number with more digits than SQLite's have. It stays text.
  * - `nan`: SQLite has no NaN, so it becomes NULL.
  * - `far`: a date outside the years 0 to 9999, which SQLite's date functions don't know.
+ * - `nul`: a string with a zero character. SQLite's functions stop there, and so does Node 22 when it reads the string.
  * - `hidden`: the mask of a `Redacted` part.
  */
-export type Oddity = "long" | "nan" | "far" | "hidden"
+export type Oddity = "long" | "nan" | "far" | "nul" | "hidden"
 
 /** An odd value, and what stands for it. */
 interface Odd {
@@ -62,6 +63,7 @@ export const base64Of = (bytes: Uint8Array): string => Buffer.from(bytes).toStri
 
 /** Returns the cell for a value. Calls `report` for each odd part of it. */
 export const cellOf = (plain: Plain, report: (oddity: Oddity) => void): Cell => {
+  if (typeof plain === "string" && plain.includes("\0")) report("nul")
   if (typeof plain === "boolean") return plain ? 1n : 0n
   if (typeof plain !== "object" || plain === null || plain instanceof Uint8Array) return plain
   if (!isOdd(plain)) return jsonOf(plain, report)

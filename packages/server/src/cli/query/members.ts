@@ -81,12 +81,29 @@ const lookOfCoded = (layouts: Layouts, { encoded, storedAs, type: decoded }: Sha
   return isKnown ? { type, form } : undefined
 }
 
+/** The JSON of a `Result` is that of a struct. */
+const structOfResult = ({ of: [success, failure] }: ShapeOf<"declared">): Shape => ({
+  t: "struct",
+  fields: {
+    _tag: { optional: false, shape: { t: "leaf", kind: "String" } },
+    success: { optional: true, shape: success! },
+    failure: { optional: true, shape: failure! }
+  },
+  index: []
+})
+
+/** What the JSON of a shape follows, unless that is the shape itself. */
+const encodedOf = (shape: Shape): Shape | undefined => {
+  if (shape.t === "declared" && shape.id === "effect/schema/Result") return structOfResult(shape)
+  return shape.t === "coded" || shape.t === "declared" ? shape.encoded : undefined
+}
+
 /** Returns the members of a shape. */
 export const membersOf = (layouts: Layouts, given: Shape, isInSecret: boolean): ReadonlyArray<Member> =>
   layouts.members(given).flatMap((shape) => {
     const isSecret = isInSecret || isRedacted(shape)
     const coded = shape.t === "coded" ? lookOfCoded(layouts, shape) : undefined
-    const encoded = shape.t === "coded" || shape.t === "declared" ? shape.encoded : undefined
+    const encoded = encodedOf(shape)
     if (coded === undefined && encoded !== undefined) return membersOf(layouts, encoded, isSecret)
     return [{ ...(coded ?? lookOf(shape)), shape, isSecret }]
   })

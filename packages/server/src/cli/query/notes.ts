@@ -28,6 +28,8 @@ const wordings: Readonly<Record<Oddity, (count: number) => string>> = {
   nan: (count) => `${counted(count, "NaN")}. SQLite has no NaN, so it is NULL there.`,
   far: (count) =>
     `${counted(count, "date")} outside the years 0 to 9999. Such a date sorts before or after all others, and SQLite's date functions give NULL for it.`,
+  nul: (count) =>
+    `${counted(count, "string")} with a zero character. SQLite's functions, and the output of Node 22, may end such a string there. CAST(… AS BLOB) has all of it.`,
   hidden: () => "Redacted parts, which are masked. A condition on them finds nothing, unless you add --reveal."
 }
 
