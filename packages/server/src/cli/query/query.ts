@@ -11,6 +11,7 @@ import * as Stream from "effect/Stream"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
+import { ReadCacheBytes } from "@weft/domain/internal/client"
 import { checkAddress, onStore, refuse, showStoreError, target } from "../common.ts"
 import { optional, reveal, toggle } from "../flags.ts"
 import { copy, inNewFile, readCatalog, refuseExisting, type StoreCatalog } from "./copy.ts"
@@ -20,6 +21,9 @@ import { plan, type Use } from "./plan.ts"
 import { print, printResult } from "./print.ts"
 import { type Database, open, temporary } from "./sqlite.ts"
 import type { Column, Table } from "./Table.ts"
+
+/** The size of the store's read cache. The copy reads each entry once, so a larger one would only take memory. */
+const cacheBytes = 16 * 1024
 
 /** What the name and the type of a column don't say. */
 const remarkOn = (table: Table, column: Column): string =>
@@ -101,7 +105,7 @@ export const query = Command.make(
         return Option.isSome(sql) ? yield* into(scratch) : catalog.tables
       })
       // The store is closed before the query runs, however long that takes.
-      const tables = yield* onStore(options, copied)
+      const tables = yield* Effect.provideService(onStore(options, copied), ReadCacheBytes, cacheBytes)
       if (Option.isNone(sql)) return yield* printTables(format, tables)
       yield* printResult(format, path === undefined ? scratch : yield* open(path), sql.value)
     },
