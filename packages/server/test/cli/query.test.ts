@@ -206,7 +206,7 @@ it("only one SELECT runs", async () => {
   expect(await refusal("SELECT * FROM users WHERE name = $name")).toContain("has a parameter")
   expect(await refusal("SELECT json(name) FROM users")).toContain("The query has failed: malformed JSON")
   expect(fs.readdirSync(folder)).toEqual([])
-  expect(await rows("/* a */ SELECT ';' AS a FROM users; -- b")).toEqual([{ a: ";" }])
+  expect(await rows("; /* a */ SELECT ';' AS a FROM users; -- b")).toEqual([{ a: ";" }])
 })
 
 it("prints a table or CSV, with one header for many pages", async () => {

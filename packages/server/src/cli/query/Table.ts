@@ -6,7 +6,7 @@
 import type * as Schema from "effect/Schema"
 import { redactor } from "@weft/domain/core/values/Secrets"
 import type { ShapeOf } from "@weft/domain/core/values/Shape"
-import type { Entries } from "@weft/domain/internal"
+import type * as Entries from "@weft/domain/internal/Entries"
 import { hidden, type Plain } from "./cells.ts"
 import { commonType, type Member, type Type } from "./members.ts"
 import { distinctNames, freeName } from "./names.ts"

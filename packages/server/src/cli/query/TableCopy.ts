@@ -1,7 +1,7 @@
 /** Writes the entries of a map or a set into its table, and counts what the reader of a result must know about them. */
 import type { StatementSync } from "node:sqlite"
 import * as Result from "effect/Result"
-import type { Entries } from "@weft/domain/internal"
+import type * as Entries from "@weft/domain/internal/Entries"
 import { type Cell, cellOf, isOdd, type Oddity, type Plain } from "./cells.ts"
 import { quoted } from "./names.ts"
 import { convertsText, createTable, type Database, messageOf } from "./sqlite.ts"

@@ -137,7 +137,9 @@ export class ValueReader {
     const fitting = this.#structs.filter(({ tags }) =>
       tags.every(([name, tag]) => JSON.stringify(object[name]) === tag)
     )
-    const tag = fitting.some(({ tags }) => tags.length > 0) ? "" : String(object["_tag"])
+    // A struct of the application may have the same tag as one of Effect's types.
+    const isOwn = fitting.some(({ tags }) => tags.length > 0)
+    const tag = !isOwn && typeof object["_tag"] === "string" ? object["_tag"] : ""
     if (this.#has("option") && (tag === "Some" || tag === "None")) return this.#inOption().read(object["value"] ?? null)
     if (this.#has("duration") && /^(Millis|Nanos|(Negative)?Infinity)$/.test(tag)) return ofDuration(object)
     const structs = fitting.map(({ member }) => member)
