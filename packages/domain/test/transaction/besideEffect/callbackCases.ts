@@ -8,8 +8,7 @@ type Callback<A> = (run: Run, signal: AbortSignal) => Promise<A>
 
 const bodyOf = Effect.fnUntraced(function* <A>(callback: Callback<A>) {
   const run = Effect.runPromiseWith(yield* Effect.context<Store | Tx.Transaction>())
-  // The library expects the error of its own callback, whatever that is.
-  // @effect-diagnostics-next-line unknownInEffectCatch:off
+  // @effect-diagnostics-next-line unknownInEffectCatch:off -- the library expects the error of its own callback
   return yield* Effect.tryPromise({ try: (signal) => callback(run, signal), catch: (error) => error })
 })
 
