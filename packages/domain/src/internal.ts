@@ -1,4 +1,4 @@
-/** What only Weft's own packages need. These names can change in any version. */
+/** The entry `@weft/domain/internal`: what only Weft's own packages need. These names can change in any version. */
 export * as Description from "./collections/base/Description.ts"
 export * as JsonCodec from "./schema/json/JsonCodec.ts"
 export { tryRead } from "./schema/CollectionValues.ts"

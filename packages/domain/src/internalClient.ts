@@ -1,9 +1,12 @@
-/** What only Weft's own clients need. Nothing here imports the engine. These names can change in any version. */
+/**
+ * The entry `@weft/domain/internal/client`: what the clients of a server need of this package. Browsers load it, so
+ * nothing here imports the engine. These names can change in any version.
+ */
 export { mapClaims } from "./locks/internal/claims.ts"
 export { Guard } from "./locks/internal/Guard.ts"
 export { heldLocksOf, holdInScope, type Restore } from "./locks/internal/heldLocks.ts"
 export { type RequestDeadline, withDeadline } from "./locks/internal/RequestDeadline.ts"
-// With a namespace, esbuild would keep the messages of all errors.
+// These are single names, because with `export * as`, esbuild would keep the messages of all errors in a bundle.
 export { alwaysFailing, countOption, invalidModeRequest, lost as lockLost } from "./locks/internal/lockErrors.ts"
 export {
   type CoordinationDescription,

@@ -127,6 +127,7 @@ type Totals<O> = O extends { readonly totals: infer T }
   ? { readonly totals: { readonly [N in keyof T]: MapTotal<KeyAt<T[N], O>, any> } }
   : unknown
 
+/** Makes a declaration. `~member` has the table of operations from which a client makes its handle. */
 const declaration = <H, O>(member: Member, options: O): Declaration<H, O> => ({
   name: member.name,
   options,

@@ -149,7 +149,8 @@ export const make = <const A extends Declarations>(
   url: string | ReadonlyArray<string>,
   options?: BrowserClient.Options
 ): Atoms<A> => {
-  // The application's own atoms have no server value, and read these. A path shows that the connection is only for a page.
+  // A page that is rendered on the server has no `location`, so an address that is only a path can't be resolved there.
+  // The application's own atoms may still read these atoms, so the layer then never connects instead of failing.
   const isOnServer = !("location" in globalThis) && [url].flat().some((each) => each.startsWith("/"))
   const layer = isOnServer
     ? Layer.effectContext<Remote, never, never>(Effect.never)

@@ -64,7 +64,7 @@ export interface Options extends LoginOptions {
 /** Longest call, which is an edit of a large value. */
 const maxCallBytes = ByteSize.mebibytes(8)
 
-/** The page shows the work of the application, and not its own. */
+/** Opens a `Store` that writes no reports, so that the page shows the work of the application, and not its own. */
 const storeOn = (backend: Backend["Service"]) =>
   Effect.map(Layer.build(Store.layer(Layer.succeed(Backend, backend), { reportMillis: 0 })), Context.get(Store))
 

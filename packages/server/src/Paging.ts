@@ -55,12 +55,13 @@ export interface List<out A> {
 }
 
 interface State {
+  /** The spans of the pages whose entries the list shows. */
   readonly shown: ReadonlyArray<Span>
   /** The spans that replace `shown` when all of them have a result. */
   readonly coming: ReadonlyArray<Span> | undefined
   /** The most entries that each shown span has had. */
   readonly peaks: ReadonlyMap<Span, number>
-  /** How far the last `loadMore` is. */
+  /** How far the last `loadMore` is. `wanted`: no span is planned for it yet. `coming`: its span is in `coming`. */
   readonly more: "done" | "wanted" | "coming"
   /** The pages that the user has asked for. */
   readonly loads: number

@@ -82,6 +82,7 @@ export interface Options extends ListenOptions, WorkLimits {
   readonly traces?: boolean | undefined
 }
 
+/** The RPCs that every server has: those of the raw store, of the members of a Raft cluster, and of the catalog. */
 const raw = StoreRpcs.merge(MemberRpcs, CatalogRpcs)
 const layerRawHandlers = Layer.mergeAll(layerStoreHandlers, layerMemberHandlers, layerCatalogHandlers)
 
@@ -189,12 +190,16 @@ export const layerMount = <const C extends Readonly<Record<string, unknown>>, R 
     Effect.flatMap(mount<C>(collections, options), (accept) => onUpgrades(options.server, options.path, accept))
   )
 
+/**
+ * Serves a record without a port of its own. Returns the function that accepts a connection of the user's HTTP server.
+ */
 const mount = Effect.fnUntraced(function* <C extends Readonly<Record<string, unknown>>>(
   collections: C & Check<C>,
   options: MountOptions<unknown>
 ) {
   const { accepting, server } = makeMount(options.path)
-  // The checks of tokens and their messages take the host for one beyond this machine.
+  // A mounted server does not know its address. With a host that is no loopback address, the checks of tokens treat it
+  // as open to a network, and their messages name it so.
   const mounted = { ...options, mount: server, isMounted: true, host: "your HTTP server" }
   yield* Effect.provideService(serveRecord<C>(collections, mounted), Backend, (yield* Store).engine.backend)
   return yield* accepting
@@ -281,7 +286,8 @@ const storesOf = Effect.fnUntraced(function* ({ admin, audit, login, users }: Al
   const backend = yield* Backend
   const served = yield* withTurns(withMetrics(yield* withJoinedCommits(backend)))
   if (admin === undefined && users === undefined && audit !== true) return () => served
-  // The cleanup after users changes their collections, so the audit log has that, too.
+  // The server cleans up after users whose sessions have ended. That changes their collections, so with `audit`, the
+  // log must have these commits, too.
   const own = audit === true ? yield* audited : backend
   const store = Context.get(yield* Layer.build(Store.layer(Layer.succeed(Backend, own))), Store)
   // The `Store` of an end user closes when it has left, and can't clean up after that user.

@@ -99,6 +99,10 @@ export const make = <Id = Store>(name: string, options?: { readonly store?: Stor
 /** Most bytes that one read returns. */
 const maxReadBytes = 1024 ** 3
 
+/**
+ * Each block is a cell under its number. A block may be shorter than `blockBytes`, or absent, and the missing bytes
+ * count as zeros. A counter has the length.
+ */
 class Impl implements DBytes<any> {
   readonly name: string
   readonly #base: Collection<Uint8Array>

@@ -222,6 +222,7 @@ const maxMovedItems = 10_000
 /** How many items a search by value reads in its first page. */
 const firstPageItems = 16
 
+/** An item that a search by value has read, and whether it equals that value. */
 interface Compared {
   readonly key: Key
   readonly isEqual: boolean
@@ -280,7 +281,11 @@ class Impl<A> implements DList<A, any> {
     return value === undefined ? undefined : { key, value }
   }
 
-  /** Items change their positions. So the transaction may have seen and copied this one under any other key. */
+  /**
+   * If the transaction has read this item from a newer release and seen only a part of it, records its removal.
+   * `newerReads` then keeps the transaction from storing the incomplete copy. Items change their positions, so the
+   * record covers all keys of the list.
+   */
   #noteRemoval(tx: TxView, key: Key): void {
     if (newerReads.of(tx)?.has(key) === true) newerReads.noteRemovalBelow(tx, this.#base.items)
   }
@@ -369,7 +374,7 @@ class Impl<A> implements DList<A, any> {
     return removed
   }
 
-  /** `Hooks.removal` of the list. */
+  /** Lets `Migrations.removeUnreadable` remove items of the list without decoding them (`Hooks.removal`). */
   static removalOf(list: Impl<any>): Removal {
     return {
       prefixes: [list.#base.items],
@@ -382,6 +387,7 @@ class Impl<A> implements DList<A, any> {
     }
   }
 
+  /** Removes the item at a position, and closes the gap by moving the items on the shorter side. */
   #removePosition(tx: TxView, position: number): void {
     const [start, end] = this.#bounds(tx)
     this.#noteRemoval(tx, this.#itemKey(position))

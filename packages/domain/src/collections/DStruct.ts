@@ -273,13 +273,18 @@ class Impl<A extends object> implements DStruct<A, any> {
     )
   }
 
+  /**
+   * Returns the values of some fields. If the stored record still needs a migration, they come from the record as
+   * converted in memory. Throws if an old process has set a removed field from which one of them is computed.
+   */
   #read(tx: TxView, cells: ReadonlyArray<FieldCell>): ReadonlyArray<any> {
     const keys = cells.map(({ cellKey }) => cellKey)
     const replaced = this.#replacements.filter(({ added }) => cells.some(({ name }) => added.includes(name)))
     tx.prefetch([...keys, this.#parts.marker, ...replaced.flatMap(({ removed }) => removed)], [])
     const values = keys.map((key) => tx.get(key))
-    // Even a process without migrations checks the marker if a field is absent. A newer release may have migrated the
-    // field away, and returning its initial value would be silently wrong.
+    // The *marker* is a cell with the number of the schema that the record is stored in (`base/Parts.ts`). Even a
+    // process without migrations checks it if a field is absent. A newer release may have migrated the field away, and
+    // returning its initial value would be silently wrong.
     const migrated = this.#parts.hasMigrations || values.includes(undefined) ? this.#parts.migrated(tx) : undefined
     for (const { added, removed } of migrated === undefined ? replaced : []) {
       for (const key of removed) if (this.#isOld(tx, key)) throw replacedFieldWasSet(key, added)
@@ -304,13 +309,16 @@ class Impl<A extends object> implements DStruct<A, any> {
     tx.delete(key)
   }
 
+  /** Whether a field is stored under a Schema that this process reads only through a migration. */
   #isOld(tx: TxView, key: Key): boolean {
     const value = tx.get(key)
     return value !== undefined && this.#base.values.readingOf(tx, schemaNumberOf(value.bytes))?.how === "migrate"
   }
 
+  /** Sets fields. If the stored record needs a migration, converts all of it first. */
   #write(tx: TxView, fields: ReadonlyArray<readonly [string, unknown]>): void {
-    // After a reset, these fields may be all that this process has seen of the record.
+    // The transaction may have read a record of a newer release, of which it sees only a part, and then reset it. These
+    // fields may be that incomplete copy, so writing them would silently lose the rest.
     for (const { isRemoved, loss } of newerReads.below(tx, this.#base.items)) if (isRemoved) throw loss()
     const writes = fields.map(([field, value]) => {
       const { cellKey, codec } = this.#cell(field)

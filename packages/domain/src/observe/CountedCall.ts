@@ -1,4 +1,8 @@
-/** Counts transactions for the reports: each that has a name, and each other one from its first conflict on. */
+/**
+ * Counts the calls, conflicts, failures and times of transactions, for the reports that a process writes to its store
+ * (`Reporter.ts`). `CountedCall` is a participant. A transaction with a name has it from the start
+ * (`runTransaction.ts`), and any other one from its first conflict on (`countConflict`).
+ */
 import * as Cause from "effect/Cause"
 import type * as Clock from "effect/Clock"
 import type * as Effect from "effect/Effect"
@@ -27,7 +31,7 @@ export class CountedCall implements Participant, OpenCall {
   declare readonly tally: Tally
   declare private readonly transaction: RunningTransaction
   declare private readonly clock: Clock.Clock
-  /** For how many calls its time stands. If that is 0, it is not timed. */
+  /** For how many calls the time of this one stands, because a busy name times only a sample. 0: it is not timed. */
   declare private readonly timeWeight: number
   private isRunning = false
   beganMillis = 0
@@ -64,11 +68,14 @@ export class CountedCall implements Participant, OpenCall {
   }
 }
 
-/** Returns what counts a named transaction. */
+/** Returns the counters of a transaction that the user has named, or `undefined` for any other. */
 export const tallyOf = ({ reporter }: Engine, { isOwn, label }: TransactOptions): Tally | undefined =>
   label === undefined || isOwn === true ? undefined : reporter?.transaction(label)
 
-/** Counts a lost attempt. Conflicts on Weft's own keys are its normal work, and no user could prevent them. */
+/**
+ * Counts an attempt that has ended in a conflict. Conflicts on Weft's own keys are its normal work, and no user could
+ * prevent them, so these keys are left out.
+ */
 export const countConflict = (
   engine: Engine,
   transaction: RunningTransaction,

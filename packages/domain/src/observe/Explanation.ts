@@ -1,4 +1,7 @@
-/** What `Tx.explain` returns, and how it puts cells into the user's terms. */
+/**
+ * The result of `Tx.explain`. `explain.ts` records what an attempt has done in cells, and this file puts that into the
+ * user's terms: collections, keys and advice. Pure.
+ */
 import type * as Option from "effect/Option"
 import type { Range, Write } from "../core/commits/Commit.ts"
 import { generationsKey } from "../core/commits/Generations.ts"
@@ -41,11 +44,15 @@ export interface Trace<A> {
   readonly hotKeys: ReadonlyArray<Key>
 }
 
+/** The kind of each collection, such as `DMap`, by its name. */
 type Kinds = ReadonlyMap<string, string>
 
 const distinct = <A>(all: ReadonlyArray<A>): ReadonlyArray<A> => [...new Set(all)]
 
-/** Commits also check that no migration or restore has changed a collection. Users can neither see nor change those cells. */
+/**
+ * Returns a test for the cells that Weft reads for itself, as to check that no migration or restore has changed a
+ * collection. Users can neither see nor change those cells, so an explanation leaves them out.
+ */
 const bookkeepingOf = (kinds: Kinds): ((key: Key) => boolean) => {
   const own = new Set([...kinds.keys()].flatMap((name) => [encode([name]), generationsKey(encode([name, null]))]))
   const prefixes = [perCollection.schemas, shared.reminders]

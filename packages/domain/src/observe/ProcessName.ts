@@ -1,7 +1,7 @@
 /** The name of this process. Reports and sessions use it, and users know it as `Sessions.Owner`. */
 import * as Context from "effect/Context"
 
-/** A browser has neither, and a sandbox may refuse to tell its host. */
+/** Returns `undefined` in a browser, which has neither host nor pid, and in a sandbox that refuses to tell its host. */
 const hostAndPid = (): string | undefined => {
   try {
     const { getBuiltinModule, pid } = globalThis.process

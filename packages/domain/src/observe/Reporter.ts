@@ -1,6 +1,9 @@
 /**
- * Writes what this process has done to the store, for the web page and `weft problems`. docs/internals/REPORTS.md has the
- * whole picture.
+ * Writes what this process has done to the store, for the web page and `weft problems`. `Store.ts` starts it for an
+ * engine. docs/internals/REPORTS.md has the whole picture.
+ *
+ * A `Tally` counts the calls under one name. Every `reportMillis`, the reporter writes all tallies as one *report*. Now
+ * and then it also *rolls up*: it adds the reports of all processes to the history in the store (`rollUp.ts`).
  *
  * A report is a commit of its own that reads nothing. So it can't conflict, and a store that refuses it refuses nothing
  * else. It is a best effort: one that fails is dropped.
@@ -30,7 +33,7 @@ const defaultReportMillis = 10_000
 /** Names of each kind that a process counts between two reports. Further ones count as `otherNames`. */
 const maxNames = 1_000
 
-/** The path of a lock often has the name of a user or a file. */
+/** `maxNames` for locks. It is lower, because the path of a lock often has the name of a user or a file. */
 const maxLockNames = 32
 
 /**
@@ -52,10 +55,10 @@ export class Reporter {
   private readonly others = new Map<Stats.Kind, Map<string, Tally>>([["transaction", this.transactions]])
   /** The tallies of the parts of collections. */
   private readonly parts = new Map<string, Tally>()
-  /** Those that have counted something since `sinceMillis`. */
+  /** The tallies that have counted something since `sinceMillis`. */
   private active: Array<Tally> = []
   private sinceMillis = 0
-  /** The report that waits for a commit to ride with. */
+  /** The report that is ready to be sent. It may wait for a commit, to join that batch (`nextCommit`). */
   private due: Stats.Report | undefined = undefined
   /** Closed while `run` waits for the outcome of a report. */
   private readonly sent = Latch.makeUnsafe(true)
@@ -79,7 +82,10 @@ export class Reporter {
     if (isFaultWithoutName(cause)) this.tally("unnamed", operation).call(cause)
   }
 
-  /** Returns the tally of a part of a collection (`Stats.job`). Beyond `maxNames`, it counts for the collection itself. */
+  /**
+   * Returns the tally of a part of a collection: the jobs or tuples with one name, or a subscription. Beyond `maxNames`
+   * parts, returns that of the whole collection.
+   */
   part(kind: Stats.Kind, collection: string, name: string | undefined): Tally {
     if (name === undefined) return this.tally(kind, collection)
     const id = `${kind} ${collection.length} ${collection}${name}`
@@ -99,7 +105,10 @@ export class Reporter {
     return tally
   }
 
-  /** There is a timer only while there is something to report. */
+  /**
+   * Called by a tally when it first counts something. Starts `run`, so there is a timer only while there is something
+   * to report.
+   */
   private readonly onActive = (tally: Tally): void => {
     if (this.active.push(tally) === 1) this.sinceMillis = this.engine.nowMillis()
     if (this.isRunning || this.engine.isClosing) return
@@ -107,7 +116,10 @@ export class Reporter {
     this.engine.fork(this.run)
   }
 
-  /** Reports end at multiples of `reportMillis`, as the steps of the history do. So each lies within one step. */
+  /**
+   * Sends a report at the end of each period, until no tally is active. Periods end at multiples of `reportMillis`, as
+   * the time steps of the history do. So each report lies within one step.
+   */
   private readonly run: Effect.Effect<void> = Effect.gen({ self: this }, function* () {
     const { engine, reportMillis } = this
     while (this.active.length > 0) {
@@ -141,6 +153,9 @@ export class Reporter {
     (random) => this.engine.user === undefined && random < 1 / reportsPerRollup
   )
 
+  /**
+   * Makes a report of the active tallies, and resets them. Forgets the tallies that were idle since the last report.
+   */
   private take(): Stats.Report | undefined {
     const { backend, clientId, clock, context } = this.engine
     if (this.active.length === 0) return undefined
@@ -184,7 +199,8 @@ export class Reporter {
       if (reason._tag === "Denied") this.deniedUntilMillis = engine.nowMillis() + deniedMillis
       return Effect.succeed(false)
     }
-    // The store rejects the commit if this process has not seen its epoch yet. The rejection tells it.
+    // The store rejects the commit if this process has not seen the store's epoch yet. The process learns the epoch
+    // from that rejection, so a second try can succeed.
     return Effect.catch(
       Effect.flatMap(commit, (isStored) => (isStored ? Effect.succeed(true) : commit)),
       refused
@@ -208,7 +224,10 @@ export class Reporter {
   })
 }
 
-/** A `TestClock` stands still while a store closes, so the wait for the last report might never end. */
+/**
+ * Returns the default of `reportMillis`. Under a `TestClock` it is 0, which switches reports off: that clock stands
+ * still while a store closes, so the wait for the last report might never end.
+ */
 const defaultOf = ({ clock }: Engine): Effect.Effect<number> =>
   isTestClock(clock)
     ? Effect.succeed(0)

@@ -1,4 +1,9 @@
-/** Counts what happens under one name until the next report. A call costs a few increments. */
+/**
+ * Counts what happens under one name, such as that of a transaction or a queue, until `Reporter.ts` takes the figures
+ * for the next report. A call costs a few increments.
+ *
+ * Each failed call is an *error*. It is also a *fault* if the application does not expect it (`faults.ts`).
+ */
 import * as Cause from "effect/Cause"
 import type { Key } from "../core/keys/Key.ts"
 import { type Course, minOverdueMillis, type Running } from "../core/reports/Course.ts"
@@ -13,7 +18,7 @@ import { innermostOf, isFault, isFaultWithoutName, kindOf } from "./faults.ts"
 const timedCalls = 256
 const sampleStride = 17
 
-/** Keys that are counted at once. */
+/** Most keys whose conflicts are counted at once. */
 const maxKeys = 64
 
 /** A call that has not ended. `beganMillis` is by the monotonic clock. */
@@ -31,25 +36,31 @@ interface Moment {
 export class Tally {
   readonly kind: Kind
   readonly name: string
+  /** The part of a collection: the name of its jobs or tuples, or a subscription. Empty if there is none. */
   readonly job: string
   /** Whether it has counted something since the last report. */
   isActive = false
+  /** The kind of the latest error, or how far a clock is off. */
   detail = ""
   private readonly onActive: (tally: Tally) => void
   private begun = 0
   private calls = 0
   private errors = 0
   private faults = 0
+  /** How many of the latest calls in a row were faults. */
   private streak = 0
   /** The streak before the last call, if that has succeeded. */
   private streakBefore: number | undefined = undefined
+  /** The error of the latest fault. */
   private fault: unknown = undefined
   private waitMillis = 0
   /** The timed calls that run, the oldest first. */
   private readonly open = new Set<OpenCall>()
   private conflicts = 0
   private roundTrips = 0
+  /** The histogram of the times of calls. */
   private buckets: Array<number> | undefined = undefined
+  /** For each key, on how many conflicts it had changed. */
   private lost: Map<Key, number> | undefined = undefined
 
   constructor(kind: Kind, name: string, onActive: (tally: Tally) => void, job = "") {
@@ -97,7 +108,10 @@ export class Tally {
     this.call(cause)
   }
 
-  /** Until `leave`, reports tell if this call runs for long. A call that hangs would otherwise be in none. */
+  /**
+   * Registers a running call. Until `leave`, reports tell if it runs for long. A call that hangs would otherwise be in
+   * no report.
+   */
   enter(call: OpenCall): void {
     this.open.add(call)
     this.stayActive()
@@ -135,6 +149,7 @@ export class Tally {
     }
   }
 
+  /** Returns when the calls were made and how the latest ones have ended, for `weft problems`. */
   private courseAt({ atMillis, process }: Moment): Course | undefined {
     const { calls, faults, kind, streak, waitMillis } = this
     if (calls === 0) return undefined
@@ -144,6 +159,7 @@ export class Tally {
     return { firstMillis: atMillis, lastMillis: atMillis, version: 0, gapMillis: 0, waitMillis, faults, streak, fault }
   }
 
+  /** Returns for how long the oldest running call has run, if that is long enough to report. */
   private runningAt({ atMillis, monotonicMillis, process }: Moment): Running | undefined {
     const [oldest] = this.open
     const millis = Math.floor(monotonicMillis - (oldest?.beganMillis ?? monotonicMillis))

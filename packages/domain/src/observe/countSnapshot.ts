@@ -1,4 +1,7 @@
-/** Counts the long snapshots of transactions, streams and exports for the reports. */
+/**
+ * Counts the long snapshots of transactions, streams and exports, for the reports of this process (`Reporter.ts`). The
+ * engine calls it whenever it holds a version.
+ */
 import * as Cause from "effect/Cause"
 import type * as Clock from "effect/Clock"
 import type { StoreError } from "../backend/StoreError.ts"

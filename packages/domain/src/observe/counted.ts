@@ -1,4 +1,7 @@
-/** Lets collections count their work for the reports of this process. */
+/**
+ * Lets collections count their work, such as the handlers of queues and subscriptions, for the reports of this process
+ * (`Reporter.ts`). A `Tally` has the counters of one name.
+ */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -54,7 +57,10 @@ export const countedHandler = <A, E, R>(
     return Effect.onExitPrimitive(begun, (exit) => end?.(exit))
   })
 
-/** Counts the scope of a lease as a handler. Call it in an uninterruptible region. Returns how to count it as done earlier. */
+/**
+ * Counts the time for which a scope holds a leased item, as if it were a handler. Call it in an uninterruptible region.
+ * Returns an effect that counts the handler as successful before the scope ends.
+ */
 export const countLease = (collection: Handled): Effect.Effect<Effect.Effect<void>, never, Scope.Scope> =>
   Effect.withFiber(({ context }) => {
     let end = begin(context, collection)

@@ -41,6 +41,10 @@ const withoutCache = (backend: Backend["Service"]): Backend["Service"] =>
       })
   })
 
+/**
+ * Runs the body, and returns what its attempt has read, fetched and written. `own` is the program's engine, which knows
+ * the hot keys.
+ */
 const trace = (self: AnyEffect, own: Engine.Engine): Effect.Effect<Trace<any>, any, any> =>
   Effect.withFiber((fiber) => {
     // The cast is right, because the backend of this engine has no synchronous methods.

@@ -1,4 +1,8 @@
-/** Tells the errors that an application expects from *faults*, and names both for reports. */
+/**
+ * Tells the errors that an application expects, such as its own `NotFound`, from *faults*: defects, and errors which
+ * say that something did not work. `Tally.ts` counts faults apart, and `weft problems` shows them. This file also names
+ * errors for the reports.
+ */
 import * as Cause from "effect/Cause"
 import { hasProperty, isTagged } from "effect/Predicate"
 import * as Result from "effect/Result"
@@ -26,7 +30,10 @@ export const isEndOfWait = (error: unknown): boolean => {
   return isTimeout && hasProperty(timeout, "wasWaiting") && timeout.wasWaiting === true
 }
 
-/** A duplicate or a missing right is an answer to the caller, and a closed store the end of its process. */
+/**
+ * Whether a typed error is a fault. A duplicate key or a missing right is only an answer to the caller, and a closed
+ * store only means that its process ends.
+ */
 const isUnexpected = (error: unknown): boolean => {
   if (StoreError.is(error))
     return !isDenial(error) && error.reason._tag !== "NotUnique" && error.reason._tag !== "Closed"
@@ -38,8 +45,8 @@ export const isFault = (cause: Cause.Cause<unknown>): boolean =>
   Cause.hasDies(cause) || isUnexpected(Cause.squash(cause))
 
 /**
- * Weft's own operations have no name either. They meet outages and limits in their normal work, and deal with these. So
- * only a defect counts, and what says that code and data don't fit.
+ * Like `isFault`, for a transaction without a name. Weft's own operations have no name either, and they meet outages
+ * and limits in their normal work. So only a defect counts, or an error which says that code and data don't fit.
  */
 export const isFaultWithoutName = (cause: Cause.Cause<unknown>): boolean => {
   if (Cause.hasDies(cause)) return true

@@ -1,6 +1,10 @@
 /**
- * Adds the new reports to the history, and removes the steps that are too old. Any process of an administrator may do it.
- * If two roll up at once, the store rejects one of them, so no report counts twice.
+ * Adds the new reports of all processes to the *history* in the store, and deletes them. The history has several
+ * *spans*, such as an hour or a day, each with *steps* of equal length. A rollup adds each report to one step of each
+ * span, and removes the steps that are too old.
+ *
+ * `Reporter.ts` does that now and then in any process of an administrator, and a server does it for its users. If two
+ * roll up at once, the store rejects one of them, so no report counts twice.
  *
  * This is no transaction of the engine. So it has no priority, waits for none, and is in no report itself.
  */
@@ -19,10 +23,13 @@ export interface Engine extends StoreClient {
   readonly commitJournal: (journal: Journal) => Effect.Effect<Version | undefined, StoreError>
 }
 
-/** Reports of one commit, and the old steps of each span that it removes. */
+/** Most reports that one commit rolls up, and most old steps of each span that it removes. */
 const reportsPerCommit = 32
 
-/** The size of a report or of a step. In a commit, each report may change a step of each span. */
+/**
+ * Returns the most bytes of a report or of a step. One commit of a rollup must fit into a request, although each of its
+ * reports may change a step of each span.
+ */
 export const bytesWithin = ({ requestBytes, valueBytes }: Limits): number =>
   Math.min(Stats.maxBytes, valueBytes, requestBytes / (2 * reportsPerCommit * Cells.allSpans.length))
 
@@ -42,7 +49,7 @@ const bySteps = (reports: ReadonlyArray<Stats.Report>, nowMillis: number) => {
   return [...steps]
 }
 
-/** Returns whether more reports may be left. */
+/** Rolls up the oldest reports in one commit. Returns whether more reports may be left. */
 const rollUpSome = Effect.fnUntraced(function* (engine: Engine) {
   const { backend, limits } = engine
   const { ranges } = yield* backend.read({ keys: [], ranges: [{ ...Cells.newReports, limit: reportsPerCommit }] })

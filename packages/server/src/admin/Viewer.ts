@@ -1,4 +1,7 @@
-/** Who looks at a store, and which collections they can open. */
+/**
+ * A *viewer* is the person who looks at a store, on the web page or on the command line. This file checks a viewer's
+ * rights, and opens collections for it from the catalog, without the code of their applications.
+ */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Catalog from "@weft/domain/Catalog"
@@ -27,7 +30,10 @@ export const mayRead = (viewer: Viewer, name: string): boolean =>
 export const mayWrite = (viewer: Viewer, name: string): boolean =>
   !viewer.isReadOnly && may(viewer, { kind: "collection", name, isWrite: true })
 
-/** A user may have stored a pattern that would block the server. So collections with patterns are only read. */
+/**
+ * Opens collections without the regular expressions of their stored Schemas. A user may have stored a pattern that
+ * would block the server. Without its patterns a value can't be checked, so such a collection can only be read.
+ */
 export const withoutPatterns = Effect.provideService(Catalog.StoredChecks, "bounded")
 
 export type EntryOf<K extends Catalog.Entry["kind"]> = Extract<Catalog.Entry, { readonly kind: K }>

@@ -1,4 +1,7 @@
-/** Tells a user the names of the collections that it may read. */
+/**
+ * Handles the RPC `Catalog.names`, which tells a user the names of the collections that it may read. Only an
+ * administrator may read the catalog itself, so the command line asks the server instead.
+ */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"

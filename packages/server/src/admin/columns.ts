@@ -1,4 +1,7 @@
-/** Turns stored values into the columns of a table, and the ids of rows back into keys. */
+/**
+ * Turns stored values into the columns of a table, and the ids of rows back into keys. The web page and the command
+ * line use it.
+ */
 import * as Effect from "effect/Effect"
 import * as Predicate from "effect/Predicate"
 import * as Result from "effect/Result"
@@ -13,7 +16,9 @@ import type { Row } from "../protocol/operators/AdminAnswers.ts"
 /** Characters of a value that a table gets. */
 const maxCellLength = 200
 
-/** Fields of a value that get a column. A value with more is rather a dictionary, and gets one. */
+/**
+ * Most fields of a value that get a column each. A value with more is probably a dictionary, and gets a single column.
+ */
 const maxColumns = 24
 
 /** Returns a time as a string. Times without an end, such as those of `Duration.infinity`, are no dates. */

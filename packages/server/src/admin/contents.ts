@@ -1,6 +1,6 @@
 /**
- * Shows the contents of any collection as tables, and changes single rows. It needs no code of the applications that
- * use the store, only the descriptions of collections that the store contains.
+ * Shows the contents of any collection as tables for the web page (`handlers.ts`), and changes single rows. It needs no
+ * code of the applications that use the store, only the descriptions of collections that the store contains.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -34,12 +34,13 @@ export interface Section {
 
 const limit = pageRows
 
-/** One more row than a page tells whether it is the last one. */
+/** Makes a page of rows that were read with `limit + 1`. The extra row tells whether another page follows. */
 const pageOf = (rows: ReadonlyArray<Row>): Rows => ({
   rows: rows.slice(0, limit),
   next: rows.length > limit ? rows[limit - 1]!.id : undefined
 })
 
+/** Like `pageOf`, for a list that can't be read from a cursor. It warns if rows are left out. */
 const firstOf = (rows: ReadonlyArray<Row>): Rows => ({
   rows: rows.slice(0, limit),
   warning: rows.length > limit ? `These are the first ${limit}.` : undefined

@@ -1,4 +1,7 @@
-/** Warns of a disk that is nearly full, before the store refuses commits. */
+/**
+ * Warns the web page and `weft problems` that the disk of a store's file is nearly full, before the store refuses
+ * commits.
+ */
 import { statfs } from "node:fs/promises"
 import * as Effect from "effect/Effect"
 

@@ -1,6 +1,8 @@
 /**
- * Serves the RPCs of the web page to one user. Collections are read and changed in the store of the context, which has
- * only that user's rights. What no user may read comes from the server's own store, and is filtered here.
+ * Implements `AdminRpcs`, the RPCs of the web page. `Page.ts` makes these handlers once for each user.
+ *
+ * Collections are read and changed in the store of the context, which has only that user's rights. Cells that no user
+ * may read, such as locks and reports, come from the server's own store (`asServer`), and are filtered here.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -89,7 +91,10 @@ const locks = (viewer: Viewer) =>
     return { requests: requests.filter((each) => shown.has(each)), total: requests.length }
   })
 
-/** The right to the queue comes first. The store checks those to the maps of its engine. */
+/**
+ * Returns the workflow of a job queue. The caller has checked the right to that queue. The store checks the rights to
+ * the workflow's maps when they are read.
+ */
 const workflowOf = Effect.fnUntraced(function* ({ asServer }: Shared, { name }: { readonly name: string }) {
   const found = Workflows.among(yield* asServer(Catalog.names)).find(({ queue }) => queue === name)
   return found ?? (yield* invalidInput(`${JSON.stringify(name)} is not the queue of a workflow`))
@@ -110,7 +115,10 @@ const workflowHandlers = ({ asServer }: Shared, open: (queue: string, access?: "
     Effect.flatMap(open(queue, "write"), (found) => Workflows.resumeFailed(found))
 })
 
-/** Transactions belong to no collection, so no right shows them. */
+/**
+ * The handlers for the reports of processes. A user has rights only to collections, and a transaction belongs to none.
+ * So users get only the reports of queues.
+ */
 const reportHandlers = ({ asServer, history }: Shared, viewer: Read<Viewer>, onlyAdministrators: Read<void>) => ({
   "Admin.stats": Effect.fnUntraced(function* ({ job, kind, name, span }: Payload<"Admin.stats">) {
     if (kind !== "queue") yield* onlyAdministrators
@@ -132,7 +140,10 @@ interface Settings {
   readonly hasLogin: boolean
 }
 
-/** The rights are read for each call, so a right that was taken away ends at once. */
+/**
+ * Makes the handlers for one user, or for an administrator if `identity` is `undefined`. The rights are read for each
+ * call, so a right that was taken away ends at once.
+ */
 export const handlersFor = (shared: Shared, identity: Identity, { hasLogin, isReadOnly }: Settings) => {
   const { asServer, samples } = shared
   const viewer: Read<Viewer> =

@@ -1,4 +1,7 @@
-/** Measures the job queues and workflows of a server for `/metrics`. So a dashboard has them, although no worker runs. */
+/**
+ * Measures the job queues and workflows of a server for `/metrics` (`Monitoring.ts`). So a dashboard has their depth
+ * and age even if no worker runs.
+ */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Metric from "effect/Metric"

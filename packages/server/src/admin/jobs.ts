@@ -1,4 +1,7 @@
-/** Shows job queues, their jobs and schedules. Each answer reads one page, however many jobs there are. */
+/**
+ * Reads job queues, their jobs and their schedules for the web page (`handlers.ts`) and for `weft job`. Each answer
+ * reads one page, however many jobs there are.
+ */
 import * as Cron from "effect/Cron"
 import * as DateTime from "effect/DateTime"
 import * as Duration from "effect/Duration"
@@ -91,7 +94,10 @@ const matchingPage = Effect.fnUntraced(function* (queue: Queue, which: SomeJobs,
   }
 })
 
-/** Failing jobs have an index, so any number of planned ones costs nothing. */
+/**
+ * Returns a page of the delayed jobs that have failed. They have an index of their own, so the other delayed jobs cost
+ * nothing, however many there are.
+ */
 const failingPage = Effect.fnUntraced(function* ({ handle, name }: Queue, cursor: string | undefined) {
   const after = cursor === undefined ? undefined : yield* fromId(Schema.Tuple([Schema.Int, Schema.String]), cursor)
   const listed = yield* InspectJobs.listFailing(name, pageRows + 1, after)

@@ -1,4 +1,7 @@
-/** Lets people into the web page by a token, and keeps other web sites out. */
+/**
+ * Lets people into the web page by a token, and keeps other web sites out. `Page.ts` puts the guard of `makeLogin`
+ * before its routes. A person sends the token once, in a form, and gets a signed cookie for the later requests.
+ */
 import { createHash, createHmac, randomBytes, timingSafeEqual } from "node:crypto"
 import { IncomingMessage } from "node:http"
 import { isIP } from "node:net"
@@ -29,10 +32,13 @@ const digest = (text: string) => createHash("sha256").update(text).digest()
 /** Takes the same time for all strings of a length. */
 const isEqualText = (a: string, b: string): boolean => timingSafeEqual(digest(a), digest(b))
 
-/** A link that a colleague has shared leads to its view after the login, because a redirect keeps the fragment. */
+/**
+ * The script of the login form. It adds the URL's fragment to the form's address, and the redirect after the login
+ * keeps it. So a link that a colleague has shared still leads to its view.
+ */
 const keepFragment = "document.forms[0].action+=location.hash"
 
-/** Of all files of the page. */
+/** The HTTP headers of all files of the page. */
 export const headers = {
   "content-security-policy": `default-src 'self'; script-src 'self' 'sha256-${digest(keepFragment).toString("base64")}'; img-src data:; style-src 'self' 'unsafe-inline'; frame-ancestors 'none'; form-action 'self'; base-uri 'none'`,
   "cache-control": "no-cache",
@@ -75,10 +81,16 @@ const isFromThisPage = ({ headers }: HttpServerRequest, names: ReadonlyArray<str
   return origin === undefined || origin === `http://${host}` || origin === `https://${host}`
 }
 
-/** Browsers share cookies between the ports of a host. Without the port, a login would end that at another server. */
+/**
+ * Names the cookie by the port. Browsers share cookies between the ports of a host, so with one name, a login here
+ * would replace the login at another server.
+ */
 const cookieName = ({ headers }: HttpServerRequest): string => `weft-page-${new URL(`http://${headers["host"]}`).port}`
 
-/** Without a path, a cookie is for the folder of the login, whatever prefix a proxy adds. With `strict`, a link from a chat would ask for the token again. */
+/**
+ * The cookie has no path, so it is for the folder of the login, whatever prefix a proxy adds. With `sameSite:
+ * "strict"`, a link from a chat would ask for the token again.
+ */
 const cookieOptions = ({ headers }: HttpServerRequest) =>
   ({ httpOnly: true, sameSite: "lax", secure: headers["origin"]?.startsWith("https:") === true }) as const
 
@@ -89,7 +101,10 @@ const toPage = HttpServerResponse.redirect("./", { status: 303 })
 /** How long a login lasts at most: a week. */
 const loginMillis = 7 * 24 * 3_600_000
 
-/** The own clock of the process is right for that: an error of minutes does no harm, and a login needs no store. */
+/**
+ * The time by which logins expire. The own clock of the process is right for that: an error of minutes does no harm,
+ * and a login needs no store.
+ */
 const loginTime = Clock.currentTimeMillis
 
 /** Logouts that a process remembers. */
@@ -183,7 +198,7 @@ export const makeLogin = (
       authenticator.needsToken ? loginPage(403, message) : HttpServerResponse.text(message, { status: 403 })
     )
 
-  /** Others get the form of the login, with this status. */
+  /** Calls `answer` for a person who has logged in. All others get the form of the login, with this status. */
   const guard = <E, R>(
     status: number,
     answer: (request: HttpServerRequest, identity: Identity) => Effect.Effect<Response, E, R>

@@ -1,6 +1,9 @@
 /**
- * Finds the job queues whose workers have died. Only a process with a session gives their jobs back. So when the last one
- * has died, its jobs stay active, and nothing but its heartbeat tells them from jobs that take long.
+ * Finds the job queues whose workers have died, for the web page and `weft problems`.
+ *
+ * Only a process with a session requeues the jobs of a dead worker. So when the last such process has died, its jobs
+ * stay active. They look like jobs that take long, except that the heartbeat of their session has stopped. So this file
+ * compares the heartbeats of several *looks* at the store.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -9,15 +12,22 @@ import { InspectProcesses, monotonicMillis } from "@weft/domain/internal"
 import { maxRows } from "../protocol/operators/AdminAnswers.ts"
 import type { Read } from "./Viewer.ts"
 
-/** After one lease, any process that lives would remove the session. */
+/**
+ * A session counts as dead after this many leases without a heartbeat. After one lease, any living process would have
+ * removed it.
+ */
 const silentLeases = 2
 
-/** For a session that does not tell its own. */
+/** The lease that is assumed for a session whose cell does not have one. */
 const usualLeaseMillis = 10_000
 
-/** The longest wait for an answer. It is too short for sessions with long leases, so nobody waits for these. */
+/**
+ * The longest time for which a command watches heartbeats. That is too short to decide on a session with a long lease,
+ * so the command does not wait for such a session.
+ */
 const maxWaitMillis = 30_000
 
+/** The last heartbeat of a session that this process has seen, and since when it is unchanged. */
 interface Sighting {
   readonly heartbeat: number | undefined
   readonly sinceMillis: number

@@ -1,6 +1,7 @@
 /**
- * Keeps the status of a store with many collections cheap. Opening one takes about a millisecond of CPU time and four
- * reads. Those that only hold data have no late or dead work, so the status opens just a page of them.
+ * Keeps the status on the web page cheap for a store with many collections. Opening a collection takes about a
+ * millisecond of CPU time and four reads. Collections that only hold data, such as maps, have no late or dead work. So
+ * the status opens just one page of them, and lists the others by name.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"

@@ -1,4 +1,10 @@
-/** Reads a map page by page, in the order of its keys or of an index, both ways. */
+/**
+ * Reads a map page by page, for the web page and `weft find`. An `Order` is one way to sort and search the entries: by
+ * their keys, or by one index. Each order can be read forwards and backwards.
+ *
+ * If the application has given its own handle of the map to the page, that handle reads the indexes. Otherwise they are
+ * read as they are stored.
+ */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
@@ -66,7 +72,10 @@ interface Position {
 export interface Order {
   readonly by: By
   readonly key: AnySchema
-  /** Whether its keys may come from secrets that are hidden. Its order, its matches and its cursors would then tell these. */
+  /**
+   * Whether its keys may come from `Redacted` fields that are hidden. Its order, its matches and its cursors would then
+   * give away these secrets.
+   */
   readonly needsSecrets: boolean
   readonly read: (bounds: Bounds<any>, position: Position) => Read<FoundPage>
 }
@@ -96,7 +105,10 @@ const readOwnIndex =
       next
     }))
 
-/** Shows the index key beside each entry if it is computed, or may be stale, which only the application can tell. */
+/**
+ * Reads an index without the application's handle. Shows the index key beside each entry if code computes it, or if the
+ * cell may be stale, which only the application can tell.
+ */
 const readStoredIndex = (
   { handle }: StoredMap,
   { fields, key, keyShape, name, page }: InspectMaps.Index
@@ -128,7 +140,7 @@ export interface OrderedMap {
   readonly hidesSecrets: boolean
 }
 
-/** Reads one cell for each index, unless the page has the application's handle. */
+/** Returns a map with all its orders. Reads one cell for each index, unless the page has the application's handle. */
 export const withOrders = Effect.fnUntraced(function* (stored: StoredMap) {
   const own = yield* ownOf(stored)
   const entry = own?.entry ?? stored

@@ -1,6 +1,7 @@
 /**
- * Searches a whole map for a text, in steps. The first steps look the text up among the keys and in each index, which is
- * fast however large the map is. The others compare every entry with it, by the same test as the search of jobs.
+ * Searches a whole map for a text, in steps, for the web page and `weft find`. The first steps look the text up among
+ * the keys and in each index, which is fast however large the map is. The later steps compare every entry with the
+ * text, by the same test as the search of jobs.
  *
  * The server keeps nothing between two steps, and each page is a read of its own. So a search holds up no writer, and its
  * caller may stop it at any time. The price: it sees no single version of the map, and may find an entry twice.
@@ -45,7 +46,10 @@ export interface Step extends FoundPage {
 
 const textOf = (position: Position): string => JSON.stringify(position)
 
-/** An index that lacks changes, or has an unreadable entry, must not end the search. The comparison covers all entries. */
+/**
+ * Whether an error says that an index lacks changes, or has an unreadable entry. That must not end the search, because
+ * the later steps compare all entries anyway.
+ */
 const isOfIndex = ({ reason }: StoreError) => reason._tag === "SchemaMismatch" || reason._tag === "Undecodable"
 
 const lookUp = Effect.fnUntraced(function* (map: OrderedMap, text: string, by: By, cursor: string | undefined) {

@@ -1,6 +1,7 @@
 /**
- * Shows one entry of a map, and edits it. With the application's own handle, its checks, indexes and
- * migrations apply. Without it, an edit is refused unless the stored Schema can check all of it.
+ * Shows one entry of a map on the web page, and edits it. If the application has given its own handle of the map to the
+ * page, its checks, indexes and migrations apply. Otherwise an edit is refused, unless the stored Schema can check all
+ * of it.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"

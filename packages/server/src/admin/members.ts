@@ -1,4 +1,7 @@
-/** Handles the RPCs that list and change the members of a Raft cluster. */
+/**
+ * Handles the RPCs that list and change the members of a Raft cluster. `StoreServer.ts` serves them, and `Members.ts`
+ * is their client.
+ */
 import * as Effect from "effect/Effect"
 import type * as Layer from "effect/Layer"
 import * as Option from "effect/Option"

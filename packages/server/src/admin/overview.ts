@@ -1,4 +1,7 @@
-/** Reads the state of a store and its cluster for the web page. */
+/**
+ * Samples the state of a store each second for the web page: its commits, the server's load and memory, and the Raft
+ * cluster if there is one. It keeps the last 5 minutes.
+ */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"

@@ -1,4 +1,4 @@
-/** The files of the admin web page. */
+/** The files of the web page, with their paths and content types. `Page.ts` serves them. */
 import * as Effect from "effect/Effect"
 import { builtPage } from "./builtPage.ts"
 

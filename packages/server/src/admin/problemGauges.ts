@@ -19,7 +19,8 @@ const isMeasured = Metric.gauge("weft_problems_measured", { description: "1 if t
 
 /**
  * Gives an effect that sets the gauges, in the registry of whoever runs it. Of the store's own problems, it counts only
- * refused writes. The others have metrics that are there also if it does not answer.
+ * refused writes. The others, such as those of a Raft node, have metrics of their own, which work even if the store
+ * does not answer.
  */
 export const problemGauges = Effect.fnUntraced(function* (writeProblems: WriteProblems) {
   const layer = Store.layer(Layer.succeed(Backend, yield* Backend), { reportMillis: 0 })

@@ -1,6 +1,7 @@
 /**
- * Lists the processes that use a store, and who holds and waits for locks and tuples. No user may read these cells. So
- * the store must be that of an administrator, and these functions leave out what the viewer has no right to.
+ * Lists the processes that use a store, and who holds and waits for locks and tuples, for the web page and the command
+ * line. No user may read these cells. So the store must be that of an administrator, and these functions leave out what
+ * the *viewer*, the person who asks, has no right to.
  */
 import * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
@@ -14,6 +15,7 @@ import * as SpaceStatus from "@weft/tuplespace/internal/SpaceStatus"
 import { type Client, type LockRequest, maxRows, type Space } from "../protocol/operators/AdminAnswers.ts"
 import { may, mayRead, type Read, type Viewer } from "./Viewer.ts"
 
+/** Whether the viewer has the right to the lock or the coordination tool of a request. */
 export const maySee = (viewer: Viewer, { isTree, path, tree }: InspectProcesses.LockRequest): boolean => {
   const isTool = !isTree || tree === mutexTree || tree === electionTree
   if (isTool && path.length > 0 && may(viewer, { kind: "coordination", name: String(path[0]) })) return true
@@ -21,8 +23,8 @@ export const maySee = (viewer: Viewer, { isTree, path, tree }: InspectProcesses.
 }
 
 /**
- * The requests for all kinds of locks that the viewer could take itself, without the marks on the paths above a lock.
- * Reads each request.
+ * Returns the requests for all kinds of locks that the viewer could take itself. Leaves out the intention locks (`IS`,
+ * `IX`) on the paths above a lock. Reads each request.
  */
 export const lockRequests = (viewer: Viewer): Read<ReadonlyArray<LockRequest>> =>
   Effect.map(InspectProcesses.lockRequests, (found) =>
@@ -45,8 +47,8 @@ export const lockRequests = (viewer: Viewer): Read<ReadonlyArray<LockRequest>> =
 const compare = (a: string, b: string): number => (a < b ? -1 : Number(a > b))
 
 /**
- * Ends a session, and returns whether it has. `stamp` names a lock request that it must still hold: while a person reads
- * the question, the lock may pass on, and the process be healthy again.
+ * Ends a session, and returns whether it has. With `stamp`, it does so only if the session still holds the lock of that
+ * request. While a person decides whether to confirm, the process may recover and release the lock.
  */
 export const endSession = Effect.fnUntraced(function* (viewer: Viewer, session: string, stamp: number | undefined) {
   if (viewer.user !== undefined) return yield* denied("Only administrators may end a session. Nothing was changed")
@@ -59,7 +61,7 @@ export const endSession = Effect.fnUntraced(function* (viewer: Viewer, session: 
 /** Names the process of a session. */
 export type NameOf = (session: string) => string
 
-/** As in the names of the holders of locks. */
+/** Shortens the id of a session in the same way as the names of lock holders do. */
 const shortId = (session: string): string => session.slice(0, session.search(/[/:]/) + 7)
 
 /** Reads one cell for each session. */

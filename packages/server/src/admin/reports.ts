@@ -1,4 +1,10 @@
-/** Sums up what processes have reported: the stats of each name, and the keys that attempts lose on. Pure. */
+/**
+ * Sums up what processes have reported, for the web page and `weft problems`: the stats of each name, and the *hot
+ * keys*, on which attempts conflict. Pure.
+ *
+ * The input is a `History`: the reports of a span of time, in *steps* of equal length. An attempt that ends in a
+ * conflict has *lost* on the keys that had changed.
+ */
 import type { Key } from "@weft/domain/core/keys/Key"
 import { encodePart } from "@weft/domain/core/keys/KeyCodec"
 import { format } from "@weft/domain/core/keys/KeyDecode"
@@ -29,7 +35,10 @@ const byStep = ({ steps }: History, found: ReadonlyArray<InStep>, numberOf: (sta
 const timesOf = (all: ReadonlyArray<Stats>): Histogram.Histogram =>
   all.map(({ times }) => times).reduce(Histogram.add, [])
 
-/** An application expects its own errors from a transaction. A handler or a snapshot has failed with any error. */
+/**
+ * Returns how many calls have failed. For a transaction, only the errors that its application does not expect count.
+ * For a handler or a snapshot, all errors count.
+ */
 const failuresOf = ({ course, errors, kind }: Stats): number =>
   kind === "transaction" ? (course?.faults ?? 0) : errors
 
@@ -37,7 +46,10 @@ const latestError = (all: ReadonlyArray<Stats>): string | undefined =>
   all.findLast(({ course, kind }) => kind === "transaction" && course?.fault !== undefined)?.course?.fault?.cause ??
   all.findLast(({ detail }) => detail !== "")?.detail
 
-/** Jobs that keep failing wait ever longer for their next attempt. So a step without calls does not end the errors. */
+/**
+ * Returns the step in which the latest series of errors has begun. Only a step with calls and no error ends a series:
+ * jobs that keep failing wait ever longer for their next attempt, and leave steps without calls.
+ */
 const firstOfLastErrors = (calls: ReadonlyArray<number>, errors: ReadonlyArray<number>): number | undefined => {
   const last = errors.findLastIndex((count) => count > 0)
   const healthy = calls.findLastIndex((count, step) => step < last && count > 0 && errors[step] === 0)
@@ -103,15 +115,19 @@ export const statsOfQueue = (history: History, queue: string, job: string | unde
 }
 
 /**
- * Of transactions without a name, only those with a conflict are counted. Each has lost its first attempt, so only the
- * later attempts tell how likely a loss is.
+ * Returns the share of a transaction's attempts that has lost on a key. Transactions without a name are counted only
+ * after a conflict, so each of them has lost its first attempt. For these, only the later attempts tell how likely a
+ * loss is.
  */
 const shareOf = ({ calls, conflicts, kind }: Stats, lost: number): number =>
   Math.min(1, kind === "unnamed" ? Math.max(0, lost - calls) / Math.max(1, conflicts) : lost / (calls + conflicts))
 
 const maxHotKeys = 24
 
-/** Keys with the same words count as one, such as the cells of an index. `kinds` has the kind of each collection. */
+/**
+ * Returns the keys with most conflicts. Keys that read the same in the user's words count as one, such as the cells of
+ * an index. `kinds` has the kind of each collection.
+ */
 export const hotKeysOf = (history: History, kinds: ReadonlyMap<string, string>): ReadonlyArray<Answers.HotKey> => {
   const found = inSteps(history, ({ kind }) => kind === "transaction" || kind === "unnamed")
   const totals = Map.groupBy(sumByName(found.map(([, stats]) => stats)), ({ name }) => name)

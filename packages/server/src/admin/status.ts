@@ -53,7 +53,10 @@ export const subscriptionsOf = ({ handle }: EntryOf<"DTopic">, most = maxUnread)
     }))
   )
 
-/** The page shows a `queue` only if it is neither a `workflow` nor an unreadable `collection`. */
+/**
+ * What the check of one collection has found. The page shows a `queue` only if it is neither a `workflow` nor an
+ * unreadable `collection`.
+ */
 interface Findings {
   readonly problems: ReadonlyArray<Problem>
   readonly queue?: Queue
@@ -101,7 +104,10 @@ const cannotRead = (collection: string, cause: string): Problem => ({
   message: "can't be read"
 })
 
-/** What is wrong with one part of a store must not hide the others. */
+/**
+ * Replaces the error or defect of one read by a fallback, so that what is wrong with one part of a store does not hide
+ * the others. A failure of the store itself still fails.
+ */
 const orElse = <A>(read: Read<A>, fallback: (why: string) => NoInfer<A>): Read<A> =>
   read.pipe(
     Effect.catchIf(
@@ -137,7 +143,10 @@ const readCollection = Effect.fnUntraced(function* (viewer: Viewer, entry: AnyEn
 export const collectionOf = (viewer: Viewer, entry: AnyEntry): Read<Collection | undefined> =>
   orElse<Collection | undefined>(readCollection(viewer, entry), (why) => withoutParts(entry, why))
 
-/** A user who may write a collection can store anything in its cells. */
+/**
+ * Checks findings against the Schemas of the response. A user who may write a collection can store anything in its
+ * cells, and that must not break the whole status.
+ */
 const validate = Schema.decodeUnknownEffect(
   Schema.Struct({ problems: Schema.Array(Problem), queue: Schema.optional(Queue) })
 )
@@ -157,10 +166,10 @@ const check = (look: Look, viewer: Viewer, entry: AnyEntry, workflow: Workflows.
   }))
 }
 
-/** How long a server uses the requests for locks again, in milliseconds. There may be 100,000. */
+/** How long a server caches the list of lock requests, in milliseconds. The list may have 100,000 of them. */
 const lockRequestsMillis = 5_000
 
-/** Makes the means to read what only an administrator may, in the store of the context. They remember what they read. */
+/** Makes an `Insight` for the store of the context, which must be an administrator's. */
 export const makeInsight: Effect.Effect<Insight, never, Store> = Effect.gen(function* () {
   const store = yield* Store
   const asServer = <A>(read: Read<A>) => Effect.provideService(read, Store, store)
@@ -168,6 +177,10 @@ export const makeInsight: Effect.Effect<Insight, never, Store> = Effect.gen(func
   return { asServer, history: InspectHistory.reader(), lockRequests }
 })
 
+/**
+ * Reads what only an administrator may read. `asServer` runs any read with the server's own rights. `history` and
+ * `lockRequests` cache their results.
+ */
 export interface Insight {
   readonly asServer: <A>(read: Read<A>) => Effect.Effect<A, StoreError>
   readonly history: InspectHistory.ReadHistory
@@ -184,7 +197,10 @@ export const ofTheStore = (message: string, rest?: Partial<Problem>): Problem =>
 
 const noHistory: InspectHistory.History = { startMillis: 0, stepMillis: 1, steps: [] }
 
-/** Reads what all checks share. `problems` gets a line for each part of that which is corrupted. */
+/**
+ * Begins a *look*, one pass over the store: reads what all checks share. `problems` gets a line for each part of that
+ * data which is corrupted.
+ */
 const beginLook = Effect.fnUntraced(function* (
   viewer: Viewer,
   { asServer, history }: Insight,

@@ -1,4 +1,7 @@
-/** Shows workflows and their executions. Each is a job queue and some maps, and the rights to these apply. */
+/**
+ * Reads workflows and their executions for the web page and for `weft workflow`. A workflow is stored as a job queue
+ * and some maps, and the rights to these apply.
+ */
 import * as Effect from "effect/Effect"
 import * as Struct from "effect/Struct"
 import * as Workflows from "@weft/domain/internal/Workflows"
@@ -32,14 +35,14 @@ export const executionsIn = Effect.fnUntraced(function* (
 /** Returns the id that Effect gives to the execution with this idempotency key. */
 const idOfKey = (tag: string, key: string): Effect.Effect<string> =>
   Effect.flatMap(
-    // Other commands should not have to load this.
+    // The import is dynamic, so that other commands don't have to load Effect's workflows.
     Effect.promise(() => import("effect/workflow/Workflow")),
     ({ make }) => make(tag, { payload: {}, idempotencyKey: () => key }).executionId({})
   )
 
 /**
- * People know the number of an order, but rarely the id of its execution. So `use` gets the text as both, one after the
- * other.
+ * Calls `use` with the text as the id of an execution. If that finds nothing, takes the text as an idempotency key.
+ * People know the number of an order, but rarely the id of its execution.
  */
 export const byIdOrKey = <A>({ tag }: Workflows.Found, text: string, use: (id: string) => Read<A>): Read<A> =>
   Effect.flatMap(use(text), (found) => (found ? Effect.succeed(found) : Effect.flatMap(idOfKey(tag, text), use)))

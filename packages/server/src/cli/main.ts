@@ -1,4 +1,7 @@
-/** Runs the command that the arguments name. */
+/**
+ * Runs the program `weft`: parses the arguments, runs the command that they name, and sets the exit code. `../weft.ts`
+ * loads it.
+ */
 import * as NodeRuntime from "@effect/platform-node/NodeRuntime"
 import * as NodeServices from "@effect/platform-node/NodeServices"
 import * as Console from "effect/Console"
@@ -10,7 +13,10 @@ import { withoutPassword } from "@weft/backends/Backends"
 import { weftVersion } from "@weft/domain/internal/copies"
 import { weft } from "./weft.ts"
 
-/** The parser repeats an argument that it does not expect. That may be an address with a password. */
+/**
+ * Hides passwords in a message for stderr. The parser's error repeats an argument that it does not expect, and that may
+ * be an address with a password.
+ */
 const hidePasswords = (part: unknown): unknown =>
   process.argv
     .flatMap((argument) => /\w+:\/\/.*/s.exec(argument) ?? [])

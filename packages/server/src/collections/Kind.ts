@@ -1,7 +1,12 @@
 /**
- * What a server offers over RPC is a record of members, and each member is of one kind: a map, a queue, a tuple space and
- * so on. A kind has a table of operations, and a function that makes the client's handle from it. The Schemas in the
- * table give the types of both sides, so a wrong one does not compile.
+ * The types and helpers with which the other files of this folder describe a kind of collection for RPC.
+ *
+ * What a server offers over RPC is a record of members, and each member is of one kind: a map, a queue, a tuple space
+ * and so on. A kind has a table of operations, and a function that makes the client's handle from it. The Schemas in
+ * the table give the types of both sides, so a wrong one does not compile.
+ *
+ * The *mode* of an operation says how a retry treats it. A `read` or a `wait` may run again. A `write` takes effect
+ * once. So does a `take`, whose items are also requeued if its caller is interrupted. A `feed` is a stream.
  *
  * Browsers import the tables. So a table imports nothing that only a server runs: it gets that as `ServerCall`.
  */
@@ -45,7 +50,10 @@ export interface IdempotencyKey {
 
 /** What a server lends to an operation for one call. */
 export interface ServerCall {
-  /** For operations that check their `own` right, and for streams that check the right again with what they read. */
+  /**
+   * Checks the caller's right. For operations that check their `own` right, and for streams that check the right again
+   * with what they read.
+   */
   readonly permit: Permit
   /** Streams the frames of a client's live queries in the store of the member. */
   openLive(opening: Opening): Stream.Stream<Frame, StoreError>
@@ -241,6 +249,7 @@ export interface KindTypes {
   readonly types: unknown
 }
 
+/** Recognizes the handles of one kind, and makes their members. `kinds.ts` lists all kinds. */
 export interface Kind<out T extends KindTypes> {
   /** Returns `undefined` for a handle of another kind. */
   readonly memberOf: (handle: any) => Member | undefined

@@ -1,4 +1,6 @@
-/** Byte arrays (`DBytes`) over RPC. */
+/**
+ * Byte arrays (`DBytes`) over RPC: the table of operations that a server runs, and the client's handle that calls them.
+ */
 import * as Schema from "effect/Schema"
 import type { DBytes } from "@weft/domain/DBytes"
 import type { Remote } from "../client/Remote.ts"

@@ -1,6 +1,7 @@
 /**
- * Streams of changes that keep their place across a reconnect, to whichever server. The first element tells where the
- * stream begins. So a client misses nothing, even if its connection breaks before the first change.
+ * Makes the operation `changes` for the tables of collections: a stream that keeps its place across a reconnect, to
+ * whichever server. The first element, `Start`, tells where the stream begins. So a client misses nothing, even if its
+ * connection breaks before the first change.
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
@@ -68,7 +69,7 @@ export const changesFeed = <C extends Change, const F extends Schema.Struct.Fiel
   resume: (p, last) => ({ ...p, from: positionAfter(last) })
 })
 
-/** For the handle of a client. */
+/** Removes the `Start` elements, which only the reconnect needs. For the handle of a client. */
 export const withoutStart = <C extends Change, E, R>(
   changes: Stream.Stream<typeof Start.Type | C, E, R>
 ): Stream.Stream<C, E, R> => Stream.filter(changes, (change): change is C => change._tag !== "Start")

@@ -1,4 +1,6 @@
-/** Counters (`DCounter`) over RPC. */
+/**
+ * Counters (`DCounter`) over RPC: the table of operations that a server runs, and the client's handle that calls them.
+ */
 import * as Schema from "effect/Schema"
 import type { DCounter } from "@weft/domain/DCounter"
 import type { Remote } from "../client/Remote.ts"

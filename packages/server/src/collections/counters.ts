@@ -1,4 +1,7 @@
-/** Counters by key (`DCounter.byKey`) over RPC. */
+/**
+ * Counters by key (`DCounter.byKey`) over RPC: the table of operations that a server runs, and the client's handle that
+ * calls them.
+ */
 import * as Schema from "effect/Schema"
 import type { ByKey } from "@weft/domain/DCounter"
 import type { Remote } from "../client/Remote.ts"

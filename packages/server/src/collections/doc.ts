@@ -98,7 +98,7 @@ class PartCodec {
 
 const docTable = (h: AnyDoc, parts: PartCodec) => {
   const partAt = (keys: Path) => keys.reduce((above, key) => above.at(key), h)
-  /** Runs it with the part of a path, and the value that was sent. Fails if there is no such part. */
+  /** Calls `run` with the part at a path, and the value that was sent. Fails if there is no such part. */
   const withPart = <A>(
     sent: PartJson & { readonly path: Path },
     run: (part: AnyDoc, value: unknown) => Effect.Effect<A, StoreError, any>
@@ -128,7 +128,10 @@ const docTable = (h: AnyDoc, parts: PartCodec) => {
 
 type DocTable = ReturnType<typeof docTable>
 
-/** `local` is the same part on the server's side, which knows the parts that there are. */
+/**
+ * Makes the client's handle of one part. `local` is the same part of the real document. It runs no operation here, and
+ * only gives the paths of its parts.
+ */
 const docHandle = (stub: Stub<DocTable>, local: AnyDoc, parts: PartCodec): DDoc<any, Remote> => {
   const { listen, name, send } = stub
   const { path: keys } = local

@@ -1,4 +1,4 @@
-/** Fields of payloads, and operations, that several kinds share. */
+/** Fields of payloads, and operations, that the tables of several kinds of collections share. */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import { omittable } from "../protocol/Wire.ts"

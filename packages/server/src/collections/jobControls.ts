@@ -1,4 +1,7 @@
-/** Pauses a job queue or one of its groups, and changes its limits, over RPC. */
+/**
+ * The part of a job queue's table and client handle (`jobs.ts`) that pauses the queue or one of its groups, and changes
+ * its limits.
+ */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type { DJobs, JobGroup, Limits } from "@weft/domain/DJobs"

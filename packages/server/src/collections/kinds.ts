@@ -65,6 +65,7 @@ export const memberOf = (tag: string, handle: unknown): Member => {
   throw new TypeError(`"${tag}" is no collection: give the handles of DMap.make and the like`)
 }
 
+/** The types of the handle `H` under the first of `Kinds` that accepts it. */
 type FirstOf<H, Kinds> = Kinds extends readonly [Kind<infer T>, ...infer Rest]
   ? (T & { readonly handle: H })["types"] extends infer Found
     ? [Found] extends [never]

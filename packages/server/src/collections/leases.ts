@@ -1,6 +1,10 @@
 /**
- * The client's side of leases: tuples, items of queues and jobs that it holds under its session. The client names each
- * lease by an id, asks for it until a server answers, and tells a server how it has ended.
+ * Leases over RPC, for the tables and handles of queues, job queues and tuple spaces. Here a *lease* is one item, job
+ * or tuple that a client holds under its session while it handles it. If the session ends, the item goes back.
+ *
+ * The client names each lease by an id, asks for it until a server answers, and tells a server how it has ended. The
+ * file begins with these calls, and goes on with the client's side: `acquire`, and `remoteHandlers`, which runs the
+ * user's handlers.
  */
 import * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
@@ -40,7 +44,7 @@ import { RequestId } from "./locks/fields.ts"
 
 type Calling<A> = Effect.Effect<A, StoreError, Remote>
 
-/** A result that the queue does not keep is not sent. */
+/** The Schema of a result that the queue does not keep. It sends `null` in the place of any value. */
 export const Dropped = Schema.Null.pipe(
   Schema.decodeTo(Schema.Unknown, {
     decode: SchemaGetter.succeed(undefined),
@@ -48,7 +52,7 @@ export const Dropped = Schema.Null.pipe(
   })
 )
 
-/** The call that waits for a lease. A copy of it gets the same item. */
+/** The options of the call that waits for a lease. A copy of that call gets the same item. */
 export const leasing = { runs: "standalone", right: "write" } as const
 
 /** The call that ends a lease. Everybody may give an item back. To acknowledge it, or to count a failure, needs the right. */
@@ -103,7 +107,7 @@ const endOf = <S extends Schema.Constraint>(result: S, error: Schema.Codec<any, 
 
 type End<B> = ReturnType<typeof endOf<Schema.Codec<B>>>["Type"]
 
-/** Stores cut the error of a handler to less. */
+/** Most characters of a handler's error that a client sends. The store keeps even fewer. */
 const maxMessageLength = 1_000
 
 const toEnd = <B>(
@@ -127,7 +131,7 @@ const toEnd = <B>(
     : { ...failed, message: text }
 }
 
-/** `undefined` if the take is to be undone. */
+/** Converts the end that a client has sent into the exit of its handler. `undefined` if the take is to be undone. */
 const toExit = <B>(end: End<B>): Exit.Exit<B, unknown> | undefined => {
   if (end._tag === "Cancelled") return undefined
   if (end._tag !== "Failed") return end._tag === "Succeeded" ? Exit.succeed(end.result) : Exit.interrupt()
@@ -164,7 +168,10 @@ export interface Lease<A, B> {
 const orIfLost = <A, R>(call: Effect.Effect<A, StoreError | SessionLost, R>, result: A) =>
   Effect.catchTag(call, "SessionLost", () => Effect.succeed(result))
 
-/** A result that can't be sent or stored makes the run a failure. Such an error is sent only as text. */
+/**
+ * Whether `end` has failed because of the handler's result or error, which can't be sent or stored. A refused result
+ * makes the run a failure. A refused error is sent again, as text only.
+ */
 const isRefusedResult = (error: StoreError) => !isStoreFailure(error)
 
 /**
@@ -216,7 +223,8 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
       )
       const taken = yield* Effect.exit(restore(orIfLost(session.run(take), Option.none())))
       if (Exit.isSuccess(taken) && Option.isSome(taken.value)) {
-        // A refusal would fail the handler, whose work would then be done again.
+        // If overload refused this call, the handler would fail, and its work would be done again. So the call is
+        // patient.
         const call = <C>(call: Calling<C>, ifLost: C) => orIfLost(session.run(provided(patiently(call))), ifLost)
         return { item: taken.value.value, id, session, call, end }
       }

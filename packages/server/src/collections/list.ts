@@ -1,4 +1,4 @@
-/** Lists (`DList`) over RPC. */
+/** Lists (`DList`) over RPC: the table of operations that a server runs, and the client's handle that calls them. */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type { DList } from "@weft/domain/DList"

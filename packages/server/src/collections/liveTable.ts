@@ -1,4 +1,8 @@
-/** The calls that carry the live queries of a client (`protocol/live/liveFrames.ts`). Each store with queries has them. */
+/**
+ * The calls that carry the live queries of a client (`protocol/live/liveFrames.ts`). `open` streams the results, and
+ * `change` changes which queries that stream has. `plan.ts` adds them to a record, once for each store that has
+ * queries.
+ */
 import * as Schema from "effect/Schema"
 import { Change, Frame, liveTag, Opening } from "../protocol/live/liveFrames.ts"
 import { feed, type Member, rpc } from "./Kind.ts"

@@ -1,4 +1,11 @@
-/** Maps (`DMap`) with their indexes and totals over RPC. */
+/**
+ * Maps (`DMap`) with their indexes and totals over RPC: the table of operations that a server runs, and the client's
+ * handle that calls them.
+ *
+ * A function can't be sent. So `update` and `modify` run it on the client, and write only if the entry still has the
+ * version that they read. In a table, `h` is the server's handle, and `k`, `v` and `i` are the Schemas of keys, values
+ * and index keys.
+ */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"

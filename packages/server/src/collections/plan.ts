@@ -1,4 +1,7 @@
-/** Derives the members and the RPC group from a record of collections. Client and server share this. */
+/**
+ * Derives a *plan* from a record of collections: its members, each with its table of operations, and the RPC group with
+ * one RPC for each operation. Client and server make the same plan, so they agree on all tags and Schemas.
+ */
 import * as Schema from "effect/Schema"
 import * as Rpc from "effect/rpc/Rpc"
 import * as RpcGroup from "effect/rpc/RpcGroup"
@@ -18,7 +21,10 @@ import { signatureMembers } from "./signatureTable.ts"
 export interface Plan {
   /** By their names in the record. The calls of a member are tagged `tag.operation`. */
   readonly members: ReadonlyArray<readonly [tag: string, member: Member]>
-  /** These, one that compares signatures, and for each store one that has the calls of sessions, and one for its live queries. */
+  /**
+   * `members`, and those that Weft adds: one that compares signatures, and for each store one with the calls of
+   * sessions, and one for its live queries.
+   */
   readonly served: Plan["members"]
   readonly group: RpcGroup.RpcGroup<any>
 }

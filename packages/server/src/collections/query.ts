@@ -1,4 +1,7 @@
-/** Queries (`ServerQuery`) over RPC. Their live results travel in the stream of `liveTable.ts`. */
+/**
+ * Queries (`ServerQuery`) over RPC: their types, the call for one result, and the client's handle. Their live results
+ * travel as texts in the stream of `liveTable.ts`, and this file decodes them.
+ */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -54,6 +57,10 @@ const isServerDefect: (error: unknown) => boolean = Schema.is(ServerDefect)
 
 const textCodec = <A>(schema: Schema.Constraint) => Schema.fromJsonString(JsonCodec.of(wire<A>(schema)))
 
+/**
+ * Returns a function that makes the `LiveQuery` of a payload: its key, its encoded payload, and how to decode a result.
+ * The first character of a result's text tells a value from an error.
+ */
 const liveQueriesOf = <P, A, E>(tag: string, { error, name, payload, store, success }: Declaration) => {
   const encode = Schema.encodeUnknownExit(textCodec<P>(Schema.Struct(argumentFields(payload))))
   const decodeValue = Schema.decodeUnknownExit(textCodec<A>(success))

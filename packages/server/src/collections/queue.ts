@@ -1,8 +1,10 @@
 /**
- * Queues (`DQueue`, `DPriorityQueue`) over RPC.
+ * Queues (`DQueue`, `DPriorityQueue`) over RPC: the table of operations that a server runs, and the client's handle
+ * that calls them.
  *
- * An operation that may wait has two calls. One does it, or returns `None` if it would have to wait. The other ends in
- * `Ready`, and waits until the first would succeed. So a caller that is interrupted while it waits has taken nothing.
+ * An operation that may wait has two calls. The first, such as `offer`, does it, or returns `None` if it would have to
+ * wait. The second, such as `offerReady`, changes nothing, and waits until the first would succeed. So a caller that is
+ * interrupted while it waits has taken nothing.
  */
 import * as Array from "effect/Array"
 import * as Effect from "effect/Effect"
@@ -118,7 +120,10 @@ const queueHandle = <A>({ listen, name, send, store }: Stub<QueueTable<A>>): DPr
     },
     ({ stamp }) => `Queue ${JSON.stringify(name)}: item ${stamp.version}.${stamp.index}`
   )
-  /** The server stores the items with the outcome of their take, so fewer fit into a commit than in a local take. */
+  /**
+   * Takes up to `max` items, and fewer if the commit is too large. The server stores the items with the outcome of
+   * their take, so fewer fit into a commit than in a local take.
+   */
   const orFewer = <B>(
     min: number,
     max: number,
@@ -176,7 +181,10 @@ const queueHandle = <A>({ listen, name, send, store }: Stub<QueueTable<A>>): DPr
   }
 }
 
-/** The compiler takes the two kinds of queues for the same, because a priority is optional. */
+/**
+ * Whether `H` is a priority queue. The compiler takes the two kinds of queues for the same, because a priority is
+ * optional. So this looks for that option.
+ */
 type HasPriorities<H> = H extends { readonly offerAll: (values: any, options?: infer O) => unknown }
   ? "priority" extends keyof NonNullable<O>
     ? true

@@ -1,4 +1,7 @@
-/** The reads of ranges over RPC, which maps and their indexes have alike. */
+/**
+ * The reads of ranges over RPC, such as `entries` and `page`. `map.ts` adds this table and this handle to those of a
+ * map and of each index.
+ */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type { MapIndex, RangeReads } from "@weft/domain/DMap"

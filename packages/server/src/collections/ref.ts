@@ -1,4 +1,8 @@
-/** References (`DRef`) over RPC. */
+/**
+ * References (`DRef`) over RPC: the table of operations that a server runs, and the client's handle that calls them. A
+ * function can't be sent, so `update` runs it on the client, and writes only if the value still has the version that it
+ * read.
+ */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type { SetOptions } from "@weft/domain/DMap"

@@ -29,6 +29,7 @@ const queues = sharedByCopies(
   () => new WeakMap<RemoteShape, MutableHashMap.MutableHashMap<unknown, Set<Latch.Latch>>>()
 )
 
+/** Runs an update after the earlier ones of this connection with the same key. */
 const oneAtATime = <A>(key: unknown, update: Effect.Effect<A, StoreError, Remote>) =>
   Effect.acquireUseRelease(
     Effect.map(Remote, (remote) => {
@@ -44,7 +45,8 @@ const oneAtATime = <A>(key: unknown, update: Effect.Effect<A, StoreError, Remote
       Effect.suspend(() => {
         queue.delete(isFirst)
         if (queue.size === 0) MutableHashMap.remove(all, key)
-        // In an outage, each caller would wait for the time limits of all before it.
+        // After an outage error, all waiting callers start at once. Otherwise each would wait for the time limits of
+        // all before it.
         const wakesAll = Option.exists(Exit.findErrorOption(exit), isOutage)
         const [first] = queue
         return Effect.forEach(wakesAll ? [...queue] : first === undefined ? [] : [first], (next) => next.open)

@@ -43,7 +43,10 @@ export const decodeNoticing = <A, R>(
       })
   )
 
-/** `Schema.Struct({})` lets any field pass unnoticed. With a field that no value has, it is a struct like others. */
+/**
+ * Returns the fields of a function's or query's payload. `Schema.Struct({})` lets any field pass unnoticed. So a
+ * payload without fields gets one that no value has, and is then checked like other structs.
+ */
 export const argumentFields = (fields: Schema.Struct.Fields): Schema.Struct.Fields =>
   Object.keys(fields).length > 0 ? fields : { "": Schema.optionalKey(Schema.Never) }
 

@@ -1,4 +1,6 @@
-/** Functions of the server (`ServerFunction`) over RPC. */
+/**
+ * Functions of the server (`ServerFunction`) over RPC: their types, the table of their calls, and the client's handle.
+ */
 import * as Effect from "effect/Effect"
 import { hasProperty } from "effect/Predicate"
 import * as Schema from "effect/Schema"
@@ -76,12 +78,13 @@ interface FunctionTable<P, A, E> {
 
 type RemoteFunction<P, A, E> = (payload: P, options?: CallOptions) => Effect.Effect<A, E | StoreError, Remote>
 
-/** `hasLease`: the payload has a `JobLease`. */
+/** Makes the client's handle. `hasLease`: the payload has a `JobLease`, so the caller is the handler of a job. */
 const functionHandle =
   <P, A, E>({ send }: Stub<FunctionTable<P, A, E>>, hasLease: boolean): RemoteFunction<P, A, E> =>
   (args, { idempotencyKey } = {}) => {
     const call = idempotencyKey === undefined ? send("call", args) : send("callWithKey", { idempotencyKey, args })
-    // A refusal would fail the handler of a job, whose work would then be done again. The handler ends with its lease.
+    // If overload refused the call, the handler of the job would fail, and its work would be done again. So the call is
+    // patient. It can't wait for ever, because the handler ends with its lease.
     return hasLease ? patiently(call) : call
   }
 

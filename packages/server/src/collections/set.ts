@@ -1,4 +1,4 @@
-/** Sets (`DSet`) over RPC. */
+/** Sets (`DSet`) over RPC: the table of operations that a server runs, and the client's handle that calls them. */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"

@@ -1,4 +1,8 @@
-/** The calls by which a client compares its declarations with those of its server (`protocol/calls/signatures.ts`). */
+/**
+ * The calls by which a client compares its declarations with those of its server, to notice that the two are of
+ * different releases. The *signature* of a function or a query describes its Schemas, and its *digest* is a hash of
+ * that (`protocol/calls/signatures.ts`).
+ */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import { Fit, signaturesTag } from "../protocol/calls/signatures.ts"

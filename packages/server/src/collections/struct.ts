@@ -1,4 +1,6 @@
-/** Structs (`DStruct`) over RPC. */
+/**
+ * Structs (`DStruct`) over RPC: the table of operations that a server runs, and the client's handle that calls them.
+ */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"

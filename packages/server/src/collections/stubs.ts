@@ -1,4 +1,7 @@
-/** Makes the handles and the connection of a client. A handle calls the operations of its table. */
+/**
+ * Makes the handles and the connection of a client, from the plan of a record (`plan.ts`). A handle calls the
+ * operations of its table through a *stub*, which turns each of them into a call over the connection, `Remote`.
+ */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import type * as RpcClient from "effect/rpc/RpcClient"
@@ -63,6 +66,7 @@ export const handlesOf = ({ members }: Plan, call = remotely): Readonly<Record<s
 export const eagerHandlesOf = (plan: Plan) =>
   handlesOf(plan, (tag, payload) => remotely(tag, fixedPayload(plan.group, tag, payload)))
 
+/** Makes the connection of a client, with a route for each RPC that says how to order and retry its calls. */
 export const layerRemoteOf = (
   plan: () => Plan,
   options: RemoteOptions | undefined

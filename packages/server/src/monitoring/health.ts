@@ -66,7 +66,8 @@ export const healthOf = Effect.fnUntraced(function* (
     const isThere = typeof version === "number"
     const { value: refusedSeconds } = yield* Metric.value(lastRefusal)
     const now = yield* Clock.currentTimeMillis
-    // Later, nobody knows whether it still does. So a short failure does not alarm people for as long as nothing is written.
+    // A refusal counts only for `refusalSeconds`. Without a later commit, nobody knows whether the store still refuses.
+    // A short failure would otherwise alarm people for as long as nothing is written.
     const refuses = now / 1000 - refusedSeconds < refusalSeconds
     const ofProbe = isThere ? yield* writeProblems : []
     const problems = [

@@ -1,4 +1,7 @@
-/** Keeps the latest trace spans of a process in memory, so that a server can show them without a collector. */
+/**
+ * Keeps the latest trace spans of a process in memory, so that `/traces` (`Monitoring.ts`) can show them without a
+ * collector.
+ */
 import * as Option from "effect/Option"
 import type * as Tracer from "effect/Tracer"
 
@@ -51,7 +54,10 @@ const labelsOfTools = [
   /^(lock|latch|barrier|election)\..+(\.\w+)$/s
 ]
 
-/** `/traces` needs no login, but the names of locks and tools are data, like keys. So are the ids of jobs. */
+/**
+ * Removes the name of a lock or tool from a label. `/traces` needs no login, and these names are data, like keys. So
+ * are the ids of jobs, which `toJson` leaves out.
+ */
 const withoutNames = (label: string): string => labelsOfTools.reduce((text, form) => text.replace(form, "$1$2"), label)
 
 const jobId = "messaging.message.id"

@@ -1,6 +1,6 @@
 /**
- * Records metrics of a store for its server: commits, conflicts, errors and times. Also logs failures of the store, such
- * as a full disk. Costs about a microsecond per call.
+ * Wraps the store that `StoreServer.ts` serves, and records its metrics: commits, conflicts, errors and times. Also
+ * logs failures of the store, such as a full disk. Costs about a microsecond per call.
  */
 import * as Clock from "effect/Clock"
 import type * as Context from "effect/Context"
@@ -47,7 +47,7 @@ const errors = Metric.counter("weft_server_errors_total", {
   description: "Calls that the store could not answer, by reason",
   incremental: true
 })
-/** Tells of a full disk, for example. Then reads may still work. */
+/** `health.ts` reads this to notice a store that refuses commits while its reads still work, as with a full disk. */
 export const lastRefusal = Metric.gauge("weft_server_last_refusal_seconds", {
   description: "When the store could not take a batch, in seconds since 1970. 0 if it has taken one since"
 })

@@ -1,4 +1,7 @@
-/** Formats the metrics of this process for whoever reaches the HTTP port. Stored keys are data, so it leaves them out. */
+/**
+ * Formats the metrics of this process for `/metrics`. Whoever reaches the HTTP port gets them, and stored keys are
+ * data. So this replaces each key in a label by its collection.
+ */
 import * as Effect from "effect/Effect"
 import * as Metric from "effect/Metric"
 import * as PrometheusMetrics from "effect/observability/PrometheusMetrics"

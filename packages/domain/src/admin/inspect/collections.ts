@@ -1,4 +1,7 @@
-/** Tells tools for operators what no handle does: the kinds of all collections, the flow of a job, and the groups with controls. */
+/**
+ * Reads for the web page and the command line that no handle offers: the kinds of all collections, the children of a
+ * job, and the job groups that are paused or limited.
+ */
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -24,7 +27,10 @@ export const kinds: Effect.Effect<ReadonlyMap<string, string>, StoreError, Store
     )
 )
 
-/** `kinds` with the names of all indexes, to put keys into words. Also reads one cell for each map. */
+/**
+ * Like `kinds`, but also has the names of all indexes, so that a report can say what a key stands for. Also reads one
+ * cell for each map.
+ */
 export const kindsAndIndexes: typeof kinds = Effect.flatMap(kinds, (found) =>
   Operation.make(Store, "inspect.indexes", (tx) => withIndexNames(tx, found))
 )

@@ -1,4 +1,10 @@
-/** Reads what all processes have reported. Only an administrator may. */
+/**
+ * Reads the *history* of a store, for the web page and `weft problems`. Only an administrator may read it.
+ *
+ * Each process writes reports of its work to the store (`observe/Reporter.ts`). A *rollup* adds these *new reports* to
+ * the history, and deletes them. The history has several *spans*, such as an hour or a day, and each span has *steps*
+ * of equal length. A reader needs both the steps and the reports that no rollup has reached yet.
+ */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { storeNow } from "../../backend/time/storeTime.ts"
@@ -21,8 +27,9 @@ export type ReadHistory = (span: Cells.Span) => Effect.Effect<History, StoreErro
 const newReports = { ...Cells.newReports, limit: 1_024 }
 
 /**
- * Makes a function that reads a span of one store. It keeps the steps that it has read, up to 8 MB for a span. Until a
- * process rolls up, it reads only the new reports.
+ * Makes a function that reads a span of one store. That function keeps the steps that it has read, up to 8 MB for a
+ * span. Only a rollup changes steps, and each rollup adds to a counter. So while that counter is unchanged, the
+ * function reads only the new reports.
  */
 export const reader = (): ReadHistory => {
   const known = new Map<Cells.Span, { readonly rollups: Version | undefined; readonly steps: ReadonlyArray<Report> }>()

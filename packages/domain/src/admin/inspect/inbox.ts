@@ -42,7 +42,7 @@ export const queues: Read<ReadonlyArray<string>> = Effect.gen(function* () {
   return names
 })
 
-/** The first rows of a queue. Without a state, refused ones come first. */
+/** The first rows of a queue. Without a `state`, the rows that the queue has refused come first. */
 export const list = (queue: string, limit: number, state?: InboxCells.State): Read<ReadonlyArray<Row>> =>
   Effect.map(read({ ...InboxCells.rangeOf(queue, state), limit }), (entries) =>
     entries.map(({ cell }) => rowOf(cell.value))
@@ -54,7 +54,7 @@ export const remove = Effect.fnUntraced(function* (
   { id, state }: { readonly id?: string | undefined; readonly state?: InboxCells.State | undefined }
 ): Effect.fn.Return<number, StoreError, Store> {
   const range = InboxCells.rangeOf(queue, state)
-  // Rows that come later stay, so that this ends.
+  // SQL may keep adding rows. The removal stops at the row that is the last one now, or it might never end.
   const [last] = yield* read({ ...range, limit: 1, reverse: true })
   let removed = 0
   for (let start: Key | undefined = last && range.start; start !== undefined;) {

@@ -1,4 +1,8 @@
-/** Looks at the first items of a queue or a tuple space, without their Schema. The reads stay out of the read set. */
+/**
+ * Reads the first items of a queue or a tuple space, so that `weft problems` can find late work and dead letters. It
+ * decodes no value, so it needs no Schema. Consumers change these cells all the time, so the reads stay out of the read
+ * set.
+ */
 import type * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { isExpiredNow } from "../../collections/base/Collection.ts"
@@ -40,7 +44,10 @@ const foundOf = ({ key, value }: Item): Found => ({
 
 const unexpired = (tx: TxView, items: ReadonlyArray<Item>) => items.filter(({ value }) => !isExpiredNow(tx, value))
 
-/** The keys are those of `QueueCells`. */
+/**
+ * Returns the first ready, delayed and in-flight item of a queue, and its first dead letters. The layout of the keys is
+ * that of `QueueCells`.
+ */
 export const ofQueue = (name: string): Read =>
   inSmallSteps(maxItems, (limit) =>
     Operation.make(Store, "inspect.items", (tx) => {
@@ -60,7 +67,7 @@ export const ofQueue = (name: string): Read =>
     })
   )
 
-/** `waiting` has only the oldest tuple. */
+/** Like `ofQueue`, for the tuple space with these key prefixes. `waiting` has only the oldest tuple. */
 export const ofSpace = (keys: { readonly tuples: Key; readonly inFlight: Key; readonly dead: Key }): Read =>
   inSmallSteps(maxItems, (limit) =>
     Operation.make(Store, "inspect.tuples", (tx) => {

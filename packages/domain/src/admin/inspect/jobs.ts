@@ -1,4 +1,10 @@
-/** Finds the jobs of a queue that are in trouble. It reads no value, so it needs no Schema. */
+/**
+ * Reads the state of a job queue for the web page and `weft problems`: its counts, its failing jobs, and a sample of
+ * jobs in each state. It decodes no job's value, so it needs no Schema.
+ *
+ * A job is *failing* if it has failed and waits for its next attempt. The queue keeps a counter of these jobs, and an
+ * index by their number of failures.
+ */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range } from "../../core/commits/Commit.ts"
@@ -70,12 +76,12 @@ export interface Job {
   readonly record: JobRecord
 }
 
-/** The jobs that problems are found in. Only `active` is complete. */
+/** The jobs in which `weft problems` looks for problems. Only `active` is complete. */
 export interface Sample {
   readonly active: ReadonlyArray<Job>
   /** The job that starts next. */
   readonly next: Job | undefined
-  /** Those that are due first, and last. */
+  /** The delayed jobs that are due first, and those that are due last. */
   readonly delayed: ReadonlyArray<Job>
   /** Those with most failures first. */
   readonly failing: ReadonlyArray<Job>
@@ -86,7 +92,7 @@ export interface Sample {
   readonly pausedGroups: ReadonlyArray<string>
 }
 
-/** Most jobs of each list in a sample, and most slots of groups. */
+/** Most jobs of each list in a sample, and most *slots*. A slot is the cell of a job that its group admits to run. */
 const sampled = { jobs: 50, slots: 2_048 }
 
 /** Costs one round trip, and two more for a queue with schedules or failing jobs. */
@@ -110,7 +116,8 @@ export const sample = (queue: string): Effect.Effect<Sample, StoreError, Store> 
     const idsIn = (range: Range) => tx.peek(range).map(({ key }) => String(decode(key).at(-1)))
     const indexed = [...idsIn(ranges.failing), ...idsIn(ranges.schedules)]
     const delayed = new Map([...jobsIn(ranges.soonest), ...jobsIn(ranges.latest)].map((job) => [job.id, job]))
-    // Reads by id join the read set. The jobs that are about to change are among those that were read already.
+    // A read by id joins the read set, and could conflict with a worker. The jobs that are due soon, and so about to
+    // change, are in `delayed` already. Only the others are read by id.
     const missing = indexed.filter((id) => !delayed.has(id))
     JobCells.prefetchJobs(
       tx,

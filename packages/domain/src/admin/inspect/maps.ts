@@ -1,4 +1,8 @@
-/** Reads the indexes and the Schemas of a map that `Catalog` has opened, so without the code of its application. */
+/**
+ * Reads the indexes, the index builds and the Schemas of a map, for the web page and the command line. These tools open
+ * a map by `Catalog`, from what the store records. So they lack the application's code, which computes the index keys
+ * and migrates the values.
+ */
 import type * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -94,7 +98,7 @@ interface Build {
   readonly kind: "index" | "total"
   readonly indexed: number
   readonly size: number
-  /** Whether a process has its lease. */
+  /** Whether a process has the lease of this build, which means that it is building. */
   readonly isRunning: boolean
 }
 

@@ -1,4 +1,7 @@
-/** Lists the processes that have a session in a store, and the locks that they hold or wait for. */
+/**
+ * Lists the processes that have a session in a store, and the locks that they hold or wait for. The web page and the
+ * command line show them.
+ */
 import type * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import * as modeOps from "../../coordination/internal/modeOps.ts"
@@ -62,6 +65,7 @@ export interface LockRequest {
   readonly owner: string
   readonly session: string
   readonly state: "holds" | "waits"
+  /** The version of the commit that has made the request. A smaller one is earlier in the queue. */
   readonly stamp: number
   /** When it was made, by the clock of its process. */
   readonly since: number | undefined

@@ -1,4 +1,7 @@
-/** Reads the newest messages of a topic, and how far its subscriptions are behind. It moves no reader. */
+/**
+ * Reads the newest messages of a topic, and how far its subscriptions are behind, for the web page and the command
+ * line. It changes the position of no subscription.
+ */
 import * as Effect from "effect/Effect"
 import * as Order from "effect/Order"
 import type * as Result from "effect/Result"

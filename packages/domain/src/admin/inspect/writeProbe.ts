@@ -1,6 +1,9 @@
 /**
- * Finds out whether a store takes writes. Most problems are known from reports, but a store that refuses writes has none. So
- * the probe writes a cell of the size of the largest report, and deletes it. That works for each store and each cause.
+ * Finds out whether a store takes writes, for `/healthz`, the web page and `weft problems`.
+ *
+ * These learn of most problems from the reports that processes write to the store. But a store that refuses writes gets
+ * no reports. So the probe writes a cell of the size of the largest report, and deletes it. That works for each kind of
+ * store, and whatever the cause is.
  */
 import * as Effect from "effect/Effect"
 import * as Random from "effect/Random"
@@ -26,7 +29,8 @@ export const makeWriteProbe = Effect.fnUntraced(function* (backend: Backend["Ser
   const write = (only: Write) =>
     backend.read({ keys: [], ranges: [] }).pipe(
       Effect.flatMap(({ version }) => writer.commit({ base: version, reads: [], writes: [only] })),
-      // A new epoch or a move has come in between, or a full Redis has spared the rest of a batch.
+      // A commit without a version was not applied, so it is repeated. A new epoch or a move has come in between, or a
+      // full Redis has spared the rest of a batch.
       Effect.repeat({ until: (version) => version !== undefined })
     )
   const probe = Effect.gen(function* () {

@@ -67,10 +67,10 @@ export const outdatedIndex = sharedByCopies("outdatedIndex", () =>
   })
 )
 
-/** The value of index cells. Only their presence matters. */
+/** The value of a cell whose key says everything, such as an index cell or an element of a set. */
 export const presenceMarker = new Value(encodeString("", 0))
 
-/** The tool that changes an item, if an operation of the user does not. */
+/** The tool that changes an item. `undefined` stands for an operation of the user. */
 export type ChangedBy = "import" | "migrate"
 
 /**
@@ -80,7 +80,10 @@ export type ChangedBy = "import" | "migrate"
 export interface Hooks {
   /** Makes the chore that removes expired values (`eviction` in `due/reminders.ts`). The constructor calls it. */
   readonly evict?: ((base: Collection<any>) => ExpiringCollection) | undefined
-  /** Removes expired items as they were given to `relyOnEnd`. A kind whose items can be renewed or taken needs it. */
+  /**
+   * Removes the expired items that a transaction has treated as absent (`Collection.relyOnEnd`). A kind whose items can
+   * be renewed or taken needs this hook.
+   */
   readonly removeExpired?: ((tx: TxView, items: ReadonlyArray<Item>) => void) | undefined
   /** Called before an item of a map changes, to update the indexes. */
   readonly beforeChange?:
@@ -96,7 +99,7 @@ export interface Hooks {
   readonly prepareRewrite?: ((tx: TxView, items: ReadonlyArray<Item>) => () => void) | undefined
   /** Replaces `Collection.examiner`, for a kind whose cells are not plain values of its Schema. */
   readonly examiner?: ((tx: TxView) => Examiner) | undefined
-  /** For `Migrations.removeUnreadable`. Kinds without it can remove a value without reading it in another way. */
+  /** For `Migrations.removeUnreadable`. A kind without this hook has another way to remove a value unread. */
   readonly removal?: (() => Removal) | undefined
 }
 
@@ -250,7 +253,10 @@ export class Collection<A> {
     return this.#hooks.examiner?.(tx) ?? (({ key, value }) => this.values.examine(tx, value, key))
   }
 
-  /** The ranges that a change stream must follow besides its own, for `beginsRevision` and `markOf`. */
+  /**
+   * The keys that a change stream must follow besides its items: the revision and `migratedKey`. `beginsRevision` and
+   * `markOf` look for them in a commit.
+   */
   get upkeepRanges(): ReadonlyArray<KeySpan> {
     return [revisionKey(this.name), this.migratedKey].map((start) => ({ start, end: successor(start) }))
   }
@@ -261,7 +267,7 @@ export class Collection<A> {
     return changes.some((change) => change.key === key)
   }
 
-  /** Returns the field that marks the changes of a commit, if `migrate` has made it. */
+  /** Returns `isMigration`, a field for the changes of a commit, if `migrate` has made that commit. */
   markOf({ changes }: CommitRecord): { readonly isMigration?: true } {
     return changes.some(({ key }) => key === this.migratedKey) ? { isMigration: true } : {}
   }
@@ -358,12 +364,18 @@ export class Collection<A> {
     return true
   }
 
-  /** Takes an expired item for absent. If the transaction writes, its commit removes the item, so that no other renews it. */
+  /**
+   * Records that the transaction treats an expired item as absent. A process whose clock is behind could still renew
+   * the item. So if the transaction writes, its commit removes the item, and conflicts with such a renewal.
+   */
   relyOnEnd(tx: TxView, item: Item): void {
     if (this.#hooks.removeExpired !== undefined) noteExpiredRead(tx, this, item)
   }
 
-  /** Removes items after `relyOnEnd`. That stores no value, so a process that `migrate` has fenced off may do it, too. */
+  /**
+   * Removes the items that `relyOnEnd` has recorded. A removal stores no value, so even a process that `migrate` has
+   * fenced off may do it.
+   */
   removeExpired(tx: TxView, items: ReadonlyArray<Item>): void {
     addFenceCheck(tx, this.registration.fenceIn(tx.store))
     this.#hooks.removeExpired?.(tx, items)

@@ -1,6 +1,9 @@
 /**
- * Lists, counts and clears the items of maps and sets, and removes expired ones. `Collection.write` describes their
- * cells.
+ * The operations that maps and sets share on their stored items: listing, counting, clearing, and removing expired
+ * ones. Other kinds use some of them, too.
+ *
+ * An *item* is one entry or element as it is stored. An item with a time to live also has a cell in the *expiry index*,
+ * which is ordered by the expiry time. `Collection.write` writes both.
  */
 import * as Effect from "effect/Effect"
 import { isTooLarge, limitExceeded } from "../../backend/errors.ts"
@@ -47,7 +50,7 @@ export const removeAll = (base: Collection<any>, tx: TxView, items: ReadonlyArra
   for (const { key, value } of items) base.remove(tx, key, value)
 }
 
-/** `Hooks.removal` of a map or set. */
+/** Lets `Migrations.removeUnreadable` remove items of a map or set without decoding them (`Hooks.removal`). */
 export const removalOf = (base: Collection<any>, keys: KeyOf<any>): Removal => ({
   prefixes: [base.items],
   checkKey: (key) => keys.decode(key, base.items.length),
@@ -133,6 +136,7 @@ const nextExpiry = (base: Collection<any>, tx: TxView, from: Key): number | unde
   return item === undefined ? undefined : (decodePart(item.key, base.index.length).part as number)
 }
 
+/** The end of that part of the expiry index whose times have passed. */
 const expiredEnd = (base: Collection<any>, tx: TxView): Key => base.index + encodePart(tx.nowMillis()) + "\xff"
 
 /**
@@ -141,6 +145,7 @@ const expiredEnd = (base: Collection<any>, tx: TxView): Key => base.index + enco
  */
 const expiredItems = (base: Collection<any>, tx: TxView, limit: number | undefined) => {
   const keys = tx.range({ start: base.index, end: expiredEnd(base, tx), limit }).map(({ key }) => key)
+  // A key of the expiry index has the time, an encoded number of 9 bytes, and then the item's own key.
   const cellKeys = keys.map((key) => base.items + key.slice(base.index.length + 9))
   tx.prefetch(cellKeys, [])
   return cellKeys.map((cellKey, i) => {
@@ -265,7 +270,7 @@ export const evictionOf = (base: Collection<any>): Chore["step"] =>
     base.operation("evict", (tx) => evictSome(base, tx, limit), base.registration)
   )
 
-/** Removes up to `limit` expired items. Returns the next expiry time. */
+/** Removes up to `limit` expired items. Returns the next expiry time, or `-Infinity` if more items may be due now. */
 export const evictSome = (base: Collection<any>, tx: TxView, limit: number): number | undefined => {
   const expired = { start: base.index, end: expiredEnd(base, tx), limit }
   const later = { start: expired.end, end: prefixEnd(base.index), limit: 1 }

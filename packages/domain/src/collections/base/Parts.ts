@@ -40,7 +40,7 @@ interface Converted {
   readonly isBack: boolean
 }
 
-/** The key of the cell that says that an object has been stored. */
+/** The key of an object's marker. */
 export const markerOf = (base: Collection<any>): Key => base.meta + encodePart("stored")
 
 export class Parts {
@@ -106,6 +106,7 @@ export class Parts {
     return whole
   }
 
+  /** Converts the stored cells in memory, if the marker or the cells are of a Schema that needs a migration. */
   #migration(tx: TxView): Converted | undefined {
     const base = this.#base
     const marker = tx.get(this.marker)
@@ -141,6 +142,10 @@ export class Parts {
     if (this.hasMigrations) this.mark(tx)
   }
 
+  /**
+   * Encodes the converted object, and returns the function that replaces the stored cells by it. Returns `undefined` if
+   * no migration is needed. `isByMigrate`: the caller is `Migrations.migrate`, not an ordinary write.
+   */
   #prepareConversion(tx: TxView, isByMigrate: boolean): (() => void) | undefined {
     const converted = this.#migration(tx)
     if (converted === undefined) return undefined

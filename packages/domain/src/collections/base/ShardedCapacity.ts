@@ -29,6 +29,9 @@ export class ShardedCapacity {
   readonly #keys: ReadonlyArray<Key>
   /** The number of shards that this process fills. */
   readonly #shards: number
+  /**
+   * How many attempts have reserved capacity, and how many have released some. The choice of shards rotates by these.
+   */
   #reservations = 0
   #releases = 0
   readonly #firstShard = oncePerAttempt(() => this.#reservations++ % this.#shards)

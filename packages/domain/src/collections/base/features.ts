@@ -1,13 +1,18 @@
 /**
- * Refuses the options that only other kinds have. The compiler does not notice them in an object that is spread or shared,
- * such as the `options` of a declaration. A map would then lack its unique index, or a list keep its items for ever.
+ * Checks the options of `DMap.make` and its like at run time, for two mistakes that the compiler can miss.
  *
- * Also refuses plain fields in the place of a Schema, because Node runs TypeScript without the compiler.
+ * The first is an option that only other kinds have. The compiler does not notice it in an object that is spread or
+ * shared, such as the `options` of a declaration. A map would then lack its unique index, or a list keep its items for
+ * ever.
+ *
+ * The second is plain fields in the place of a Schema, which get through because Node runs TypeScript without the
+ * compiler.
  */
 import * as Predicate from "effect/Predicate"
 
 const features = ["authorize", "capacity", "indexes", "migrations", "retry", "timeout", "timeToLive", "totals"] as const
 
+/** The advice in the error for an option, where there is better advice than to leave it out. */
 const cures: Readonly<Record<string, string>> = {
   authorize: "Check the caller in `run` of a function",
   indexes: "Use DMap.indexed",

@@ -63,6 +63,7 @@ class Follower<K, V> {
     this.#engine = engine
   }
 
+  /** Fails if the collection was dropped. A checked operation reads the revision, which a drop raises. */
   #checkNotDropped(): Effect.Effect<void, StoreError, any> {
     this.#mayBeDropped = false
     return despiteOutages(
@@ -82,7 +83,8 @@ class Follower<K, V> {
       const { changed, nowMillis, rows, version } = scanned
       const capacity = Math.max(minQueuedChanges, rows.length + changed.size)
       const queue = yield* Stream.toQueue(this.#changesAfter(version), { capacity })
-      // This comes after the subscription, which must begin while the store still remembers `version`.
+      // This check comes after the subscription to the changes, which must begin while the store still remembers
+      // `version`.
       yield* this.#checkNotDropped()
       const written = [...changed].flatMap(([key, cell]) => (cell === undefined ? [] : [{ key, cell }]))
       const newRows = yield* this.#decode(written, version)

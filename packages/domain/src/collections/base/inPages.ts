@@ -1,7 +1,10 @@
 /**
- * Splits a call on many entries into an operation for each page, so that the process can do other work in between
- * (`WorkBudget.ts`). These operations are one transaction, or one branch of the caller's. So the call stays atomic, also
- * towards other fibers of the same body. A call on less than a page stays a single operation.
+ * Splits a call on many entries, such as `setMany` or `entries`, into one operation for each page of them. An operation
+ * is synchronous, so a single large one would block the process. Between two pages, the process can do other work
+ * (`WorkBudget.ts`).
+ *
+ * These operations are one transaction, or one branch of the caller's. So the call stays atomic, also towards other
+ * fibers of the same body. A call on less than a page stays a single operation.
  */
 import * as Effect from "effect/Effect"
 import { hasCode } from "../../backend/errors.ts"
@@ -17,12 +20,17 @@ import type { Collection } from "./Collection.ts"
 
 type Results<A> = Effect.Effect<ReadonlyArray<A>, StoreError, any>
 
-/** How often a call without a read set starts over. Its snapshot ends with a move of the store, a new epoch or a gap. */
+/**
+ * How often a call without a read set starts over because it has lost its snapshot. A move of the store, a new epoch or
+ * a gap in the changes causes that.
+ */
 const maxLostSnapshots = 2
 
 /**
- * Runs the steps in one transaction, and joins their results. If these are much smaller than what the steps read, a read set
- * would take most of the memory. So a call that `discardsRows` keeps none, unless the caller's transaction needs it.
+ * Runs the steps in one transaction, and joins their results.
+ *
+ * A call that `discardsRows`, such as `count`, returns much less than it reads, so its read set would take most of its
+ * memory. It therefore runs as `readOnly`, which keeps no read set, unless it is part of the caller's transaction.
  */
 const atomically = <A>(
   base: Collection<any>,

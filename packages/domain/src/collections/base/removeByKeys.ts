@@ -1,4 +1,8 @@
-/** Removes a range of a collection or an index by listing its keys. Clients of a server use this too, so it imports nothing of the engine. */
+/**
+ * Removes a range of a collection or an index in steps: each step lists some keys, and removes them by `removeMany`.
+ * This is `removeRange` of an index, and of the maps and sets of a server's clients. These clients load this file, so
+ * it imports nothing of the engine.
+ */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Bounds, Range } from "../../schema/KeyRange.ts"

@@ -1,6 +1,9 @@
 /**
- * Runs the work on a map's indexes in fibers of the store. In the fiber of a request, the request's time limit would end the
- * work, and each later request would begin it again. So requests only wait for it.
+ * Runs the work on a map's indexes, such as a build, in fibers of the engine. `MapIndexes.ts` has one instance for each
+ * store.
+ *
+ * If the work ran in the fiber of a request, the request's time limit would end it, and each later request would begin
+ * it again. So requests only wait for the work.
  */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
@@ -19,6 +22,7 @@ const choreDelayMillis = 100
 export class BackgroundWork {
   readonly #engine: Engine
   readonly #store: StoreKey<any>
+  /** The result of each work that `join` has started and that still runs, by its name. */
   readonly #results = new Map<string, Deferred.Deferred<any, StoreError>>()
   /** The chores that run. A chore is `true` if it must run once more. */
   readonly #chores = new Map<string, boolean>()
@@ -71,7 +75,10 @@ export class BackgroundWork {
   }
 }
 
-/** A caller that got `CommitUnknown` for a step of a build would believe that its own write may have committed. */
+/**
+ * Replaces the `CommitUnknown` of a step of a build. A caller that got this error would believe that its own write may
+ * have committed.
+ */
 const withoutCommitId = (error: StoreError): StoreError =>
   error.reason._tag === "CommitUnknown"
     ? unavailable("The store did not answer while an index was built. Nothing was written. Try again", { cause: error })

@@ -136,7 +136,10 @@ type CheckIndexed<S extends Schema.Constraint> = [S["DecodingServices"] | S["Enc
   ? unknown
   : RefuseServices<S, "A map whose values need services to encode or decode can't have indexes">
 
-/** `key` and `of` need each other. `D` is `unknown` if there is neither `fields` nor `key`. */
+/**
+ * Requires `key` and `of` together, unless the index has `fields`. `D` is what the user gave as `fields` or `key`, and
+ * `unknown` if neither.
+ */
 type CheckKeys<D> = NoInfer<
   D extends ReadonlyArray<string>
     ? unknown
@@ -145,7 +148,10 @@ type CheckKeys<D> = NoInfer<
       : { readonly key: unknown; readonly of: unknown }
 >
 
-/** Totals whose names the compiler does not know may be none, so only the run time refuses those. */
+/**
+ * The type of the option `timeToLive`, which is an error message if the map has totals. If the compiler does not know
+ * the names of the totals, there may be none, so only the check at run time refuses the option.
+ */
 type TimeToLive<TS> = [keyof TS] extends [never]
   ? Duration.Input
   : string extends keyof TS
@@ -392,7 +398,8 @@ class Impl<K, V> extends KeyedCollection<K, V> implements Omit<DMap<K, V, any>, 
     const all = Array.from(entries)
     const written = this.#setMany(all, options)
     if (all.length < 2 || !this.#indexes.declared.some(({ definition }) => definition.isUnique)) return written
-    // An entry may take a unique key that a later one gives up. That is rare, so only then the old entries are removed first.
+    // An entry may take a unique key that a later entry of the same call gives up, so `written` fails with `NotUnique`.
+    // That is rare. So only after this error does the call remove all old entries first, and write again.
     const afterRemoval = Effect.gen({ self: this }, function* () {
       yield* this.removeMany(all.map(([key]) => key))
       yield* this.#setMany([...new Map(all.map((entry) => [this.cellKey(entry[0]), entry])).values()], options)

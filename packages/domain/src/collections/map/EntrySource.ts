@@ -1,4 +1,7 @@
-/** The entries of a map in some order: that of their keys (`mapSource.ts`), or that of an index (`indexReads.ts`). */
+/**
+ * The interface through which `rangeReads.ts` and `streamEntries.ts` read the entries of a map in some order. That is
+ * the order of their keys (`mapSource.ts`), or that of an index (`indexReads.ts`).
+ */
 import type * as Effect from "effect/Effect"
 import type * as Stream from "effect/Stream"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -14,8 +17,9 @@ import type { Page, PageOptions } from "./MapTypes.ts"
 type Operation<A> = Effect.Effect<A, StoreError, any>
 
 /**
- * Each `read` method makes one operation, which passes what it finds to `use`. That may be called several times. An *item*
- * is an entry as it is stored. Those that have expired are left out.
+ * Each `read` method makes one operation, which passes what it finds to `use`. An operation may run again, so `use` may
+ * be called several times. An *item* is an entry as it is stored. Expired items are left out. `I` is the type of the
+ * keys that give the order.
  */
 export interface EntrySource<I, K, V> {
   readonly base: Collection<V>

@@ -1,11 +1,15 @@
 /**
- * Lets an earlier release keep its index beside values that it can't read. Without their index keys, one such value might
- * belong to any result, and would fail all reads.
+ * Lets an earlier release keep using its index during a rolling deploy, although a later release writes values that it
+ * can't read. Without their index keys, one such value might belong to any result, and would fail all reads of the
+ * index.
  *
- * A later release knows these keys if it declares the index alike, and its migrations change the keys of no entry. Its build
- * tests that. Its writers then leave a *hint* for each pending entry: a cell with the index keys of the new value.
+ * The later release knows these keys if it declares the index alike, and its migrations change the keys of no entry.
+ * The build of its own generation tests that. Its writers then leave a *hint* for each pending entry of the earlier
+ * generation: a cell with the index keys of the new value.
  *
- * The invariant: a hint belongs to the entry's current value. So every other writer removes it.
+ * The invariant: a hint belongs to the entry's current value. So a writer that can't give a hint removes the old one.
+ *
+ * An entry's *suffix* is its key in the store without the prefix of the map.
  */
 import * as Result from "effect/Result"
 import { cellPrefix, type Generation } from "../../core/commits/Generations.ts"
@@ -22,7 +26,10 @@ const unknownKeys = jsonValue(null)
 const hintKey = ({ items, meta }: Collection<any>, generation: Generation, cellKey: Key): Key =>
   cellPrefix(meta, "hint", generation) + cellKey.slice(items.length)
 
-/** Sets or removes the hint of an entry. That of a removed entry is deleted with its value, for an interrupted take. */
+/**
+ * Sets or removes the hint of an entry. An interrupted take writes back the cells that it has deleted. So the deletion
+ * for a removed entry names the hint's value, or `unknownKeys` if this process has none.
+ */
 export const setHint = (
   tx: TxView,
   base: Collection<any>,
@@ -38,7 +45,7 @@ export const setHint = (
 
 /** The hints of a generation that this process uses. */
 export class Hints {
-  /** The suffix of an entry follows it. */
+  /** Prefix of the hints. The suffix of an entry follows it. */
   readonly prefix: Key
   readonly #base: Collection<any>
   readonly #generation: Generation
@@ -80,8 +87,11 @@ export class Hints {
   }
 
   /**
-   * Releases with and without a migration back share a generation, and that migration may give other keys than a hint. So
-   * a process with the migration corrects the hint. A process without it records the schema, and the others then get a
+   * Called after pending entries were indexed, to keep their hints and their cells consistent.
+   *
+   * Two earlier releases share a generation even if only one has a migration back, which converts the later release's
+   * values. That migration may give other index keys than the hint. So a process with the migration corrects the hint.
+   * A process without it records which schemas it has indexed by hints, and releases that can migrate these then get a
    * generation of their own.
    */
   afterIndexing(tx: TxView, entries: ReadonlyArray<IndexedEntry>): void {

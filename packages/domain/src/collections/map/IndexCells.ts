@@ -1,12 +1,16 @@
 /**
- * The cells of one generation of an index. The key of each cell has an index key, and then the key of an entry. So the
- * cells are in the order of the index keys. In a unique index the entry's key is in the value instead, so a check reads one
- * key. Only a duplicate has the longer form there, and a record of its flaw. A key with a null field is not unique, so it
- * always has the longer form.
+ * Reads and writes the cells of one generation of an index. `MapIndexes.ts` calls it for each change of an entry, and
+ * `indexReads.ts` for each read. `of` is the function of the index that gives an entry's index keys.
+ *
+ * The key of each cell has an index key, and then the key of an entry. So the cells are in the order of the index keys.
+ * In a unique index, the cell has only the index key, and its value names the entry, the *owner*. So checking a unique
+ * key reads one cell. Stored entries may still share a unique key, as after an import. Such a *duplicate* has the
+ * longer form, and a cell that records this *flaw*. A key with a null field is not unique, so it always has the longer
+ * form.
  *
  * The invariants: each entry has all its index cells, or is *pending*: a `todo` cell says that it has changed. A writer
- * that can't compute the cells of the old value leaves them. Such cells are *stale*, and the entry of each has a *stale flag*
- * (`Generations.ts`).
+ * that can't compute the cells of the old value leaves them. Such cells are *stale*, and the entry of each has a *stale
+ * flag* (`Generations.ts`).
  */
 import * as Result from "effect/Result"
 import { notUnique, schemaMismatch, undecodable } from "../../backend/errors.ts"
@@ -139,6 +143,7 @@ export class IndexCells<K, V> {
   readonly #entryKey: KeyOf<K>
   readonly #options: Keyed<K, V>
   readonly #indexKeys: IndexKeys
+  /** What `cellsToRead` has computed in each attempt, by the key of the entry. */
   readonly #computed = new WeakMap<TxView, Map<Key, { value: Value; found: Result.Result<EntryCells, StoreError> }>>()
 
   constructor(base: Collection<V>, entryKey: KeyOf<K>, generation: Generation, options: Keyed<K, V>) {
@@ -379,6 +384,7 @@ export class IndexCells<K, V> {
     }
   }
 
+  /** Whether a flaw is recorded. Without one, the owner is the only entry that can have a unique key. */
   #hasDuplicates(tx: TxView): boolean {
     return tx.range(this.firstFlaw).length > 0
   }
@@ -529,7 +535,10 @@ export class IndexCells<K, V> {
     return suspects.filter((entrySuffix) => tx.get(this.changedEntries + entrySuffix) === undefined)
   }
 
-  /** An expired entry loses its unique keys to others, and their clocks may be ahead. */
+  /**
+   * Whether an entry may have expired for any process. An expired entry loses its unique keys to other entries, and the
+   * clocks of their writers may be ahead. So a missing cell of such an entry proves nothing.
+   */
   #mayHaveExpired(tx: TxView, value: Value): boolean {
     const expiry = expiryOf(value)
     return expiry !== undefined && expiry <= tx.nowMillis() + (this.isUnique ? maxSkewMillis : 0)
@@ -573,6 +582,7 @@ export class IndexCells<K, V> {
     tx.prefetch(keys, [])
   }
 
+  /** Compares an index cell with its entry. */
   #statusOf(tx: TxView, { cellKey, entrySuffix, key, next, part }: Row): Status {
     const value = tx.get(cellKey)
     if (value === undefined) return "stale"
@@ -654,6 +664,10 @@ export class IndexCells<K, V> {
     return out
   }
 
+  /**
+   * Deletes stale cells. Throws `StoreError` (`SchemaMismatch`) instead if they only look stale, because this process
+   * has another `of` than their writer.
+   */
   #removeStale(tx: TxView, stale: ReadonlyArray<Row>): void {
     if (stale.length === 0) return
     const [surplus] = this.#unflagged(tx, stale)

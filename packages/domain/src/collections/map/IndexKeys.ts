@@ -1,5 +1,6 @@
 /**
- * Tells cheaply whether an entry has an index key.
+ * Tells cheaply whether an entry has an index key. `IndexCells.ts` asks that for each cell that a read returns. `of` is
+ * the function of the index that gives an entry's index keys.
  *
  * A read can't trust an index cell by itself. A process without the index leaves stale cells, and so does one whose `of`
  * has changed. But encoding all index keys of each row took 44 % of a process's time, with 20 keys in an entry. So this

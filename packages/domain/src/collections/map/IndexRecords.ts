@@ -3,6 +3,12 @@
  *
  * A *generation* is the cells of an index for one definition. Processes with different definitions use different
  * generations, side by side. No process changes the index cells of a generation that it does not use.
+ *
+ * The store can't record code, such as `of`, the function that gives an entry's index keys. It records only a
+ * *fingerprint*, a hash of the code's text. Code with a new fingerprint is *on trial* while it uses a generation that
+ * it has compared with only a sample of the entries. If the rest differs, the code is *refuted*. A *flaw* is a stored
+ * entry that violates the index, such as a duplicate of a unique key. An entry's *suffix* is its key without the prefix
+ * of the map.
  */
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import {
@@ -65,6 +71,7 @@ export interface Witness {
   readonly hash: number
 }
 
+/** Why `migrate` has built a generation anew: another `of` had built the one before. */
 export interface Mending {
   /** The generation that is replaced. */
   readonly id: number
@@ -123,7 +130,10 @@ export class IndexRecords {
    */
   readonly listKey: Key
   readonly #base: Collection<any>
-  /** `migrate` asks for each entry. An id is the hash of a definition, so the answer holds in every store. */
+  /**
+   * The answers of `isBeforeMigration`, which `migrate` asks for each entry. An id is the hash of a definition, so an
+   * answer holds in every store.
+   */
   readonly #isBefore = new Map<number, boolean>()
   #cached: { readonly of: Value; readonly list: ReadonlyArray<Generation> } | undefined
 
@@ -168,6 +178,7 @@ export class IndexRecords {
     return value && (jsonOf(value) as Definition)
   }
 
+  /** Adds this process's Schema and migrations to the declared part of a definition. */
   #complete(tx: TxView, declared: DeclaredDefinition): Definition {
     const { codec, registration } = this.#base
     return { ...declared, value: codec!.shape, migrations: registration.migratedFrom(tx) }
@@ -243,8 +254,9 @@ export class IndexRecords {
   }
 
   /**
-   * Returns the generations to which a new one gives hints, unless its build finds that a migration changes a key. The build of
-   * an empty map would prove nothing.
+   * Returns the generations of earlier releases that declare this index alike. A new generation gives them hints,
+   * unless its build finds that a migration changes a key. In an empty map the build could not find that out, so there
+   * are none.
    */
   predecessorsOf(tx: TxView, declared: DeclaredDefinition): ReadonlyArray<Generation> {
     const alike = this.ofEarlierReleases(tx).filter(

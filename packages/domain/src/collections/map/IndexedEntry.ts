@@ -1,4 +1,6 @@
-/** What a process computes for an entry in order to index it. */
+/**
+ * The types of what a process computes for an entry in order to index it. `IndexCells.ts` and its callers share them.
+ */
 import type * as Result from "effect/Result"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Key } from "../../core/keys/Key.ts"

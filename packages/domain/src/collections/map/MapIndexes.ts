@@ -7,7 +7,11 @@
  * was there before, it also sets a *stale flag*, because its old cells may be left. For a release that can't read the
  * value, it leaves a *hint* with the index keys, if it knows them (`Hints.ts`).
  *
- * A total counts as an index here. Only its cells are different (`TotalCells.ts`).
+ * A total counts as an index here. Only its cells are different (`TotalCells.ts`): each entry has a *share*, a cell
+ * that says what the entry has added to the total.
+ *
+ * `DMap.ts` makes one `MapIndexes` for each map, even if it declares no index. `of` is the function of an index that
+ * gives an entry's index keys.
  */
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
@@ -59,7 +63,10 @@ import { openCells, TotalCounters } from "./TotalCells.ts"
  */
 const sampleItems = 16
 
-/** Beside another release, stale cells keep appearing. So a search for them rests so many times as long as it took. */
+/**
+ * Beside another release, stale cells keep appearing, so the search for them would run all the time. After each search,
+ * the process therefore pauses this many times as long as the search took.
+ */
 const restFactor = 4n
 
 /** The indexes and totals in the options of a map. */
@@ -158,6 +165,7 @@ export class MapIndexes<K, V> {
     })
   }
 
+  /** Whether a write needs this index to be complete: to check unique keys, or to give hints. */
   #isNeededToWrite(tx: TxView, { definition: { isUnique, name } }: Declared<K, V>): boolean {
     const index = this.usedIn(tx, name)
     return isUnique || (index !== undefined && this.records.givesHints(tx, index.id))
@@ -259,6 +267,10 @@ export class MapIndexes<K, V> {
     return updates
   }
 
+  /**
+   * Returns the update of a complete index that this process uses. Before the update checks a unique key, it indexes
+   * the pending entries, because one of them may have that key.
+   */
   #updateOf(tx: TxView, index: IndexCells<K, V>, prepared: Prepared<K, V> | undefined): Update {
     // An operation leaves no pending entries in an index that it updates. So once it has seen none, it need not look again.
     let mayHavePending = true
@@ -404,6 +416,10 @@ export class MapIndexes<K, V> {
     })
   }
 
+  /**
+   * Records a change for a generation that this process can't update: a `todo` cell for a new value, and a stale flag
+   * for an old one. In a total, a removed entry loses its share at once.
+   */
   #setPending(tx: TxView, generation: Generation, cellKey: Key, before?: Value, after?: Value): void {
     const { items, meta } = this.base
     const isRemoved = after === undefined
@@ -517,13 +533,15 @@ export class MapIndexes<K, V> {
       if (isBuilding === true) background.schedule("build", this.#build(inStore))
       yield* this.#verifyNewCode(indexes)
     })
-    // The time limit of all requests may be shorter than these steps.
+    // Opening may take longer than the time limit of every request. So if a request is interrupted, the background
+    // finishes the opening.
     const openLater = () =>
       background.schedule(
         "open",
         this.base.operation("open", () => {})
       )
-    // In a burst, each request of a new process would index the same page.
+    // The requests share one run of the steps. In a burst, each request of a new process would otherwise index the same
+    // page.
     yield* Effect.onInterrupt(background.join("open", steps), () => Effect.sync(openLater))
   })
 
@@ -582,6 +600,10 @@ export class MapIndexes<K, V> {
     return Effect.forEach(this.declared, (each) => this.#complete(each, false), { discard: true })
   }
 
+  /**
+   * Builds one index until it is `ready`, choosing a new generation if its own was dropped. Then compares new code with
+   * it if `verifies` is set, and indexes its pending entries.
+   */
   #complete({ definition: { name } }: Declared<K, V>, verifies: boolean): Work<void> {
     const stateOf = (tx: TxView, name: string) => {
       const index = this.usedIn(tx, name)

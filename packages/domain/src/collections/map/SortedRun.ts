@@ -1,6 +1,8 @@
 /**
- * Sorts many keys outside V8's heap. V8 lets its old generation grow to four times what is alive there, so strings
- * would add four times their size to the peak of the process. Pure.
+ * Sorts the keys that a pass over a map collects for its indexes (`indexPass.ts`). Pure.
+ *
+ * It keeps them outside V8's heap. V8 lets its old generation grow to four times what is alive there, so strings would
+ * add four times their size to the peak of the process.
  *
  * It keeps each page of keys as sorted bytes, and merges the pages while it is read. So no step blocks the process for long.
  */

@@ -1,6 +1,7 @@
 /**
  * The cells of one generation of a *total*: a count and a sum for each key. A total is an index whose cells are added up.
- * So it is built, caught up, verified and dropped by the same code.
+ * So it is built, caught up, verified and dropped by the same code: `TotalCells` overrides only how `IndexCells` stores
+ * an entry. An entry's *suffix* is its key without the prefix of the map.
  *
  * Writers add to the counters without reading them, so they don't conflict. But a reader can't compare a counter with
  * its entries, as it can an index cell. So each entry has a *share*, a cell that says what the entry has added.

@@ -1,6 +1,7 @@
 /**
- * Lets all indexes of a map share one decoded entry. A value with a migration, a map or a byte array has no cached form.
- * Decoding such a value for each index would cost more than the rest of the index.
+ * Lets all indexes of a map share one decoded entry, when `IndexCells.ts` computes their keys. Most stored values cache
+ * their decoded form, but a value with a migration, a map or a byte array does not. Decoding such a value for each
+ * index would cost more than the rest of the index.
  */
 import * as Result from "effect/Result"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -15,7 +16,7 @@ const maxKeptValues = 4_096
 /** What each attempt has decoded of the map that it has indexed last. */
 const known = new WeakMap<TxView, { readonly base: object; readonly values: Map<Value, unknown> }>()
 
-/** Like `decodeOrError`. Only `of` and `sum` may get the result. */
+/** Like `decodeOrError`. The result is shared, so only `of` and `sum` of an index or total may get it. */
 export const decodeOnce = <V>(
   base: Collection<V>,
   tx: TxView,

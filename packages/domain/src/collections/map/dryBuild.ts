@@ -1,8 +1,12 @@
 /**
- * Finds out what a build would meet, and writes nothing. It reads the same runs as the build (`indexPass.ts`).
+ * Finds the *flaws* that the build of an index or a total would meet, and writes nothing. A flaw is a duplicate of a
+ * unique key, a sum that overflows, or an entry that can't be indexed. `indexProblems.ts` calls this for
+ * `Migrations.check`.
  *
- * Duplicates and overflows involve entries of different runs, and the keys of a large map don't fit into memory. So the
- * first pass keeps only a summary. If that shows a suspicion, a second pass finds the entries.
+ * Like the build, it reads the map in *runs*: as many entries as fit into memory (`indexPass.ts`). Each entry gives
+ * *records*, strings that say what the index must store for it. Duplicates and overflows involve entries of different
+ * runs, and the keys of a large map don't fit into memory. So the first pass keeps only hashes and one sum. If these
+ * show that there may be a flaw, a second pass finds the entries.
  */
 import * as Effect from "effect/Effect"
 import * as Iterable from "effect/Iterable"
@@ -40,6 +44,7 @@ class Findings {
     this.#index = index
   }
 
+  /** Takes a record in the first pass. */
   summarize(record: Key): void {
     const index = this.#index
     if (index.kind === "total") for (const [, amount] of amountsInRecord(record)) this.#magnitude += Math.abs(amount)
@@ -53,6 +58,7 @@ class Findings {
     return this.sharers.size > 0 || !Number.isSafeInteger(this.#magnitude)
   }
 
+  /** Takes a record in the second pass. */
   examine(record: Key): void {
     const index = this.#index
     if (index.kind === "index") {
@@ -73,7 +79,10 @@ class Findings {
   }
 }
 
-/** Runs indexes over about `maxEntries` entries. For those in `hinting`, also compares the keys with those of earlier releases. */
+/**
+ * Looks for the flaws of some indexes among about `maxEntries` entries. For the indexes in `hinting`, also compares the
+ * keys with those of earlier releases.
+ */
 export const dryBuild = Effect.fnUntraced(function* (
   map: Indexes,
   indexes: ReadonlyArray<Index>,
@@ -81,7 +90,8 @@ export const dryBuild = Effect.fnUntraced(function* (
   { maxEntries, pace }: { readonly maxEntries: number; readonly pace: Pace }
 ) {
   const found = new Map(indexes.map((index) => [index, new Findings(index)]))
-  // Entries change during a pass, and may have expired. So only a transaction calls them flawed.
+  // Entries change during a pass, and may have expired. So a transaction reads each suspect again before it counts as
+  // flawed.
   const confirm = (index: Index, suspects: Iterable<Key>) => {
     const { flaws } = found.get(index)!
     return inSteps(map, flaws.size < maxListedFlaws ? suspects : [], pace, (tx, some) => {

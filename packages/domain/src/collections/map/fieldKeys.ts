@@ -1,6 +1,7 @@
 /**
- * Derives the keys of an index from the names of fields: their type, their Schema, and the function that reads them. Clients
- * of a server use this too, so it imports nothing of the engine.
+ * Derives the keys of an index that is declared by `fields`: their type, their Schema, and `of`, the function that
+ * reads them from a value. `DMap.indexed` calls it. So does `Api.map` in the clients of a server, so this file imports
+ * nothing of the engine.
  */
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"

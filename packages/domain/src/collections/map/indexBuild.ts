@@ -1,6 +1,9 @@
 /**
- * Builds indexes and totals, in runs (`indexPass.ts`). A cell of each generation has the progress, and the lease of the
- * process that builds. The other processes wait, and go on from there if that lease ends.
+ * Builds new indexes and totals from the stored entries of a map, for `MapIndexes.ts`. It works in *runs*: each reads
+ * some entries, writes their cells in sorted order (`indexPass.ts`), and records the progress.
+ *
+ * A cell of each generation has that progress, and the lease of the process that builds. The other processes wait, and
+ * go on from there if that lease ends.
  *
  * The lease only saves work. All steps are idempotent, so a wrong clock or a paused builder does no harm.
  */
@@ -62,7 +65,8 @@ const resume = (tx: TxView, { records }: Indexes, index: Index) => {
   const progress = stored ?? { began: tx.version, after: "", count: 0 }
   if (stored === undefined) tx.set(index.progress, jsonValue(progress))
   const { epoch } = tx
-  // A `clear`, an import, a drop and a restore remove entries without stale flags. The run must not be written after these.
+  // A `clear`, an import, a drop and a restore remove entries without stale flags. Cells from a run that was read
+  // before would then stay for ever. So each write of the run checks that the build and the epoch are still the same.
   const isValid = (later: TxView) => records.progressOf(later, index)?.began === progress.began && later.epoch === epoch
   return { index, isValid, givesHints: records.givesHints(tx, index.id), ...progress }
 }
@@ -124,8 +128,8 @@ export const buildOnePage = Effect.fnUntraced(function* (map: Indexes, indexes: 
 })
 
 /**
- * Takes the builds that no other process has. If there are only others, waits until a lease ends, or their progress is no longer
- * `known`. Returns the progress of all.
+ * Takes the builds whose lease no other process has. If other processes have all of them, waits until a lease ends, or
+ * their progress differs from `known`. Also returns the number of indexed entries of each build.
  */
 const takeBuilds = (tx: TxView, map: Indexes, indexes: ReadonlyArray<Index>, known: ReadonlyMap<Index, number>) => {
   const all = unfinished(tx, map, indexes)

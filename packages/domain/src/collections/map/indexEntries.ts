@@ -1,6 +1,10 @@
 /**
- * Indexes the *pending* entries: those with a `todo` cell. A process without the index leaves one for each entry that it
- * changes, and a build for each entry that it can't index alone.
+ * Indexes the *pending* entries of a map: those with a `todo` cell. A process without the index leaves one for each
+ * entry that it changes, and a build for each entry that it can't index alone. Indexing them is a *catch-up*, which
+ * runs before each read of the index and each check of a unique key, and in the background.
+ *
+ * An entry's *suffix* is its key without the prefix of the map. `of` is the function of the index that gives an entry's
+ * index keys.
  *
  * A new entry that violates the index is refused, but a stored entry can't be. So its violation is reported as a
  * *flaw*:
@@ -51,6 +55,7 @@ export interface UnreadableEntry {
 
 export type OnUnreadable = (entry: UnreadableEntry) => void
 
+/** Whether so many entries are pending that an operation would need more than one fetch for them. */
 export const hasBacklog = (index: Index, tx: TxView): boolean =>
   tx.peek(firstPending(index)).length >= firstChangedItems
 
@@ -66,7 +71,10 @@ export const mayBelongTo = (index: Index, { entrySuffix, error }: UnreadableEntr
   )
 }
 
-/** The error for a value of a later release says how to read it. After a rollback, one may rather want to be rid of it. */
+/**
+ * Returns the message of an error. That for a value of a later release says how to read the value. After a rollback the
+ * operator may rather want to remove it, so this adds how to do that.
+ */
 const withCure = ({ reason }: StoreError): string =>
   reason._tag === "Undecodable" && reason.newerSchema !== undefined
     ? `${reason.message}. Migrations.removeUnreadable removes all such values`
@@ -287,7 +295,10 @@ export const flawsAmong = (index: Index, tx: TxView, entrySuffixes: ReadonlyArra
 export const flawsOfChanged = (index: Index, tx: TxView, limit: number): ReadonlyArray<string> =>
   flawsAmong(index, tx, suffixesIn(tx, index.changedEntries, undefined, limit))
 
-/** Returns a stored entry as a witness of this process's `of`. */
+/**
+ * Makes a *witness* of a stored entry: a hash of the index keys that this process's `of` gives it. A process with
+ * another `of` gets another hash, and so learns that it must not use the generation.
+ */
 export const witnessOf = (index: Index, tx: TxView, entrySuffix: Key): Witness => {
   const { found } = readEntry(index, tx, entrySuffix)
   // The prefix of the cells is left out, because it differs between generations.

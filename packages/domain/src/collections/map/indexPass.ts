@@ -1,6 +1,10 @@
 /**
- * The pass over a map that builds, checks or verifies its indexes and totals. It decodes each entry once for all of them. It gathers
- * their records in a *run*, and visits these in the order of the store, so that neighbours share a block or a page.
+ * The pass over a map that builds, checks or verifies its indexes and totals (`indexBuild.ts`, `dryBuild.ts`,
+ * `indexVerification.ts`). It decodes each entry once for all of them.
+ *
+ * An entry gives *records*: strings that say what an index must store for it. The pass gathers the records of many
+ * entries in a *run*. It visits them in the order of the store, so that neighbours share a block or a page. An entry's
+ * *suffix* is its key without the prefix of the map.
  *
  * The entries of a run may change before its records are visited. So while a generation is `building`, all writers leave
  * pending entries and stale flags in it. A verification compares an entry again, in a transaction, before it calls that
@@ -76,8 +80,9 @@ const readPage = (
 }
 
 /**
- * Reads about `maxEntries` entries after a suffix, which is empty at the start. Returns their records, sorted. `withOtherKeys` has
- * those of `hinting` in which an entry has other keys than in an earlier release.
+ * Reads one run: about `maxEntries` entries after a suffix, which is empty at the start. Returns their records, sorted.
+ * `hinting` are the indexes that would give hints to an earlier release. `withOtherKeys` has those of them in which an
+ * entry has other keys than in that release.
  */
 export const readRun = Effect.fnUntraced(function* (
   map: Indexes,

@@ -1,4 +1,7 @@
-/** The part of `Migrations.check` for indexes and totals. Only reads. */
+/**
+ * Finds what is wrong with the indexes and totals of a map, for `Migrations.check`. It only reads. `of` is the function
+ * of an index that gives an entry's index keys.
+ */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { type Generation, labelOf } from "../../core/commits/Generations.ts"
@@ -26,7 +29,10 @@ export interface IndexProblem {
    */
   readonly kind: "unbuilt" | "changed" | "flawed" | "leftBehind"
   readonly message: string
-  /** Set for a flaw in an index with which a release may have served. */
+  /**
+   * Set for a flaw in an index that a running release may have used already, so that the flaw is not new with this
+   * deploy.
+   */
   readonly hasServed?: boolean
 }
 
@@ -72,7 +78,10 @@ const leftBehind = ({ base }: Indexes, generation: Generation): IndexProblem => 
     "To run both releases, or to roll back, make sure that the earlier one has a Migrations.migrationBack"
 })
 
-/** Compares the declared indexes with the store, and runs those over the entries that don't have all of them yet. */
+/**
+ * Returns the problems of a map's declared indexes. It compares the built ones with their entries, and makes a dry run
+ * of the build for those that lack entries.
+ */
 export const findProblems = Effect.fnUntraced(function* <E, R>(
   map: Indexes,
   verification: Verification<E, R>

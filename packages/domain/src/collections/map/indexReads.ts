@@ -1,4 +1,7 @@
-/** The operations of an index. */
+/**
+ * Makes the handle of an index, such as `users.by.email`, for `DMap.indexed`. All its reads go through `read`, which
+ * first indexes the pending entries. `totalReads.ts` uses `read` for totals.
+ */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
@@ -94,6 +97,8 @@ export const read = <K, V, P extends Plan, A>(
         : { keys: [listKey, ...plan.keys], ranges: [firstPending(index)] }
     return (planned = { index, plan, reads })
   }
+  // `writes` says what becomes of the writes that index pending entries. `keep` commits them, and `undo` takes them
+  // back. `defer` takes them back, and has the read repeated in the background with `keep`.
   const operation = (maxWrites: number, writes: "keep" | "undo" | "defer"): Effect.Effect<A, StoreError, any> => {
     const body = (tx: TxView) => {
       const { plan, reads } = plannedIn(tx)

@@ -1,4 +1,10 @@
-/** Lists, checks, completes, mends and drops the stored indexes of a map. */
+/**
+ * Lists, checks, completes, mends and drops the stored indexes of a map. `Migrations` (`check`, `layerCheck` and
+ * `migrate`), `DMap.storedIndexes` and `DMap.dropUnusedIndexes` call it.
+ *
+ * A *flaw* is a stored entry that violates an index, such as a duplicate of a unique key. To *mend* an index is to
+ * build it anew, because other code has computed its cells. `of` is the function that gives an entry's index keys.
+ */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Key } from "../../core/keys/Key.ts"
@@ -21,7 +27,10 @@ import { removeEmptyKeys } from "./totalReads.ts"
 /** Most cells that one transaction removes when an index is dropped. */
 const maxDroppedCells = 1_024
 
-/** A process serves after so many passes over the pending entries. Flawed ones stay pending. */
+/**
+ * Most passes over the pending entries before a process begins to serve. Flawed entries stay pending, so waiting for
+ * none could take for ever.
+ */
 const maxDrainPasses = 4
 
 /** How often `mend` builds an index anew before it concludes that `of` gives other keys each time. */
@@ -143,8 +152,8 @@ export class IndexUpkeep {
   }
 
   /**
-   * The running release has left pending entries during the checks, and leaves more during each pass. The first request
-   * would index them all.
+   * Indexes the pending entries before the process serves. The running release has left them during the checks, and
+   * leaves more during each pass. The first request would otherwise have to index them all.
    */
   get #drainPending(): Work<void> {
     const indexes = this.#indexes
@@ -162,9 +171,9 @@ export class IndexUpkeep {
   /**
    * For `migrate`, before it rewrites values. Builds the declared indexes, and indexes what other processes have changed.
    *
-   * The indexes of the release before get no `todo` cells for the rewritten values, which would double the cost. That
-   * release can't read these values, or its migration back restores them. If it doesn't, a process that starts later
-   * must find out.
+   * The indexes of the release before get no `todo` cells for the rewritten values, which would double the cost. Either
+   * that release can't read these values, or its migration back restores them with the same index keys. In case it
+   * restores other keys, this puts those indexes on trial, so that a process that starts later verifies them.
    */
   get prepare(): Effect.Effect<void, StoreError, any> {
     const { complete, records } = this.#indexes
@@ -206,6 +215,7 @@ export class IndexUpkeep {
     }).pipe(outsideTransactions)
   }
 
+  /** Records that an index fits this code, and removes what it no longer needs. */
   #tidy(index: IndexCells<any, any>, declared: Declared<any, any>, { pace }: { readonly pace: Pace }): Work<void> {
     const indexes = this.#indexes
     return Effect.gen({ self: this }, function* () {

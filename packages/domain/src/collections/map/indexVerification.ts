@@ -1,9 +1,13 @@
 /**
- * Verifies indexes: compares every entry of their map with the index cells. The store can't compare code, so only this
- * notices for certain that `of` or a migration has changed without a new `version`. `check` and `migrate` always do it.
+ * Verifies indexes: compares every entry of their map with the index cells. The cells depend on code: on `of`, which
+ * gives an entry's index keys, and on the migrations. The store can't compare code, so only a verification notices for
+ * certain that this code has changed without a new `version`. `Migrations.check` and `migrate` always verify.
  *
- * A process does it if the text of these functions is new to the store. That text mostly changes for nothing, as by a
- * bundler. So the process compares only a sample before it uses the index, and the rest in the background.
+ * An ordinary process verifies if the *fingerprint* of that code, a hash of its text, is new to the store. The text
+ * mostly changes without a change of meaning, as by a bundler. So the process compares only a sample before it uses the
+ * index, and the rest in the background.
+ *
+ * An entry's *suffix* is its key without the prefix of the map.
  *
  * The steps only read. Writers keep the invariant of `IndexCells.ts` for the entries that they change, so the steps need
  * not see one version.
@@ -79,8 +83,8 @@ const positionIn = (index: Index, cursors: ReadonlyArray<string>): Key =>
     .reduce((a, b) => (a < b ? b : a), "")
 
 /**
- * Returns for each index the suffixes of some entries that lack cells, or have too many. They are none if it fits. It returns nothing for
- * an index that is not `ready`, or if it stops at `maxEntries`.
+ * Returns for each index the suffixes of some entries that lack cells, or have too many. The list is empty if the index
+ * fits. An index has no list if it is not `ready`, or if the comparison has stopped at `maxEntries`.
  */
 export const findDifferences = Effect.fnUntraced(function* <E, R>(
   map: Indexes,

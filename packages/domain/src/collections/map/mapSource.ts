@@ -1,4 +1,7 @@
-/** The entries of a map in the order of their keys. */
+/**
+ * Reads the entries of a map in the order of their keys. This is the `EntrySource` from which `DMap.ts` makes
+ * `entries`, `page`, `stream` and the other reads of ranges.
+ */
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -39,8 +42,8 @@ export const mapSource = <K, V>(base: Collection<V>, key: KeyOf<K>): EntrySource
 }
 
 /**
- * Streams entries in pages of one version and one time. By a later time, an entry that was renewed since would seem to have
- * expired. So the time is taken before the first page.
+ * Streams entries outside a transaction, in pages of one version and one time. The time is taken before the first page.
+ * With a later time, an entry that was renewed after that version would seem to have expired.
  *
  * A scan knows which keys it will still read. So unlike a transaction, it keeps no old cells of other keys.
  */

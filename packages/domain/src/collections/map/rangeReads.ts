@@ -1,4 +1,7 @@
-/** Implements `RangeReads`, for maps and indexes alike. */
+/**
+ * Implements the reads of ranges (`entries`, `keys`, `count`, `page` and so on) once, for maps and indexes alike. The
+ * `EntrySource` finds the stored entries in its order, and this file pages and decodes them.
+ */
 import * as Option from "effect/Option"
 import { countInPages, firstRow, inPages } from "../base/inPages.ts"
 import { decodeEntries, decodeKey, decodeValues, type EntrySource } from "./EntrySource.ts"

@@ -1,4 +1,13 @@
-/** Searches an index for cells that don't fit their entries. It reads all cells of the index, but only few entries. */
+/**
+ * Searches an index for cells that don't fit their entries. It reads all cells of the index, but only few entries.
+ *
+ * - `removeStaleCells` removes the cells that stale flags announce. It runs in the background, and in `migrate`.
+ * - `surplusPages` finds cells without such a flag, for `indexVerification.ts`. These show that other code than this
+ *   process's `of` has computed the index keys.
+ *
+ * A *record* is an index cell and its entry as one string. An entry's *suffix* is its key without the prefix of the
+ * map.
+ */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"

@@ -1,4 +1,7 @@
-/** The reads of a total: `get`, `getMany` and `entries`. */
+/**
+ * Makes the handle of a total, such as `orders.totals.sales`, with `get`, `getMany` and `entries`. A key whose entries
+ * are all gone keeps a counter of 0, because writers don't read the counters. This file also removes such counters.
+ */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"

@@ -1,4 +1,7 @@
-/** Tells how far the builds of a map's indexes and totals are. */
+/**
+ * Reports the unfinished builds of a map's indexes and totals as problems, with their progress. `../status.ts` calls it
+ * for each map.
+ */
 import * as Effect from "effect/Effect"
 import { InspectMaps } from "@weft/domain/internal"
 import { about, overdue } from "./questions.ts"

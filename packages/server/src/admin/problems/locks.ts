@@ -1,4 +1,7 @@
-/** Finds the locks that are held for too long. Pure. */
+/**
+ * Finds the locks that are held for too long, or keep others waiting, for the list of problems (`../status.ts`). "Too
+ * long" is measured against the usual time of that lock in the reports. Pure.
+ */
 import { electionTree } from "@weft/domain/core/locks/CoordinationCells"
 import { claimOf } from "@weft/domain/core/locks/LockRules"
 import { lockName } from "@weft/domain/core/reports/Stats"
@@ -26,7 +29,10 @@ const oldestOf = (requests: ReadonlyArray<Request>): ReadonlyArray<Request> => {
   return Array.from(byLock.values(), ([first]) => first!).slice(0, maxListed)
 }
 
-/** The candidates of an election are meant to wait. Requests in the modes `IS` and `IX` only mark the paths above a lock. */
+/**
+ * Returns the problems among all lock requests. It leaves out elections, whose candidates are meant to wait, and the
+ * modes `IS` and `IX`, which only mark the paths above a lock.
+ */
 export const lockProblems = ({ nowMillis, past }: Look, all: ReadonlyArray<Request>): ReadonlyArray<Problem> => {
   const requests = all.filter(({ mode, tree }) => tree !== electionTree && mode !== "IS" && mode !== "IX")
   const holders = requests.filter(({ state }) => state === "holds")
@@ -44,6 +50,7 @@ export const lockProblems = ({ nowMillis, past }: Look, all: ReadonlyArray<Reque
     const message = `has kept ${some(count, "request")} waiting for up to ${minutes(ageOf(first))}`
     return about(subjectOf(first), overdue(message, { detail: holder && `${holder.owner} holds it` }))
   })
+  // A *skip* is a request that found the lock taken or gave up its wait, so that its caller's work did not run.
   const causesSkips = (holder: Request) => {
     const skips = past.of("skip", lockName(holder.tree, holder.path))?.total.course
     return skips !== undefined && isLate(skips.lastMillis - holder.since!, usualOf(holder))

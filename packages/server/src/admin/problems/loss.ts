@@ -1,4 +1,4 @@
-/** Tells that a process has found the store emptied, or in an older state. */
+/** Reports as a problem that a process has found the store emptied, or in an older state. `../status.ts` calls it. */
 import * as Effect from "effect/Effect"
 import { lastLostCommits } from "@weft/domain/internal"
 import { lossInWords } from "@weft/domain/internal/client"
@@ -7,7 +7,7 @@ import type { Look } from "./Look.ts"
 import { dayMillis } from "./Past.ts"
 import { about } from "./questions.ts"
 
-/** No success can end this problem, so it stays for a day. */
+/** Returns the last loss of commits. No later success can end this problem, so it is listed for a day. */
 export const lossProblems = Effect.fnUntraced(function* ({ nowMillis }: Look) {
   const loss = yield* lastLostCommits((yield* Store).engine.backend)
   if (loss === undefined || nowMillis - loss.atMillis > dayMillis) return []

@@ -17,6 +17,7 @@ import { progress } from "../progress.ts"
 
 type Steps = (cursor: string | undefined) => Read<Step>
 
+/** Returns the steps of a search that looks only in one index. */
 const stepsInIndex = Effect.fnUntraced(function* (map: OrderedMap, text: string, index: string) {
   const order = yield* orderOf(map, { index })
   if (order.needsSecrets)

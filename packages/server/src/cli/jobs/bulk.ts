@@ -28,7 +28,10 @@ const period = (flag: string, which: string) => ({
   before: text(`${flag}-before`, `Only jobs that ${which} before this time`)
 })
 
-/** Every job contains the empty text, and a shell makes one of a variable that is not set. */
+/**
+ * A flag for a text to search for. It refuses the empty text, which every job contains, and which a shell passes for a
+ * variable that is not set.
+ */
 const part = (flag: string, description: string) =>
   Flag.map(optional(Flag.withSchema(Flag.String(flag), Schema.NonEmptyString), description), Option.getOrUndefined)
 

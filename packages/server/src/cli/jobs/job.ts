@@ -23,12 +23,13 @@ import { queues, show, watch } from "./inspect.ts"
 import { result } from "./result.ts"
 import { repeat, schedules } from "./schedules.ts"
 
-/** Without a slash, the job is in `queue`. An id may have further slashes. */
+/** Parses a child job given as `QUEUE/ID`. Without a slash, the job is in `queue`. An id may have further slashes. */
 const refOf = (queue: string, text: string) => {
   const slash = text.indexOf("/")
   return slash < 0 ? { queue, id: text } : { queue: text.slice(0, slash), id: text.slice(slash + 1) }
 }
 
+/** What to tell the user if the id of a new job was taken, by the outcome of `addMany`. */
 const outcomes = {
   kept: "This id is taken. Nothing was added.",
   replaced: "The job with this id has the new value.",

@@ -1,4 +1,4 @@
-/** The command `weft job result`. */
+/** The command `weft job result`. It waits until a job is done, and prints its result. */
 import * as Effect from "effect/Effect"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"

@@ -1,4 +1,7 @@
-/** The commands `weft job repeat` and `weft job schedules`. */
+/**
+ * The commands `weft job repeat` and `weft job schedules`. They set a schedule, which adds jobs at given times, and
+ * list the schedules of a queue.
+ */
 import * as Cron from "effect/Cron"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"

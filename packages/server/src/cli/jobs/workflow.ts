@@ -53,7 +53,7 @@ const rowOf = (row: Execution): Row => ({
   failure: short(row.failure)
 })
 
-/** What needs attention comes first. */
+/** The states that `list` prints by default. Those that need attention come first. */
 const unended = ["failed", "stalled", "running", "ready", "suspended"] as const
 
 const list = Command.make(
@@ -172,6 +172,7 @@ const interrupt = Command.make(
   }, inStore)
 ).pipe(Command.withDescription("Lets executions run their compensations and end. Prints their ids"))
 
+/** Records which failed steps of an execution a resume shall run again. Refuses names that are not among them. */
 const choose = Effect.fnUntraced(function* (workflow: Workflows.Found, text: string, steps: ReadonlyArray<string>) {
   const names = yield* byIdOrKey(workflow, text, (id) =>
     Effect.map(Workflows.choose(workflow, id, steps), (all) => (all.length > 0 ? all : undefined))

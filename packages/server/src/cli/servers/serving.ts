@@ -74,6 +74,7 @@ export const run = Effect.fnUntraced(function* (given: ServeOptions) {
   const hasPage = token !== undefined || users !== undefined || (admin === undefined && tls?.ca === undefined)
   const pageTokens = updates.pipe(Stream.filter((update) => tokenProblem({ ...update, host: httpHost }) === undefined))
   const collections = Object.values(members ?? {}).filter(Predicate.isObject)
+  // `undefined` means that the server offers the raw store. Otherwise the HTTP port may name only these collections.
   const offered =
     members === undefined || given.rawStore
       ? undefined

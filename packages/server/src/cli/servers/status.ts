@@ -37,7 +37,10 @@ import {
 import { json, limit, printPage } from "../flags.ts"
 import { printLine } from "../output.ts"
 
-/** On the machine of a server, this may name the store that it serves. */
+/**
+ * The default of the argument `url`. On the machine of a server, `WEFT_STORE` may name the store that it serves instead
+ * of a server. The command then asks the server of this machine.
+ */
 const serverInEnvironment = Config.map(Config.String("WEFT_STORE"), (store) =>
   /^wefts?:/i.test(inEnvironment(store)) ? inEnvironment(store) : ownServer
 )

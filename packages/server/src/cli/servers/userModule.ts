@@ -1,4 +1,7 @@
-/** Loads the module of `weft serve --module`. */
+/**
+ * Loads the user's module for `weft serve --module`, and picks out the collections, locks, tuple spaces and functions
+ * that the server shall offer.
+ */
 import * as path from "node:path"
 import { pathToFileURL } from "node:url"
 import * as Effect from "effect/Effect"

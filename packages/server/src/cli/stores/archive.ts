@@ -124,7 +124,10 @@ const writeFile = Effect.fnUntraced(function* <E, R>(path: string, bytes: Stream
   )
 })
 
-/** Effect's sink does not wait for its last write, so it would miss that write's error. */
+/**
+ * Waits until stdout has taken all bytes. Effect's sink does not wait for its last write, so it would miss that write's
+ * error.
+ */
 const flushStdout = Effect.callback<void, Error>((resume) => {
   process.stdout.write("", (error) => resume(error ? Effect.fail(process.stdout.errored ?? error) : Effect.void))
 })
@@ -198,7 +201,10 @@ export const exported = Command.make(
   }, handleErrors)
 ).pipe(Command.withDescription("Writes collections as JSON lines of one version"))
 
-/** Fails if an export was cut off, for example by a full disk. `--replace` would delete what the rest of it had. */
+/**
+ * Fails if an export was cut off, for example by a full disk. With `--replace`, the import would delete the data that
+ * the missing part had.
+ */
 const checkComplete = Effect.fnUntraced(function* (file: string, bytes: number) {
   const fs = yield* FileSystem.FileSystem
   const end = yield* Stream.mkString(Stream.decodeText(fs.stream(file, { offset: Math.max(0, bytes - maxEndBytes) })))
@@ -208,7 +214,7 @@ const checkComplete = Effect.fnUntraced(function* (file: string, bytes: number) 
   )
 })
 
-/** The last line and some empty ones, in bytes. */
+/** How many bytes at the end of an export are searched for its last line. Empty lines may follow that line. */
 const maxEndBytes = 1024
 
 export const imported = Command.make(

@@ -35,7 +35,10 @@ const showProgress = Effect.map(Effect.context<Effect.Services<ReturnType<typeof
   })
 })
 
-/** Other users can see the arguments of a command. So a bare address gets its credentials from the configuration. */
+/**
+ * Returns the Layer of one place. Other users can see the arguments of a command, so an address without credentials
+ * gets them from the configuration.
+ */
 const open = Effect.fnUntraced(function* (target: Target) {
   if (target.store.startsWith("raft:"))
     return yield* refuse("A command can't be a node of Raft. Nothing was changed. Name the servers: weft://HOST,HOST.")

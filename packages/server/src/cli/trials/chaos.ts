@@ -39,6 +39,10 @@ const withBars = (stalls: ReadonlyArray<Stalls>) => {
   }))
 }
 
+/**
+ * The default run: servers on a Raft cluster and their clients, under faults. A *stall* is the longest time that an
+ * order of a client took during one fault.
+ */
 const runStack = Effect.fnUntraced(function* (run: Run, maxStallMillis: number, leaseMillis: number | undefined) {
   const { faults } = yield* Effect.promise(() => import("../../chaos/faults.ts"))
   const { stackChaos } = yield* Effect.promise(() => import("../../chaos/stackChaos.ts"))
@@ -61,6 +65,7 @@ const runStack = Effect.fnUntraced(function* (run: Run, maxStallMillis: number, 
   } satisfies Findings
 })
 
+/** The run of `--disks`: Raft nodes alone, with several faults at once and failing disks. */
 const runDisks = Effect.fnUntraced(function* ({ faultsPerKind, ...run }: Run) {
   const RaftChaos = yield* Effect.promise(() => import("@weft/backends/testing/RaftChaos"))
   const count = yield* progress("seconds", Number.isFinite(run.millis) ? Math.round(run.millis / 1000) : undefined)

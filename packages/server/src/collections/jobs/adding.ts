@@ -1,4 +1,7 @@
-/** Adds jobs and schedules over RPC. Times and durations are sent in milliseconds. */
+/**
+ * The part of a job queue's table and client handle (`../jobs.ts`) that adds jobs and schedules. Times and durations
+ * are sent in milliseconds.
+ */
 import * as Cron from "effect/Cron"
 import * as DateTime from "effect/DateTime"
 import type * as Duration from "effect/Duration"
@@ -58,7 +61,10 @@ const Times = Schema.Union([StoredCron, Schema.Number])
 const fromTimes = (times: typeof Times.Type) => (typeof times === "number" ? times : cronOf(times))
 const toTimes = (times: Cron.Cron | number) => (typeof times === "number" ? times : storedCron(times))
 
-/** A flow changes its children, which may be in other queues. */
+/**
+ * Checks that the caller may write the queues of all children. Adding a parent changes its children, which may be in
+ * other queues.
+ */
 const requireChildren = (server: ServerCall, jobs: ReadonlyArray<AddOptions>) => {
   const queues = [...new Set(jobs.flatMap(({ children = [] }) => children.map(({ queue }) => queue)))]
   return queues.length === 0 ? Effect.void : Effect.andThen(server.requireQueues(queues), server.requireWrite(queues))
@@ -101,7 +107,8 @@ export const addingTable = <A, B>(
           p.schedules.map((each) => ({ ...each, times: fromTimes(each.times) })),
           p.last
         ),
-      // A look may run twice, and most looks only read. So its result need not be stored.
+      // A client repeats this call to learn whether its schedules are still in force. It may run twice, and mostly only
+      // reads. So its result need not be stored.
       { runs: "standalone" }
     ),
     schedules: rpc("read", { after: maybeString, ...limitField }, Schema.Array(schedule), (p) =>

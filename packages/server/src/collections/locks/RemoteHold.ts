@@ -4,8 +4,9 @@
  * A server never takes a request back, because the client may return for it on another connection. So the client ends
  * each request, also one that failed or was interrupted. If it can't, its session ends.
  *
- * A holder sends its release, and does not wait for the response. A request that waits is right whenever that release
- * takes effect. Calls that could tell the difference, such as `status`, wait for it (`afterReleases`).
+ * A holder sends its release, and does not wait for the response. A later request that waits for the lock works
+ * whenever that release takes effect. But some calls could tell that the release is still on its way, such as `status`
+ * or a request with `ifFree`. These first wait for its response (`afterReleases`).
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -112,8 +113,9 @@ export const asLockLost = <A, E, R>({ label, nodes }: Queue, self: Effect.Effect
   Effect.mapError(self, (error) => (SessionLost.is(error) ? lockLost(label, nodes) : error))
 
 /**
- * The client keeps the time, because a retry would begin it anew on a server. When it is over, the request looks once
- * more. Otherwise a free lock could not be had within less than a round trip.
+ * Sends a request with a time limit. The client keeps the time, because on a server each retry would begin it anew.
+ * When the time is over, the client asks once more whether the lock is free. Otherwise a free lock could not be had
+ * with a limit of less than a round trip.
  */
 const askInTime = <A>(ask: Ask<A>, request: LockRequest, deadline: RequestDeadline) =>
   Effect.timeoutOrElse(beginWait(ask(request)), {

@@ -1,6 +1,9 @@
 /**
- * Coordination tools over RPC, as a client has them. A member is one tool, such as `Coordination.mutex("nightly")`, or
- * `Coordination.make()`, whose client makes tools of any name.
+ * Makes the client's handles of the coordination tools: mutexes, semaphores, locks with modes, latches, barriers and
+ * elections. `coordinationTable.ts` has the calls that they make, and `RemoteHold.ts` what all locks share.
+ *
+ * A member of a record is one tool, such as `Coordination.mutex("nightly")`, or `Coordination.make()`, whose client
+ * makes tools of any name.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -30,6 +33,10 @@ interface Calls extends Pick<Stub<CoordinationTable>, "send"> {
   readonly queue: (kind: Queue["kind"], label: string) => Queue
 }
 
+/**
+ * Makes a lock with modes. Only the client has the functions that say which modes are compatible, so it answers the
+ * server's questions about them (`modeAnswers.ts`).
+ */
 const modeLock = <M extends string>(
   { queue, send }: Calls,
   name: string,
@@ -53,7 +60,8 @@ const modeLock = <M extends string>(
               onFailure: (question) => askWith([...answers, answer(functions, question)])(fields)
             })
           )
-      // A mode may be compatible only because of a holder, so that one must still hold.
+      // The request brings the answer for a free lock. It waits for earlier releases, because a mode may be compatible
+      // only because of a holder, and that holder must then still hold.
       const free = { mode, weight, held: modes.map(() => [0, 0] as const) }
       return anyLock(own, (fields) => afterReleases(askWith([answer(functions, free)])(fields)), options)
     },

@@ -14,7 +14,7 @@ const semaphore = { name, permits: Schema.Number }
 const latch = { name, count: Schema.Number }
 const barrier = { name, parties: Schema.Number }
 
-/** A server works for each mode at each decision. */
+/** Most modes of a lock. The server's work for each decision grows with their number. */
 const maxModes = 256
 
 const modes = { name, modes: Schema.Array(Schema.String).check(Schema.isMaxLength(maxModes)) }

@@ -1,4 +1,7 @@
-/** What the tables of locks and sessions need of a server. `serve/locks` implements it, and browsers don't load that. */
+/**
+ * The interfaces through which the tables of locks and sessions reach the handlers of a server. Browsers load the
+ * tables, so these can't import the handlers. `serve/locks` implements the interfaces, and passes them in `ServerCall`.
+ */
 import type * as Effect from "effect/Effect"
 import type { Option } from "effect/Option"
 import type { Result } from "effect/Result"

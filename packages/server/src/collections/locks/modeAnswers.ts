@@ -1,7 +1,8 @@
 /**
- * Lets a server grant a lock whose compatibility functions only the client has. The client sends answers with its
- * request. If the server needs another one, it responds with the question, and the client sends the request again. The
- * request keeps its position meanwhile. The first answer is that for a free lock, which so takes one round trip.
+ * Lets a server grant a lock with modes, although only the client has the functions that say which modes are
+ * compatible. The client sends answers with its request. If the server needs another answer, it responds with the
+ * question, and the client sends the request again. The request keeps its position meanwhile. The client always sends
+ * the answer for a free lock, so taking a free lock costs one round trip.
  */
 import * as Schema from "effect/Schema"
 import type { Compatible, Holds } from "@weft/domain/Coordination"
@@ -42,7 +43,10 @@ export const answer = (modes: Modes, question: Question): Answer => {
 
 const keyOf = ({ held, mode, weight }: Question): string => JSON.stringify([mode, weight, held])
 
-/** Runs on the server. Returns modes that give the client's answers, and say no to any other question after `ask`. */
+/**
+ * Runs on the server. Returns compatibility functions that give the client's answers. For a question without an answer,
+ * they call `ask`, and say no.
+ */
 export const modesFrom = (
   names: ReadonlyArray<string>,
   answers: ReadonlyArray<Answer>,

@@ -1,4 +1,8 @@
-/** Lock trees (`Lock.make`) over RPC. A path travels as a key: its parts, encoded. */
+/**
+ * Lock trees (`Lock.make`) over RPC: the table of operations that a server runs, and the client's handle that calls
+ * them. `RemoteHold.ts` requests and releases a lock, and this file adds upgrades and downgrades. A path travels as a
+ * key: its parts, encoded.
+ */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Schema from "effect/Schema"

@@ -1,8 +1,10 @@
 /**
- * Tuple spaces in a store, over RPC.
+ * Tuple spaces in a store (`StoreTupleSpace`) over RPC: the table of operations that a server runs, and the client's
+ * handle that calls them. A *template* says which tuples match (`templates.ts`).
  *
- * A take that finds a tuple is one call. Otherwise it waits for a lease under the client's session, which keeps its
- * position, and then removes the leased tuple.
+ * A take that finds a tuple is one call. Otherwise the client waits for a *lease*: the server reserves the next
+ * matching tuple under the client's session (`../leases.ts`). That request keeps its position among the takers, also
+ * across a reconnect. A second call then removes the leased tuple.
  */
 import * as Array from "effect/Array"
 import * as Effect from "effect/Effect"
@@ -66,7 +68,10 @@ const takeTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, templ
   }
 }
 
-/** The first element of these streams has only the position. From there they go on after a lost connection. */
+/**
+ * The operations that are streams: `read`, which waits for a tuple, and `notify`. Their first element has only the
+ * position in the store's changes. From there they go on after a lost connection.
+ */
 const streamTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, templates: Templates) => {
   const payload = { ...templateField, ...positionField }
   const resume = <P>(p: P, { position }: { readonly position: typeof Position.Type }) => ({ ...p, from: position })
@@ -166,6 +171,10 @@ const doneUnknown = (name: string, id: CallId): StoreError =>
     shownId(id)
   )
 
+/**
+ * Makes the client's takes that wait for a lease. `waitAndTake` then removes the tuple at once, and `takeLeased` leaves
+ * that to `done`.
+ */
 const waitingTakes = ({ name, send, store }: Stub<StoredTuplesTable<any>>) => {
   const leases = (p: WithTemplate): LeaseCalls<{ readonly tuple: Tuple; readonly returns: number }, never> => ({
     store,

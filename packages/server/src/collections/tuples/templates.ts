@@ -1,4 +1,7 @@
-/** A template says which tuples match. It travels as JSON. This file has what both kinds of tuple spaces share. */
+/**
+ * Sends the templates of a tuple space over RPC, for `stored.ts`. A *template* says which tuples match. The client
+ * encodes it as JSON, and the server decodes it.
+ */
 import * as Effect from "effect/Effect"
 import * as Equal from "effect/Equal"
 import * as Option from "effect/Option"
@@ -55,14 +58,20 @@ export const templatesOf = (
     }
     return codecs.get(index)!
   }
-  /** Encoding drops unknown fields of an object, and the template would then match another tuple. */
+  /**
+   * Encodes the value of field `i`, or returns `None` if it would not come back equal. Encoding drops unknown fields of
+   * an object, and the template would then match another tuple.
+   */
   const encodeValue = (value: unknown, i: number) =>
     Option.filter(Schema.encodeOption(codecAt(i))(value), (json) =>
       Option.exists(Schema.decodeOption(codecAt(i))(json), (back) => Equal.equals(back, value))
     )
   const fieldToData = (field: unknown, i: number) =>
     toData([field])?.[0] ?? Option.getOrUndefined(Option.map(encodeValue(field, i), (encoded) => ({ encoded })))
-  /** So would decoding, if the client has a newer Schema. */
+  /**
+   * Decodes the value of field `i`. Throws if that drops a field of a client with a newer Schema, because the template
+   * would then match another tuple.
+   */
   const decodeValue = (json: unknown, i: number) => {
     const { dropped, value } = Effect.runSync(decodeNoticing(codecAt(i), json))
     if (dropped !== undefined) throw wouldDrop(name, `.${i}${dropped}`)

@@ -1,6 +1,6 @@
 /**
- * What `AdminRpcs` and the command line tell about the contents of a store. A time is in milliseconds since 1970, by
- * the store's clock.
+ * The Schemas of what `AdminRpcs` and the command line tell about the contents of a store: problems, jobs, workflows,
+ * data and processes. `admin/` computes these answers. A time is in milliseconds since 1970, by the store's clock.
  */
 import * as Schema from "effect/Schema"
 
@@ -161,8 +161,12 @@ export const JobList = Literals([
 ])
 export type JobList = typeof JobList.Type
 
-/** Narrows a list. `value` is a part of any field, or `field=text`. `error` is a part of the last error. */
-/** A search also selects the jobs to remove. So a condition can't be `null`, or the empty string, which every job contains. */
+/**
+ * Narrows a list. `value` is a part of any field, or `field=text`. `error` is a part of the last error.
+ *
+ * A search also selects the jobs to remove. So a condition can't be `null`, or the empty string, which every job
+ * contains.
+ */
 export const JobSearch = Struct({
   name: Schema.optionalKey(Schema.NonEmptyString),
   value: Schema.optionalKey(Schema.NonEmptyString),

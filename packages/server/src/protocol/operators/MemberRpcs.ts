@@ -22,7 +22,10 @@ export const refuse = (reason: StoreError.Reason) => Effect.fail(StoreError.make
 const noMember = (id: string, members: Cluster["members"]): string =>
   `${JSON.stringify(id)} is no member of the cluster. Nothing was changed. The members are ${members.map(({ id }) => id).join(", ")}`
 
-/** While a leader hands over, it takes no commits. So it must not try that with a member that is down. */
+/**
+ * Fails unless `id` is a member, and with `mustRun`, one that is connected. A transfer of the lead needs that: while a
+ * leader hands over, it takes no commits, so it must not try that with a member that is down.
+ */
 export const checkMember = (
   list: Effect.Effect<Cluster, StoreError.StoreError>,
   id: string,

@@ -1,13 +1,23 @@
-/** What `AdminRpcs` tell about the work that all processes have reported. Times are in milliseconds. */
+/**
+ * The Schemas of what `AdminRpcs` tell about the work that all processes have reported. `admin/reports.ts` computes
+ * these answers. Each covers a *span* of time, in *steps* of equal length. An attempt has *lost* if it ended in a
+ * conflict. Times are in milliseconds.
+ */
 import * as Schema from "effect/Schema"
 
 const { Array: List, Literals, NullOr, Number: Num, optional, String: Text, Struct } = Schema
 
-/** How far to look back. The steps are 10 seconds of 10 minutes, minutes of an hour, 10 minutes of a day, and hours. */
+/**
+ * How far to look back: 10 minutes in steps of 10 seconds, an hour in minutes, a day in steps of 10 minutes, or a week
+ * in hours.
+ */
 export const Span = Literals(["minutes", "hour", "day", "week"])
 export type Span = typeof Span.Type
 
-/** Functions and queries of a server are named transactions. The calls of a job queue are the runs of its handlers. A call of a snapshot is one that was long or lost. */
+/**
+ * What was counted. `transaction` has the named transactions, which include the functions and queries of a server. The
+ * calls of a `queue` are the runs of its handlers. A `snapshot` counts only if it was long or lost.
+ */
 export const WorkKind = Literals(["transaction", "queue", "snapshot", "turn"])
 export type WorkKind = typeof WorkKind.Type
 
